@@ -347,7 +347,7 @@ impl PartitionRegistry {
                 Ok((bytes, _)) => (count, total_bytes) = (count + 1, total_bytes + bytes),
                 // The operator has removed the directory.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    drop(self.strays.dirs.lock().remove(&path))
+                    self.strays.dirs.lock().remove(&path);
                 }
                 Err(error) => {
                     count += 1;

@@ -28,7 +28,7 @@ impl OrphanDetector {
         match event {
             RemoteLogMetadataEvent::SegmentAdded(segment) if is_read_only(segment) => {}
             RemoteLogMetadataEvent::SegmentAdded(segment) => {
-                drop(self.live_segments.insert(key(segment.id)))
+                self.live_segments.insert(key(segment.id));
             }
             RemoteLogMetadataEvent::SegmentUpdated {
                 id,

@@ -533,7 +533,7 @@ impl Client for SimOffsetCommitter {
     fn on_response(&mut self, cx: &mut SimClientContext<'_>, frame: &[u8]) {
         match self.in_flight.pop_oldest() {
             Some((version, SentRequest::Commit(handle))) => {
-                drop(apply_commit_response(cx, frame, version, &handle))
+                apply_commit_response(cx, frame, version, &handle);
             }
             Some((version, SentRequest::OffsetFetch(requested_at))) => {
                 on_offset_fetch(cx, frame, version, &self.group, requested_at)
