@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokens::OauthTokenValidator;
-use types::ConfigError;
+use types::{CollectMap, ConfigError};
 
 /// The settings with which this node authenticates clients, and the credentials with which it authenticates to other
 /// nodes.
@@ -111,7 +111,7 @@ impl Authentication {
         let tls = listeners
             .iter()
             .filter_map(|(name, login)| Some((name.clone(), login.tls.clone()?)))
-            .collect();
+            .collect_map();
         Ok(Arc::new(Authentication {
             listeners: ArcSwap::from_pointee(listeners),
             tls,
@@ -396,7 +396,7 @@ pub fn dynamic_configs(config: &NodeConfig, image: &MetadataImage) -> BTreeMap<S
         .configs(BROKER_CONFIGS, &broker)
         .filter(|(name, _)| is_security_config(name));
     set.map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .collect()
+        .collect_map()
 }
 
 /// Returns whether `name` is a TLS, SASL or per-listener config. Such configs are applied by [`Authentication`].
@@ -482,7 +482,7 @@ fn load_mechanism_config(
         passwords = module
             .users()
             .map(|(user, password)| (user.to_owned(), Secret::new(password)))
-            .collect();
+            .collect_map();
         // Reject the reserved user names "", "*" and "ANONYMOUS", because such a user would be indistinguishable from
         // the wildcard or from unauthenticated clients (attack S37 in `docs/internals/attacks.md`).
         if let Some(odd) = passwords

@@ -7,7 +7,7 @@ use crate::format::{
 use config::{RestoreSource, TopicConfig};
 use metadata::{MetadataImage, TopicImage};
 use std::collections::{BTreeMap, BTreeSet};
-use types::{ConfigError, LeaderEpoch, Offset, Uuid};
+use types::{CollectMap, ConfigError, LeaderEpoch, Offset, Uuid};
 
 /// The schema registry's topic. It is copied whatever its size.
 pub const SCHEMAS_TOPIC: &str = "_schemas";
@@ -93,7 +93,7 @@ impl Backup {
             image
                 .config_resources(kind)
                 .map(|name| (name.to_owned(), configs_of(image, kind, name)))
-                .collect()
+                .collect_map()
         };
         let topics = image
             .topics()
@@ -126,7 +126,7 @@ impl Backup {
             values: image
                 .entity_quotas(entity)
                 .map(|(name, value)| (name.to_owned(), value.to_string()))
-                .collect(),
+                .collect_map(),
         });
         Ok(Backup {
             version: FORMAT_VERSION,
@@ -163,8 +163,10 @@ impl Backup {
         self.losses
             .retain(|loss| self.time_ms.abs_diff(loss.time_ms) < LOSS_RETENTION_MS);
         (self.groups, self.groups_complete_at_ms) = (groups, groups_complete_at_ms);
-        let mut earlier: BTreeMap<Uuid, TopicBackup> =
-            topics.into_iter().map(|topic| (topic.id, topic)).collect();
+        let mut earlier: BTreeMap<Uuid, TopicBackup> = topics
+            .into_iter()
+            .map(|topic| (topic.id, topic))
+            .collect_map();
         for topic in &mut self.topics {
             let mut inherited = earlier
                 .remove(&topic.id)
@@ -297,7 +299,7 @@ fn configs_of(image: &MetadataImage, kind: i8, resource: &str) -> Configs {
     image
         .configs(kind, resource)
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .collect()
+        .collect_map()
 }
 
 fn capture_topic(

@@ -13,7 +13,7 @@ use client::{Assignment, Assignor, Subscription};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use types::Uuid;
+use types::{CollectMap, Uuid};
 
 const SUBSCRIPTION_INFO_VERSION: u8 = 1;
 /// Size of one encoded entry: subtopology, partition and offset.
@@ -156,7 +156,7 @@ impl Assignor for TaskAssignor {
                 .standby_tasks
                 .into_iter()
                 .map(|task| (task, 0))
-                .collect();
+                .collect_map();
             let user_data = encode_subscription_info(&SubscriptionInfo {
                 process: Uuid::ZERO,
                 stored: standbys,

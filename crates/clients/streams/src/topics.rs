@@ -6,7 +6,7 @@ use crate::resolved_topology::InternalTopic;
 use client::{Admin, Client, ClusterMetadata, NewTopic};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use types::{ErrorCode, Uuid};
+use types::{CollectMap, ErrorCode, Uuid};
 
 /// The topic config that limits how far a record's timestamp may be ahead of the broker's clock.
 pub(crate) const TIMESTAMP_LIMIT_CONFIG: &str = "message.timestamp.after.max.ms";
@@ -84,7 +84,7 @@ pub(crate) async fn ensure_single_partition_topic(
         configs: configs
             .iter()
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
-            .collect(),
+            .collect_map(),
     };
     create_if_missing(&Admin::new(client.clone()), &new)
         .await

@@ -5,6 +5,7 @@
 
 mod api_error;
 mod clock;
+mod collect;
 mod error_code;
 mod ids;
 mod message_error;
@@ -14,6 +15,7 @@ mod uuid;
 
 pub use api_error::ApiError;
 pub use clock::{Clock, MonotonicTime, Timestamp};
+pub use collect::CollectMap;
 pub use error_code::ErrorCode;
 pub use ids::{
     AwaitedOffset, BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch,

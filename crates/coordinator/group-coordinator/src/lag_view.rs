@@ -7,7 +7,7 @@ use crate::rebalance_history::PartitionOwners;
 use metadata::TopicImage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use types::Uuid;
+use types::{CollectMap, Uuid};
 
 /// A group's state, topics and committed offsets, as needed to compute its lag.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,7 +124,7 @@ fn read_topic(
         partitions: topic.partitions_from(0).map(|(index, _)| index).collect(),
         committed: committed
             .map(|(index, committed)| (*index, committed.offset))
-            .collect(),
+            .collect_map(),
     }
 }
 

@@ -19,7 +19,7 @@ use protocol::messages::sync_mirror_replicas_response::MirrorLeaderStatus;
 use protocol::mirror::{CutoverKind, MirrorPartitionState, MirrorState};
 use recovery_points::PendingSample;
 use std::collections::{BTreeMap, BTreeSet};
-use types::Uuid;
+use types::{CollectMap, Uuid};
 
 /// The state of one mirror's coordinator.
 #[derive(Debug, Default)]
@@ -248,7 +248,7 @@ impl MirrorCoordinator {
         let mut by_id: BTreeMap<_, _> = leaders
             .into_iter()
             .map(|one| ((one.topic_id.0, one.partition_index), one))
-            .collect();
+            .collect_map();
         self.leaders.clear();
         self.has_new_transactional_records = false;
         let mut has_lost_recovery_point = false;

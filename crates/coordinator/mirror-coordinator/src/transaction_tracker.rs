@@ -3,6 +3,7 @@
 use protocol::messages::sync_mirror_replicas_response::TransactionFragment;
 use record::BatchView;
 use std::collections::{BTreeMap, VecDeque};
+use types::CollectMap;
 
 /// The number of completed transactions that are retained between two requests of the coordinator.
 const MAX_COMPLETED: usize = 4_096;
@@ -22,7 +23,7 @@ impl TransactionTracker {
         let open = open
             .into_iter()
             .map(|fragment| (fragment.producer_id, fragment))
-            .collect();
+            .collect_map();
         Self {
             open,
             completed: VecDeque::new(),

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use tokio::time::{Duration, Instant};
+use types::CollectMap;
 
 /// The lag of a `read_committed` consumer in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +102,7 @@ async fn compute_summaries(
             offsets
                 .into_iter()
                 .map(|(tp, one)| (tp, one.offset))
-                .collect(),
+                .collect_map(),
         );
     }
     let partitions: BTreeSet<&TopicPartition> =
@@ -209,7 +210,7 @@ async fn lag_by_partition(
         .group_offsets(group, Isolation::ReadUncommitted)
         .await?;
     let mut offsets: BTreeMap<TopicPartition, Option<i64>> =
-        members.keys().map(|tp| (tp.clone(), None)).collect();
+        members.keys().map(|tp| (tp.clone(), None)).collect_map();
     offsets.extend(
         committed
             .into_iter()

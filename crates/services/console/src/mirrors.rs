@@ -6,6 +6,7 @@ use client::protocol::messages::describe_mirrors_response::DescribedMirror;
 use client::{Error, ErrorCode};
 use config::{MirrorConfig, NameFilter};
 use serde_json::{Value, json};
+use types::CollectMap;
 
 /// Lists the mirrors with their totals, so the size of the response does not depend on their partitions.
 pub(crate) async fn list_mirrors(ctx: &UserContext) -> HandlerResult {
@@ -41,7 +42,7 @@ pub(crate) async fn copied_configs(
         .filter(|one| config::is_mirror_setting(&one.name));
     let settings = known
         .filter_map(|one| Some((one.name.into_owned(), one.value?.into_owned())))
-        .collect();
+        .collect_map();
     let config = MirrorConfig::parse(&settings)
         .map_err(|error| Error::Invalid(format!("mirror {name}: {error}")))?;
     Ok(Some(config.topic_configs))

@@ -8,7 +8,7 @@ use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext};
 use client::{CommittedOffset, Isolation, TopicPartition};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use types::ErrorCode;
+use types::{CollectMap, ErrorCode};
 
 /// The target of an offset reset.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -158,14 +158,14 @@ async fn committed_offsets(
         let offsets = ctx.admin.share_offsets(group).await?.into_iter();
         return Ok(offsets
             .filter_map(|(tp, offset)| Some((tp, offset.start?)))
-            .collect());
+            .collect_map());
     }
     let offsets = ctx
         .admin
         .group_offsets(group, Isolation::ReadUncommitted)
         .await?
         .into_iter();
-    Ok(offsets.map(|(tp, one)| (tp, one.offset)).collect())
+    Ok(offsets.map(|(tp, one)| (tp, one.offset)).collect_map())
 }
 
 /// Returns all partitions of the topics listed in `topics`. If no list is given, uses the topics for which the group
@@ -254,7 +254,7 @@ pub(crate) async fn execute_reset(ctx: &UserContext, group: &str, body: &Value) 
         let offsets = set
             .into_iter()
             .map(|(tp, offset)| (tp, commit(offset)))
-            .collect();
+            .collect_map();
         // If a member has joined the group since its state was checked, the coordinator rejects this commit.
         ctx.admin.commit_group_offsets(group, &offsets).await?;
     }

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use tokio::sync::Notify;
+use types::CollectMap;
 
 /// A plan that the console executes, or has executed, in the background.
 pub(crate) struct PlanExecution {
@@ -148,7 +149,7 @@ fn plan_progress(
     let running: BTreeMap<_, _> = running
         .iter()
         .map(|one| ((&one.topic, one.partition), one))
-        .collect();
+        .collect_map();
     let partitions = topics.iter().flat_map(|topic| {
         topic
             .partitions
@@ -224,9 +225,9 @@ fn broker_loads(cluster: &ClusterLoad, moves: &[PlannedReassignment]) -> BTreeMa
                 &one.target_replicas,
             )
         })
-        .collect();
+        .collect_map();
     let mut loads: BTreeMap<i32, [u64; 3]> =
-        cluster.brokers.keys().map(|id| (*id, [0; 3])).collect();
+        cluster.brokers.keys().map(|id| (*id, [0; 3])).collect_map();
     for one in &cluster.assignments {
         let replicas = targets
             .get(&(&one.topic, one.partition))
@@ -318,7 +319,7 @@ fn requested_plan(
         .assignments
         .iter()
         .map(|one| ((one.topic.as_str(), one.partition), one))
-        .collect();
+        .collect_map();
     let mut plan = Vec::new();
     for (topic, partition, to) in moves {
         let Some(target_replicas) = to.clone() else {

@@ -4,6 +4,7 @@ use client::{Client, Error, ErrorCode, Isolation, TopicMetadata, read_to_end};
 use remote_log::{METADATA_TOPIC, RemoteLog, SegmentState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
+use types::CollectMap;
 
 /// Returns the total size of each partition's remote segments in bytes.
 ///
@@ -35,7 +36,7 @@ pub async fn remote_partition_sizes(
     Ok(logs
         .iter()
         .map(|(partition, log)| (*partition, bytes(log)))
-        .collect())
+        .collect_map())
 }
 
 /// Returns the partition count of the remote log metadata topic, or 0 if it does not exist.

@@ -9,6 +9,7 @@ use crate::{
 use client::{ConfigResource, Error, ErrorCode, Isolation, PartitionMetadata, TopicMetadata};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use types::CollectMap;
 
 /// Kafka's ListOffsets timestamp for the first offset on the leader's disk (KIP-405).
 pub(crate) const EARLIEST_LOCAL_TIMESTAMP: i64 = -4;
@@ -65,7 +66,7 @@ pub(crate) async fn offsets_at(
     Ok(offsets
         .into_iter()
         .map(|((_, partition), offset)| (partition, offset))
-        .collect())
+        .collect_map())
 }
 
 /// Returns the sizes of a topic's replicas on online brokers. Returns none if the user may not describe the cluster.

@@ -21,6 +21,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
+use types::CollectMap;
 
 /// Idle time after which a consumer instance is dropped.
 const IDLE_MAX: Duration = Duration::from_secs(300);
@@ -601,7 +602,7 @@ impl ConsumerInstance {
                 Err(failure) => {
                     match failure.code() {
                         UNREADABLE_RECORD_CODE => {
-                            drop(self.read.insert(record.topic_partition, record.offset + 1))
+                            self.read.insert(record.topic_partition, record.offset + 1);
                         }
                         // The schemas are unavailable, so keep the record for a later request.
                         _ => self.buffered.push_front(record),
@@ -658,7 +659,7 @@ impl ConsumerInstance {
             body => parse_offsets(body)?
                 .into_iter()
                 .map(|(tp, offset)| (tp, offset + 1))
-                .collect(),
+                .collect_map(),
         };
         match &self.reader {
             _ if read.is_empty() => {}

@@ -9,6 +9,7 @@ use crate::reply::{ProxyError, Reply, check_known_fields, scalar_to_string};
 use client::{ConfigEntry, ConfigResource, NewTopic, PartitionMetadata, TopicMetadata};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use types::CollectMap;
 
 /// A request to a resource.
 pub(crate) struct V3Request<'a> {
@@ -272,7 +273,7 @@ impl V3Request<'_> {
             configs: parse_config_changes(body.get("configs"))?
                 .into_iter()
                 .filter_map(|(name, value)| Some((name, value?)))
-                .collect(),
+                .collect_map(),
             ..NewTopic::default()
         };
         let created = self.proxy.admin.create_topic(&topic, validate_only).await?;

@@ -9,6 +9,7 @@ use cli_common::units::{annotate_config_value, parse_config};
 use client::{Admin, ConfigResource};
 use serde_json::json;
 use std::collections::BTreeMap;
+use types::CollectMap;
 
 #[derive(Subcommand)]
 pub(crate) enum ConfigCommand {
@@ -141,7 +142,7 @@ pub(crate) async fn run(command: ConfigCommand) -> Result<(), Failure> {
             let mut changes: BTreeMap<String, Option<String>> = set
                 .into_iter()
                 .map(|(name, set)| (name, Some(value(set))))
-                .collect();
+                .collect_map();
             changes.extend(unset.into_iter().map(|name| (name, None)));
             if changes.is_empty() {
                 return Err(Failure::msg(

@@ -21,7 +21,7 @@ use cli_common::units::parse_config;
 use client::{Admin, ConfigResource, NewTopic};
 use serde_json::json;
 use std::collections::BTreeMap;
-use types::ErrorCode;
+use types::{CollectMap, ErrorCode};
 
 const NO_TOPICS_HINT: &str = "no topics yet; create one with `thalweg topic create NAME`";
 
@@ -289,7 +289,7 @@ pub(crate) async fn run(command: TopicCommand) -> Result<(), Failure> {
             let mut changes: BTreeMap<String, Option<String>> = config
                 .into_iter()
                 .map(|(name, value)| (name, Some(value)))
-                .collect();
+                .collect_map();
             changes.extend(unset.into_iter().map(|name| (name, None)));
             for topic in names::resolve_topic_args(&admin, &topic).await? {
                 alter_topic(&admin, &topic.name, partitions, &changes, format).await?;

@@ -16,7 +16,7 @@ use streams_dsl::{
     TimeBounds, Topology,
 };
 use tokio::time::{Duration, Instant};
-use types::Timestamp;
+use types::{CollectMap, Timestamp};
 
 /// The time between snapshots while records wait in a reorder buffer.
 const BUFFERED_INTERVAL: Duration = Duration::from_millis(100);
@@ -165,7 +165,9 @@ impl Worker {
                 .keys()
                 .filter(|id| tracker.has_watermark(id.subtopology));
             let (tasks, now) = (
-                following.map(|id| (*id, TaskBarriers::default())).collect(),
+                following
+                    .map(|id| (*id, TaskBarriers::default()))
+                    .collect_map(),
                 Instant::now(),
             );
             let progress = EventTimeProgress {

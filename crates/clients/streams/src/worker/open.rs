@@ -10,7 +10,7 @@ use client::{Admin, Assignment, CommittedOffset, Isolation, Start, TopicPartitio
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use streams_dsl::{StateStore, Task};
-use types::{Offset, PartitionId};
+use types::{CollectMap, Offset, PartitionId};
 
 /// The ListOffsets timestamp for the end of a log.
 const LATEST_TIMESTAMP: i64 = -1;
@@ -143,7 +143,7 @@ impl Worker {
         Ok(ends
             .into_iter()
             .map(|((topic, partition), end)| ((Arc::from(topic), partition), Offset(end)))
-            .collect())
+            .collect_map())
     }
 
     /// Starts reading a task's input partitions.

@@ -14,7 +14,7 @@ use protocol::messages::streams_group_heartbeat_request as wire;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use streams_dsl::{Subtopology, Topology};
-use types::ErrorCode;
+use types::{CollectMap, ErrorCode};
 
 impl Worker {
     /// Joins the streams group and returns the thread's tasks, or `None` if it must use a classic group instead.
@@ -248,7 +248,7 @@ impl TopologyDescriber<'_> {
     fn sorted_by_name(&self, topics: impl Iterator<Item = usize>) -> impl Iterator<Item = usize> {
         topics
             .map(|topic| (self.topic_name(topic), topic))
-            .collect::<BTreeMap<_, _>>()
+            .collect_map()
             .into_values()
     }
 }

@@ -7,7 +7,7 @@
 use super::{GroupAssignment, GroupSpec, MemberSpec, TopicPartitions};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use types::Uuid;
+use types::{CollectMap, Uuid};
 
 /// Assignment progress for one topic.
 struct TopicRangeState {
@@ -51,7 +51,7 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> GroupAssignment {
                 },
             )
         })
-        .collect();
+        .collect_map();
     let assignments = members.into_iter().map(|(id, member)| {
         let mut assigned = TopicPartitions::new();
         for topic in member.topics {

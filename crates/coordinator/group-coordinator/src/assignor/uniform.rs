@@ -3,7 +3,7 @@
 
 use super::{GroupAssignment, GroupSpec, TopicPartitions};
 use std::collections::{BTreeMap, BTreeSet};
-use types::Uuid;
+use types::{CollectMap, Uuid};
 
 /// An unassigned partition.
 type UnassignedPartition = (Uuid, i32);
@@ -67,7 +67,7 @@ fn current_owners(group: &GroupSpec<'_>) -> BTreeMap<Uuid, Vec<Option<usize>>> {
         .flat_map(|member| member.topics);
     let mut holders: BTreeMap<Uuid, Vec<Option<usize>>> = topics
         .map(|topic| (*topic, vec![None; group.partition_count(*topic)]))
-        .collect();
+        .collect_map();
     for (index, member) in group.members.values().enumerate() {
         for (topic, partitions) in member.assigned {
             let Some(of_topic) = holders.get_mut(topic) else {

@@ -3,6 +3,7 @@
 
 use crate::groups::{Group, GroupShardState, classic, consumer, share, streams};
 use std::collections::BTreeMap;
+use types::CollectMap;
 
 /// Event counters, as in Kafka's `group-coordinator-metrics`. They are not part of the replayed state, so loading a log
 /// does not change them.
@@ -48,19 +49,19 @@ impl Default for GroupCounts {
             classic: classic::State::ALL
                 .iter()
                 .map(|state| (state.name(), 0))
-                .collect(),
+                .collect_map(),
             consumer: consumer::State::ALL
                 .iter()
                 .map(|state| (state.name(), 0))
-                .collect(),
+                .collect_map(),
             streams: streams::State::ALL
                 .iter()
                 .map(|state| (state.name(), 0))
-                .collect(),
+                .collect_map(),
             share: share::State::ALL
                 .iter()
                 .map(|state| (state.name(), 0))
-                .collect(),
+                .collect_map(),
             offsets: 0,
         }
     }

@@ -5,6 +5,7 @@ use crate::stored::{GroupOffset, GroupOffsets, Groups, PartitionName};
 use metadata::Mirror;
 use protocol::mirror::{CutoverKind, MirrorPartitionState, MirrorState};
 use std::collections::BTreeMap;
+use types::CollectMap;
 
 impl MirrorCoordinator {
     /// Returns the source's group offsets, lowered to the records that this cluster has.
@@ -42,7 +43,7 @@ impl MirrorCoordinator {
                 .offsets
                 .iter()
                 .filter_map(|(name, latest)| target(id, name, latest))
-                .collect();
+                .collect_map();
             (
                 id.clone(),
                 GroupOffsets {
@@ -53,7 +54,7 @@ impl MirrorCoordinator {
         });
         groups
             .filter(|(_, group)| !group.offsets.is_empty())
-            .collect()
+            .collect_map()
     }
 
     /// Returns the offsets to commit for a group that has the `current` ones on this cluster. A group that has consumed

@@ -8,6 +8,7 @@ use crate::sample::SourceSample;
 use crate::stored::{PartitionName, PartitionRecoveryPoint, RecoveryPoint};
 use protocol::messages::sync_mirror_replicas_response::TransactionFragment;
 use std::collections::BTreeMap;
+use types::CollectMap;
 
 const MAX_PENDING_SAMPLES: usize = 16;
 /// How long a recovery point or a sample may hold back compaction and tiering while the mirror is running.
@@ -173,7 +174,9 @@ impl MirrorCoordinator {
             .partitions
             .iter()
             .filter(|(_, partition)| partition.has_no_transactions);
-        let fragments = exempt.map(|(name, _)| (name.clone(), Vec::new())).collect();
+        let fragments = exempt
+            .map(|(name, _)| (name.clone(), Vec::new()))
+            .collect_map();
         self.pending.push(PendingSample {
             sample: sample.clone(),
             fragments,

@@ -5,6 +5,7 @@ use crate::response::{HandlerResult, HttpError, ok_json_response};
 use auth::{Mechanism, ScramHash};
 use authorizer::AclFilter;
 use serde_json::{Value, json};
+use types::CollectMap;
 
 const ALL_HASHES: [ScramHash; 2] = [ScramHash::Sha256, ScramHash::Sha512];
 const PASSWORD_BYTES_MAX: usize = 1024;
@@ -120,7 +121,7 @@ async fn delete_quotas(ctx: &UserContext, name: &str) -> Result<(), HttpError> {
             ctx.admin
                 .alter_quotas(
                     &entity,
-                    &values.into_keys().map(|quota| (quota, None)).collect(),
+                    &values.into_keys().map(|quota| (quota, None)).collect_map(),
                 )
                 .await?;
         }

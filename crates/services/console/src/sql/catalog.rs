@@ -8,6 +8,7 @@ use auth::Credentials;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use types::CollectMap;
 
 /// The response to these statements has the layout that [`Catalog`] expects.
 const STATEMENTS: &str = "SHOW STREAMS; SHOW TABLES; SHOW QUERIES;";
@@ -72,7 +73,7 @@ impl Catalog {
         let declared: BTreeMap<&str, &str> = self
             .sources()
             .filter_map(|source| source["name"].as_str().zip(source["topic"].as_str()))
-            .collect();
+            .collect_map();
         let mut names = self
             .queries()
             .flat_map(|query| items(&query["sources"]))

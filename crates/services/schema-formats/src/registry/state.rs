@@ -175,7 +175,7 @@ impl RegistryState {
                     .for_each(|version| self.remove_version(&subject, version));
             }
             (RecordKey::Context { context }, Some(_)) => {
-                drop(self.contexts.insert(Arc::from(context)))
+                self.contexts.insert(Arc::from(context));
             }
             (RecordKey::Context { context }, None) => drop(self.contexts.remove(&*context)),
             (RecordKey::Association(key), value) => match value {

@@ -17,7 +17,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use types::{ApiError, ErrorCode, Offset};
+use types::{ApiError, CollectMap, ErrorCode, Offset};
 
 /// The offset value that requests the high watermark as the new log start offset.
 const HIGH_WATERMARK: i64 = -1;
@@ -251,7 +251,7 @@ fn last_entry_positions(topic: &DeleteRecordsTopic<'_>) -> BTreeMap<i32, usize> 
         .iter()
         .enumerate()
         .map(|(at, partition)| (partition.partition_index, at))
-        .collect()
+        .collect_map()
 }
 
 fn request_start_offset(

@@ -18,7 +18,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::oneshot;
-use types::{ErrorCode, Uuid};
+use types::{CollectMap, ErrorCode, Uuid};
 
 /// A response for all topics is built in time slices if the cluster has more partitions than this.
 const SMALL_CLUSTER_PARTITIONS_MAX: usize = 10_000;
@@ -366,7 +366,7 @@ fn build_response(
     let created: BTreeMap<&str, ErrorCode> = created
         .iter()
         .map(|topic| (&*topic.name, topic.code))
-        .collect();
+        .collect_map();
     let topics = match requested {
         RequestedTopics::All => image
             .topics()

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 use txn_coordinator::AddPartitionsParams;
-use types::{ApiError, ErrorCode, NodeId};
+use types::{ApiError, CollectMap, ErrorCode, NodeId};
 
 /// The AddPartitionsToTxn version sent to a transaction coordinator on another node.
 const ADD_PARTITIONS_VERSION: i16 = 5;
@@ -167,7 +167,7 @@ fn partition_error_codes(
                 )
             })
         })
-        .collect();
+        .collect_map();
     let top_level_error =
         ErrorCode::from_code(response.error_code).filter(|code| *code != ErrorCode::None);
     let code = |(topic, index): &(Box<str>, i32)| {

@@ -12,7 +12,7 @@ use protocol::messages::consumer_group_heartbeat_request::{
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use tokio::time::{Duration, Instant};
-use types::Uuid;
+use types::{CollectMap, Uuid};
 
 /// Timeout for the rebalance.
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -102,7 +102,7 @@ async fn commit_midpoint_offsets(
     let committed = offsets
         .iter()
         .map(|(tp, committed)| (tp.clone(), Some(committed.offset)))
-        .collect();
+        .collect_map();
     Ok(admin
         .group_lag(&committed)
         .await?

@@ -10,6 +10,7 @@ use client::{
 };
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use types::CollectMap;
 
 /// One row of the output: a partition for which the group has a committed offset, or which is assigned to a group
 /// member.
@@ -133,7 +134,7 @@ async fn build_lag_rows(
     let mut requested: BTreeMap<TopicPartition, Option<i64>> = committed
         .iter()
         .map(|(topic_partition, committed)| (topic_partition.clone(), Some(committed.offset)))
-        .collect();
+        .collect_map();
     // Also add the partitions from the coordinator's lag report. That report includes partitions that the group has
     // never consumed, which Kafka's tool omits.
     let report = lag::parse_lag_report(group)?;
@@ -180,7 +181,7 @@ fn apply_lag_report(rows: &mut [PartitionLagRow], report: &Value) {
     let partitions = report["partitions"].as_array().into_iter().flatten();
     let counted: BTreeMap<TopicPartition, &Value> = partitions
         .map(|one| (lag::topic_partition(one), one))
-        .collect();
+        .collect_map();
     for row in rows {
         let Some(counted) = counted
             .get(&row.topic_partition)

@@ -22,6 +22,7 @@ use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use types::CollectMap;
 
 /// The first ListGroups versions that filter by state (KIP-518) and by type (KIP-848).
 const STATE_FILTER_MIN_VERSION: i16 = 4;
@@ -66,7 +67,7 @@ pub(super) async fn run(
         .values()
         .flatten()
         .map(|group| (&*group.id, group))
-        .collect();
+        .collect_map();
     print_groups(groups.into_values(), &summaries, format)?;
     queries.print_warnings();
     if listed.len() < metadata.brokers.len() {

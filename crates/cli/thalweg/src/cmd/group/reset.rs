@@ -11,7 +11,7 @@ use cli_common::time::{now_ms, parse_duration_millis, parse_millis};
 use client::{Admin, CommittedOffset, DescribeGroupOptions, Isolation, TopicPartition};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
-use types::ErrorCode;
+use types::{CollectMap, ErrorCode};
 
 #[derive(Args)]
 pub(crate) struct ResetOffsetsArgs {
@@ -136,7 +136,7 @@ pub(super) async fn run(
         let offsets = admin.share_offsets(group).await?.into_iter();
         offsets
             .filter_map(|(tp, offset)| Some((tp, offset.start?)))
-            .collect()
+            .collect_map()
     } else {
         let offsets = admin
             .group_offsets(group, Isolation::ReadUncommitted)
@@ -144,7 +144,7 @@ pub(super) async fn run(
             .into_iter();
         offsets
             .map(|(tp, committed)| (tp, committed.offset))
-            .collect()
+            .collect_map()
     };
     let selected = selected_partitions(admin, reset, &committed).await?;
     if selected.is_empty() {
@@ -161,7 +161,7 @@ pub(super) async fn run(
         let offsets = moved
             .iter()
             .map(|one| (one.topic_partition.clone(), one.new_offset))
-            .collect();
+            .collect_map();
         admin
             .alter_share_offsets(group, &offsets)
             .await

@@ -18,7 +18,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use types::{SeededRng, Timestamp, Uuid};
+use types::{CollectMap, SeededRng, Timestamp, Uuid};
 
 const CLUSTER_ID_BYTES_MAX: usize = 255;
 
@@ -418,7 +418,7 @@ fn default_feature_levels(release: MetadataVersion, config: &NodeConfig) -> BTre
         .into_iter()
         .chain(release.initial_features())
         .map(|(name, level)| (name.to_owned(), level))
-        .collect()
+        .collect_map()
 }
 
 /// Returns the initial level of every feature.

@@ -7,6 +7,7 @@ use client::{Channel, PartitionMetadata, TopicMetadata, TopicPartition};
 use protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
+use types::CollectMap;
 
 pub(super) async fn print_topics(
     queries: &BrokerQueries<'_>,
@@ -21,7 +22,7 @@ pub(super) async fn print_topics(
                 .iter()
                 .map(|one| ((topic.name.clone(), one.partition), one.leader))
         })
-        .collect();
+        .collect_map();
     let ranges = queries
         .offset_ranges(&leaders.keys().cloned().collect())
         .await;

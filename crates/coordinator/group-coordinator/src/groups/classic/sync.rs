@@ -13,7 +13,7 @@ use protocol::messages::sync_group_request::SyncGroupRequest;
 use protocol::messages::sync_group_response::SyncGroupResponse;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use types::{ApiError, ErrorCode};
+use types::{ApiError, CollectMap, ErrorCode};
 
 /// Handles a SyncGroup request. The response is sent immediately or when the leader's assignment arrives.
 pub(crate) fn sync(
@@ -95,7 +95,7 @@ fn apply_assignment(
         .assignments
         .iter()
         .map(|one| (&*one.member_id, &*one.assignment))
-        .collect();
+        .collect_map();
     for (id, member) in &mut group.members {
         member.assignment = assigned.remove(id.as_str()).unwrap_or_default().to_vec();
     }

@@ -15,7 +15,7 @@ use protocol::messages::consumer_group_member_metadata_value::{
 };
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use types::{ApiError, ErrorCode};
+use types::{ApiError, CollectMap, ErrorCode};
 
 /// Builds the consumer group that a classic group would be upgraded to.
 ///
@@ -85,7 +85,7 @@ fn without_epochs(owned: &OwnedPartitions) -> TopicPartitions {
     owned
         .iter()
         .map(|(topic, partitions)| (*topic, partitions.keys().copied().collect()))
-        .collect()
+        .collect_map()
 }
 
 /// Converts a classic group member to a consumer group member. The member's last assignment becomes both its current

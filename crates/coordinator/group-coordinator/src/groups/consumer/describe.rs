@@ -9,7 +9,7 @@ use protocol::messages::consumer_group_describe_response as m;
 use protocol::wire::UnknownTags;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use types::{ErrorCode, Uuid};
+use types::{CollectMap, ErrorCode, Uuid};
 
 /// Values of the `member_type` field in a ConsumerGroupDescribe response.
 const MEMBER_TYPE_CLASSIC: i8 = 0;
@@ -71,7 +71,7 @@ impl ConsumerGroup {
             let target = self.target_assignments.get(id).into_iter().flatten();
             let target = target
                 .map(|(topic, partitions)| (*topic, partitions.iter().copied().collect()))
-                .collect();
+                .collect_map();
             describe_member(id, member, target, image)
         });
         m::DescribedGroup {

@@ -14,7 +14,7 @@ use protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbea
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use types::{ApiError, ErrorCode};
+use types::{ApiError, CollectMap, ErrorCode};
 
 /// Handles a heartbeat whose member epoch signals that the member is leaving the group (-1), or is leaving temporarily
 /// (-2).
@@ -74,7 +74,10 @@ fn leave_temporarily(group: &mut ConsumerGroup, step: &mut OperationContext<'_>,
         let topics = owned.iter().map(|(topic, partitions)| {
             (
                 *topic,
-                partitions.keys().map(|partition| (*partition, 0)).collect(),
+                partitions
+                    .keys()
+                    .map(|partition| (*partition, 0))
+                    .collect_map(),
             )
         });
         topics.collect()

@@ -6,7 +6,7 @@ use protocol::messages::consumer_group_member_metadata_value::{
 };
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use types::Uuid;
+use types::{CollectMap, Uuid};
 
 /// A member's partitions, by topic ID and partition index. The value is the epoch at which the partition was assigned
 /// to the member.
@@ -211,7 +211,7 @@ fn owned_partitions_from_record(
             topic.topic_id,
             partitions
                 .map(|(at, partition)| (*partition, since(at)))
-                .collect(),
+                .collect_map(),
         )
     });
     topics.collect()

@@ -7,6 +7,7 @@ use crate::groups::operation_context::ReplayableGroup;
 use crate::record::{Record, keys};
 use protocol::messages as m;
 use std::borrow::Cow;
+use types::CollectMap;
 
 keys! {
     partition_metadata_key(group_id) = consumer_group_partition_metadata_key::ConsumerGroupPartitionMetadataKey;
@@ -147,7 +148,7 @@ impl ReplayableGroup for ConsumerGroup {
                     let topics = value.topic_partitions.iter();
                     topics
                         .map(|topic| (topic.topic_id, topic.partitions.iter().copied().collect()))
-                        .collect()
+                        .collect_map()
                 });
                 self.set_target(&key.member_id, target);
             }

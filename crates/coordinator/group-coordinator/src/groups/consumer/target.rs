@@ -5,7 +5,7 @@ use crate::assignor::{AssignorKind, GroupSpec, MemberSpec, TopicPartitions};
 use crate::settings::ConsumerSettings;
 use metadata::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
-use types::{ApiError, ErrorCode, Uuid};
+use types::{ApiError, CollectMap, ErrorCode, Uuid};
 
 /// Computes the target assignment for the current group epoch.
 ///
@@ -90,7 +90,7 @@ fn assign(
     let partition_counts = all
         .into_iter()
         .filter_map(|id| Some((id, count(id)?)))
-        .collect();
+        .collect_map();
     let nothing = TopicPartitions::new();
     let members = group.members.iter().map(|(id, member)| {
         let spec = MemberSpec {

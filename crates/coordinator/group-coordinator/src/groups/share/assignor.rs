@@ -3,7 +3,7 @@
 
 use crate::assignor::{GroupAssignment, TopicPartitions};
 use std::collections::BTreeSet;
-use types::Uuid;
+use types::{CollectMap, Uuid};
 
 /// The assignor's view of a member.
 #[derive(Clone, Copy, Debug)]
@@ -21,7 +21,7 @@ pub(super) fn assign(members: &[MemberSpec<'_>], assignable: &TopicPartitions) -
     let mut assigned: GroupAssignment = members
         .iter()
         .map(|member| (member.id.to_owned(), TopicPartitions::new()))
-        .collect();
+        .collect_map();
     let Some(first) = members.first() else {
         return assigned;
     };

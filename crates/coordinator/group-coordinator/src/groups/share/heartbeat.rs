@@ -15,7 +15,7 @@ use protocol::messages::share_group_heartbeat_response::{
     Assignment, ShareGroupHeartbeatResponse, TopicPartitions,
 };
 use std::borrow::Cow;
-use types::{ApiError, ErrorCode};
+use types::{ApiError, CollectMap, ErrorCode};
 
 /// A ShareGroupHeartbeat response, together with the partition states that the share coordinator must initialize. The
 /// response is sent without waiting for the initialization.
@@ -250,7 +250,7 @@ fn reconcile(
     let mut next = Member {
         assigned: target
             .map(|(topic, partitions)| (*topic, partitions.clone()))
-            .collect(),
+            .collect_map(),
         ..member.clone()
     };
     if next.epoch != group.target_epoch {

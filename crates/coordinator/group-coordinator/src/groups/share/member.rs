@@ -7,6 +7,7 @@ use protocol::messages::share_group_current_member_assignment_value::{
 use protocol::messages::share_group_member_metadata_value::ShareGroupMemberMetadataValue;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use types::CollectMap;
 
 /// A member of a share group.
 #[derive(Clone, Debug, PartialEq)]
@@ -86,6 +87,6 @@ impl Member {
         let topics = value.assigned_partitions.iter();
         self.assigned = topics
             .map(|topic| (topic.topic_id, topic.partitions.iter().copied().collect()))
-            .collect();
+            .collect_map();
     }
 }

@@ -17,7 +17,7 @@ use protocol::messages::alter_share_group_offsets_response::{
 };
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use types::{ApiError, ErrorCode, Uuid};
+use types::{ApiError, CollectMap, ErrorCode, Uuid};
 
 /// An AlterShareGroupOffsets response, together with the partition states that the share coordinator must reinitialize
 /// before the response is sent.
@@ -192,7 +192,7 @@ impl GroupShardState {
             let deleting = topics
                 .iter()
                 .map(|(topic, (name, _))| (*topic, name.clone()))
-                .collect();
+                .collect_map();
             let record = records::state_metadata_record(
                 &step.id,
                 &StatePartitionMetadata {

@@ -6,6 +6,7 @@ use crate::groups::Group;
 use crate::groups::operation_context::ReplayableGroup;
 use crate::record::{Record, keys};
 use protocol::messages as m;
+use types::CollectMap;
 
 keys! {
     member_key(group_id, member_id) = share_group_member_metadata_key::ShareGroupMemberMetadataKey;
@@ -139,12 +140,12 @@ impl ReplayableGroup for ShareGroup {
                 let topics = value.topic_partitions.iter();
                 let target = topics
                     .map(|topic| (topic.topic_id, topic.partitions.iter().copied().collect()))
-                    .collect();
+                    .collect_map();
                 self.target_assignments
                     .insert(key.member_id.to_string(), target);
             }
             Record::ShareTargetMember(key, None) => {
-                drop(self.target_assignments.remove(&*key.member_id))
+                self.target_assignments.remove(&*key.member_id);
             }
             Record::ShareCurrent(key, Some(value)) => {
                 self.members

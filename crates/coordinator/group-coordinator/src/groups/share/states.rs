@@ -8,7 +8,7 @@ use protocol::messages::share_group_state_partition_metadata_value::{
 };
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use types::{MonotonicTime, Uuid};
+use types::{CollectMap, MonotonicTime, Uuid};
 
 /// Start offset for a partition that the group has never consumed. The partition leader determines where to start.
 const UNINITIALIZED_START_OFFSET: i64 = -1;
@@ -200,7 +200,7 @@ pub(super) fn request_state_initialization(
             missing
                 .iter()
                 .map(|partition| (*partition, start))
-                .collect(),
+                .collect_map(),
         );
         next.initializing
             .entry(id)

@@ -4,7 +4,7 @@ use super::assignor::{MemberSpec, assign};
 use super::{OperationContext, ShareGroup, records};
 use crate::assignor::TopicPartitions;
 use std::collections::BTreeSet;
-use types::Uuid;
+use types::{CollectMap, Uuid};
 
 /// Computes the target assignment for the current group epoch. Does nothing if the target is already up to date, or if
 /// it was computed less than `group.share.assignment.interval.ms` ago.
@@ -15,7 +15,7 @@ pub(super) fn update_target_assignment(group: &mut ShareGroup, step: &mut Operat
     let states = group.states.iter().flat_map(|states| &states.initialized);
     let assignable: TopicPartitions = states
         .map(|(topic, (_, partitions))| (*topic, partitions.clone()))
-        .collect();
+        .collect_map();
     let topics: Vec<BTreeSet<Uuid>> = group
         .members
         .values()

@@ -9,6 +9,7 @@ use super::tasks::{Task, TaskRole, Tasks};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use types::CollectMap;
 
 /// The assignor's view of a member.
 #[derive(Clone, Copy, Debug)]
@@ -148,7 +149,7 @@ impl<'a> TaskAssignmentPlan<'a> {
                     .iter()
                     .map(move |task| (task, at))
             })
-            .collect();
+            .collect_map();
         // Sort by partition, so that tasks that consume the same partition stay together when some must move.
         let mut left: Vec<Task> = tasks.into_iter().collect();
         left.sort_by(|a, b| (a.1, &a.0).cmp(&(b.1, &b.0)));

@@ -22,7 +22,7 @@ use protocol::messages::streams_group_metadata_value::{
 };
 use std::borrow::Cow;
 use std::sync::Arc;
-use types::{ApiError, ErrorCode};
+use types::{ApiError, CollectMap, ErrorCode};
 
 /// Maximum number of task offsets stored per member. Further offsets are ignored.
 const OFFSETS_MAX: usize = 10_000;
@@ -332,7 +332,7 @@ fn record_task_offsets(
                     value.offset,
                 )
             })
-            .collect()
+            .collect_map()
     };
     if let Some(offsets) = &request.task_offsets {
         session.offsets = read(offsets);

@@ -14,7 +14,7 @@ use protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatR
 use protocol::messages::streams_group_metadata_value::StreamsGroupMetadataValue;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use types::ApiError;
+use types::{ApiError, CollectMap};
 
 /// Handles a heartbeat whose member epoch is -1 (the member leaves) or -2 (a static member leaves temporarily).
 pub(super) fn handle_leave_heartbeat(
@@ -73,7 +73,7 @@ fn leave_temporarily(group: &mut StreamsGroup, step: &mut OperationContext<'_>, 
         .active
         .iter()
         .map(|task| (task.clone(), 0))
-        .collect();
+        .collect_map();
     let absent_member = Member {
         epoch: STATIC_LEAVE_EPOCH,
         tasks_pending_revocation: Tasks::default(),

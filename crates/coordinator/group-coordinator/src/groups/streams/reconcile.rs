@@ -15,7 +15,7 @@
 
 use super::tasks::{Task, TaskRole, Tasks};
 use super::{Member, MemberState, StreamsGroup};
-use types::{ApiError, ErrorCode};
+use types::{ApiError, CollectMap, ErrorCode};
 
 /// The input for one reconciliation step.
 pub(super) struct Reconciliation<'a> {
@@ -175,7 +175,7 @@ impl Member {
             .chain(&self.tasks_pending_revocation.active);
         self.task_epochs = tasks
             .map(|task| (task.clone(), since(task).copied().unwrap_or(epoch)))
-            .collect();
+            .collect_map();
     }
 }
 

@@ -159,7 +159,7 @@ impl ReplayableGroup for StreamsGroup {
                     .insert(key.member_id.to_string(), target);
             }
             Record::StreamsTargetMember(key, None) => {
-                drop(self.target_assignments.remove(&*key.member_id))
+                self.target_assignments.remove(&*key.member_id);
             }
             Record::StreamsCurrent(key, Some(value)) => {
                 self.members

@@ -4,6 +4,7 @@ use super::assignor::{MemberSpec, Subtopology, assign};
 use super::runtime_state::MemberSession;
 use super::{OperationContext, StreamsGroup, StreamsRuntimeState, Tasks, records};
 use std::collections::BTreeMap;
+use types::CollectMap;
 
 /// Returns whether `streams.assignment.interval.ms` has elapsed since the target assignment was computed. Always true
 /// if the target has no timestamp, which is the case after the group has been empty.
@@ -57,7 +58,7 @@ fn compute_target_tasks(
                 .iter()
                 .map(|tag| (&*tag.key, &*tag.value));
             tags.filter(|(name, _)| step.config.rack_tags.iter().any(|tag| tag == name))
-                .collect()
+                .collect_map()
         })
         .collect();
     let members = group

@@ -12,7 +12,7 @@ use protocol::messages::streams_group_topology_value::{
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use types::{ApiError, ErrorCode};
+use types::{ApiError, CollectMap, ErrorCode};
 
 /// Maximum number of tasks in a group. The limit bounds memory and CPU use: each task takes a few hundred bytes, and
 /// computing an assignment visits every task.
@@ -197,7 +197,7 @@ pub(super) fn configure_topology(
         internal: internal
             .iter()
             .map(|(name, (_, count))| ((*name).to_owned(), *count))
-            .collect(),
+            .collect_map(),
         problem: (!is_ready).then(|| {
             TopologyProblem::MissingInternalTopics(format!("Internal topics are missing: {text}"))
         }),
@@ -281,7 +281,7 @@ fn enforce_copartitioning<'a>(
                 .filter_map(|at| sub.source_topics.get(to_index(at)?));
             let sources: BTreeMap<&str, i32> = sources
                 .filter_map(|name| Some((&**name, *counts.get(&**name)?)))
-                .collect();
+                .collect_map();
             let repartitioned = group.repartition_source_topics.iter();
             let repartitioned: Vec<&TopicInfo<'_>> = repartitioned
                 .filter_map(|at| sub.repartition_source_topics.get(to_index(at)?))
