@@ -1,9 +1,13 @@
-//! Tests against s3s-fs, an in-process S3 server that verifies signatures and checksums. A proxy in front of it counts
-//! requests and injects failures.
+//! Tests against a fake S3 server. A proxy in front of it counts requests and injects failures.
+
+mod fake_server;
 
 use super::{block_on, build_segment, open_store_and_reader, upload};
 use crate::settings::{Backend, Secret};
 use crate::{CheckStep, RemoteStorageError, StoreSettings, Truststore};
+use bytes::Bytes;
+use fake_server::{ACCESS_KEY_ID, BUCKET, FakeS3, MIN_PART_BYTES, SECRET};
+use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -11,18 +15,10 @@ use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use network::{TlsServer, TlsSettings};
 use parking_lot::Mutex;
-use s3s::auth::SimpleAuth;
-use s3s::service::{S3Service, S3ServiceBuilder};
-use s3s::{Body, HttpError};
 use std::sync::Arc;
 use test_util::TempDir;
 use tokio::net::TcpListener;
 use types::Offset;
-
-const BUCKET: &str = "tiers";
-const SECRET: &str = "the secret of the test";
-/// The minimum size that S3 accepts for any part except the last.
-const UPLOAD_PART_BYTES: u64 = 5 << 20;
 
 /// The proxy's action for a request.
 enum ProxyAction {
@@ -45,7 +41,7 @@ enum ProxyAction {
 type S3FaultRule = fn(usize, &str) -> ProxyAction;
 
 struct FaultyS3Service {
-    server: S3Service,
+    server: Mutex<FakeS3>,
     rule: S3FaultRule,
     /// Method and URI of every request so far.
     requests: Mutex<Vec<(Method, String)>>,
@@ -54,26 +50,18 @@ struct FaultyS3Service {
 impl FaultyS3Service {
     /// Starts a server with an empty bucket. Returns the proxy and the settings of a store that signs requests with
     /// `secret`.
-    async fn open(
-        dir: &TempDir,
-        rule: S3FaultRule,
-        secret: &str,
-    ) -> (Arc<FaultyS3Service>, StoreSettings) {
-        FaultyS3Service::open_with_tls(dir, rule, secret, None).await
+    async fn open(rule: S3FaultRule, secret: &str) -> (Arc<FaultyS3Service>, StoreSettings) {
+        FaultyS3Service::open_with_tls(rule, secret, None).await
     }
 
     async fn open_with_tls(
-        dir: &TempDir,
         rule: S3FaultRule,
         secret: &str,
         tls: Option<Arc<TlsServer>>,
     ) -> (Arc<FaultyS3Service>, StoreSettings) {
         let scheme = if tls.is_some() { "https" } else { "http" };
-        std::fs::create_dir(dir.join(BUCKET)).unwrap();
-        let mut server = S3ServiceBuilder::new(s3s_fs::FileSystem::new(&**dir).unwrap());
-        server.set_auth(SimpleAuth::from_single("id", SECRET));
         let gate = Arc::new(FaultyS3Service {
-            server: server.build(),
+            server: Mutex::default(),
             rule,
             requests: Mutex::default(),
         });
@@ -84,7 +72,7 @@ impl FaultyS3Service {
             endpoint: Some(format!("{scheme}://{}", listener.local_addr().unwrap())),
             // An IP address implies path-style access.
             path_style: false,
-            key: Some(("id".to_owned(), Secret(secret.to_owned()))),
+            key: Some((ACCESS_KEY_ID.to_owned(), Secret(secret.to_owned()))),
             token: None,
             checksums: false,
         };
@@ -93,7 +81,7 @@ impl FaultyS3Service {
             gate,
             StoreSettings {
                 backend,
-                upload_part_bytes: UPLOAD_PART_BYTES,
+                upload_part_bytes: MIN_PART_BYTES as u64,
                 ..StoreSettings::for_dir("")
             },
         )
@@ -120,67 +108,54 @@ impl FaultyS3Service {
     async fn handle_request(
         self: Arc<Self>,
         request: Request<Incoming>,
-    ) -> Result<Response<Body>, HttpError> {
-        let action = {
-            let mut seen = self.requests.lock();
-            seen.push((request.method().clone(), request.uri().to_string()));
-            (self.rule)(seen.len(), request.uri().query().unwrap_or_default())
-        };
-        let request = request.map(Body::from);
-        let status = match action {
-            ProxyAction::Forward => return self.server.call(request).await,
-            ProxyAction::Reject(status) => {
-                // Read the whole request body before responding. Otherwise the connection would close in the middle of
-                // the upload, which is a different fault from the one being injected.
-                request
-                    .into_body()
-                    .store_all_limited(usize::MAX)
-                    .await
-                    .unwrap();
-                status
+    ) -> hyper::Result<Response<Full<Bytes>>> {
+        // Read the whole body even if the request is rejected. Otherwise the connection would close in the middle of
+        // an upload, which is a different fault from the one being injected.
+        let (head, body) = request.into_parts();
+        let body = body.collect().await?.to_bytes();
+        let request = Request::from_parts(head, body);
+
+        let mut requests = self.requests.lock();
+        requests.push((request.method().clone(), request.uri().to_string()));
+        let action = (self.rule)(requests.len(), request.uri().query().unwrap_or_default());
+
+        Ok(self.apply(action, &request).map(Full::new))
+    }
+
+    fn apply(&self, action: ProxyAction, request: &Request<Bytes>) -> Response<Bytes> {
+        let forward = || self.server.lock().handle(request);
+        let reject = |status| fake_server::response(status, Bytes::new());
+        let is_bulk_deletion = request.uri().query() == Some("delete");
+        let has_checksum = request.headers().contains_key("x-amz-checksum-algorithm");
+
+        match action {
+            ProxyAction::Forward => forward(),
+            ProxyAction::Reject(status) => reject(status),
+            ProxyAction::DropResponse => {
+                forward();
+                reject(StatusCode::INTERNAL_SERVER_ERROR)
             }
-            ProxyAction::DropResponse => self
-                .server
-                .call(request)
-                .await
-                .map(|_| StatusCode::INTERNAL_SERVER_ERROR)?,
-            ProxyAction::Deviate if request.uri().query() == Some("delete") => {
-                StatusCode::NOT_IMPLEMENTED
-            }
-            ProxyAction::Deviate if request.headers().contains_key("x-amz-checksum-algorithm") => {
-                StatusCode::BAD_REQUEST
-            }
-            ProxyAction::Deviate | ProxyAction::ZeroRange => {
-                let mut response = self.server.call(request).await?;
-                if response.status() == StatusCode::PARTIAL_CONTENT
-                    && matches!(action, ProxyAction::Deviate)
-                {
+            ProxyAction::Deviate if is_bulk_deletion => reject(StatusCode::NOT_IMPLEMENTED),
+            ProxyAction::Deviate if has_checksum => reject(StatusCode::BAD_REQUEST),
+            ProxyAction::Deviate => {
+                let mut response = forward();
+                if response.status() == StatusCode::PARTIAL_CONTENT {
                     *response.status_mut() = StatusCode::OK;
-                } else if response.status() == StatusCode::PARTIAL_CONTENT {
-                    let len = response
-                        .body_mut()
-                        .store_all_limited(usize::MAX)
-                        .await
-                        .unwrap()
-                        .len();
-                    *response.body_mut() = Body::from(vec![0_u8; len]);
                 }
-                return Ok(response);
+                response
+            }
+            ProxyAction::ZeroRange => {
+                let mut response = forward();
+                if response.status() == StatusCode::PARTIAL_CONTENT {
+                    *response.body_mut() = Bytes::from(vec![0; response.body().len()]);
+                }
+                response
             }
             ProxyAction::NoSuchBucket => {
-                let body = Body::from(
-                    "<Error><Code>NoSuchBucket</Code><Token>hush</Token></Error>".to_owned(),
-                );
-                return Ok(Response::builder()
-                    .status(StatusCode::NOT_FOUND)
-                    .body(body)
-                    .unwrap());
+                let body = "<Error><Code>NoSuchBucket</Code><Token>hush</Token></Error>";
+                fake_server::response(StatusCode::NOT_FOUND, body)
             }
-        };
-        Ok(Response::builder()
-            .status(status)
-            .body(Body::empty())
-            .unwrap())
+        }
     }
 
     fn count_requests(&self, method: &Method, part: &str) -> usize {
@@ -201,8 +176,7 @@ fn multipart_upload_round_trips_despite_s3_failures() {
         _ => ProxyAction::Forward,
     };
     block_on(async {
-        let dir = TempDir::new("s3-failing");
-        let (gate, settings) = FaultyS3Service::open(&dir, rule, SECRET).await;
+        let (gate, settings) = FaultyS3Service::open(rule, SECRET).await;
         let (store, reader) = open_store_and_reader(StoreSettings {
             chunk_bytes: 1 << 20,
             ..settings
@@ -231,8 +205,7 @@ fn failed_multipart_upload_is_aborted_and_leaves_no_segment() {
         false => ProxyAction::Forward,
     };
     block_on(async {
-        let dir = TempDir::new("s3-half");
-        let (gate, settings) = FaultyS3Service::open(&dir, rule, SECRET).await;
+        let (gate, settings) = FaultyS3Service::open(rule, SECRET).await;
         let (store, reader) = open_store_and_reader(StoreSettings {
             chunk_bytes: 1 << 20,
             ..settings
@@ -262,9 +235,8 @@ fn failed_multipart_upload_is_aborted_and_leaves_no_segment() {
 #[test]
 fn upload_with_wrong_s3_secret_fails_without_leaking_the_secret() {
     block_on(async {
-        let dir = TempDir::new("s3-secret");
         let (store, _) = open_store_and_reader(
-            FaultyS3Service::open(&dir, |_, _| ProxyAction::Forward, "another secret")
+            FaultyS3Service::open(|_, _| ProxyAction::Forward, "another secret")
                 .await
                 .1,
         );
@@ -285,9 +257,7 @@ fn interleaved_partitions_fetch_each_chunk_about_once() {
     // Keep the proportions of the default settings: one fetch reads a quarter of a chunk and returns many batches.
     const CHUNK_BYTES: usize = 20_000;
     block_on(async {
-        let dir = TempDir::new("s3-turns");
-        let (gate, settings) =
-            FaultyS3Service::open(&dir, |_, _| ProxyAction::Forward, SECRET).await;
+        let (gate, settings) = FaultyS3Service::open(|_, _| ProxyAction::Forward, SECRET).await;
         let (chunk_bytes, cache_bytes) = (CHUNK_BYTES as u64, 12 * CHUNK_BYTES);
         let (store, reader) = open_store_and_reader(StoreSettings {
             chunk_bytes,
@@ -330,9 +300,8 @@ fn interleaved_partitions_fetch_each_chunk_about_once() {
 #[test]
 fn store_that_deviates_from_s3_in_harmless_ways_is_usable() {
     block_on(async {
-        let dir = TempDir::new("s3-deviating");
         let (store, reader) = open_store_and_reader(
-            FaultyS3Service::open(&dir, |_, _| ProxyAction::Deviate, SECRET)
+            FaultyS3Service::open(|_, _| ProxyAction::Deviate, SECRET)
                 .await
                 .1,
         );
@@ -358,9 +327,8 @@ fn store_that_deviates_from_s3_in_harmless_ways_is_usable() {
 #[test]
 fn upload_fails_if_the_store_returns_other_data() {
     block_on(async {
-        let dir = TempDir::new("s3-zeros");
         let (store, _) = open_store_and_reader(
-            FaultyS3Service::open(&dir, |_, _| ProxyAction::ZeroRange, SECRET)
+            FaultyS3Service::open(|_, _| ProxyAction::ZeroRange, SECRET)
                 .await
                 .1,
         );
@@ -421,9 +389,7 @@ fn store_check_names_the_step_that_failed() {
     ];
     block_on(async {
         for (rule, step) in cases {
-            let dir = TempDir::new("s3-check");
-            let (store, _) =
-                open_store_and_reader(FaultyS3Service::open(&dir, rule, SECRET).await.1);
+            let (store, _) = open_store_and_reader(FaultyS3Service::open(rule, SECRET).await.1);
             assert_eq!(store.check("test", 1).await.unwrap_err().step, step);
         }
     });
@@ -432,9 +398,8 @@ fn store_check_names_the_step_that_failed() {
 #[test]
 fn deletion_from_a_missing_bucket_is_an_error() {
     block_on(async {
-        let dir = TempDir::new("s3-no-bucket");
         let (store, _) = open_store_and_reader(
-            FaultyS3Service::open(&dir, |_, _| ProxyAction::NoSuchBucket, SECRET)
+            FaultyS3Service::open(|_, _| ProxyAction::NoSuchBucket, SECRET)
                 .await
                 .1,
         );
@@ -453,9 +418,7 @@ fn deletion_from_a_missing_bucket_is_an_error() {
 #[test]
 fn listing_asks_the_store_for_the_key_prefix_only() {
     block_on(async {
-        let dir = TempDir::new("s3-prefix");
-        let (gate, settings) =
-            FaultyS3Service::open(&dir, |_, _| ProxyAction::Forward, SECRET).await;
+        let (gate, settings) = FaultyS3Service::open(|_, _| ProxyAction::Forward, SECRET).await;
         let (copied, file, indexes) = build_segment(0, 3, b"v");
         for prefix in ["ours-", "theirs-"] {
             let (store, _) = open_store_and_reader(StoreSettings {
@@ -486,7 +449,7 @@ fn store_with_a_private_certificate_is_usable_once_the_truststore_contains_it() 
         });
         let tls = Some(TlsServer::new(tls.unwrap()).unwrap());
         let (_, settings) =
-            FaultyS3Service::open_with_tls(&dir, |_, _| ProxyAction::Forward, SECRET, tls).await;
+            FaultyS3Service::open_with_tls(|_, _| ProxyAction::Forward, SECRET, tls).await;
         let (file, other) = (dir.join("ca.pem"), generate("other").cert.pem());
         std::fs::write(&file, &other).unwrap();
         let truststore = Truststore {
