@@ -51,12 +51,6 @@ pub use replication::Isolation;
 use waiters::EventWaiter;
 pub use waiters::{CommitGroup, WakeupSignal};
 
-#[cfg(debug_assertions)]
-thread_local! {
-    /// The number of partition locks this thread has taken. A request should take only a few.
-    pub static LOCK_COUNT: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
-}
-
 /// A partition that this node has a replica of.
 pub struct Partition {
     /// The topic and partition.
@@ -418,8 +412,8 @@ impl Partition {
     }
 
     fn lock(&self) -> MutexGuard<'_, LockedPartitionState> {
-        #[cfg(debug_assertions)]
-        LOCK_COUNT.set(LOCK_COUNT.get() + 1);
+        #[cfg(any(test, feature = "test-support"))]
+        testing::count_lock();
         self.state.lock()
     }
 

@@ -17,10 +17,3 @@ pub use node::{
 pub use node_context::PeerConnections;
 pub use partition::partition::ReplicaDamage;
 pub use partition::{DisabledSafetyChecks, ParallelRunner, PartitionView};
-
-/// Returns the number of partition locks the calling thread has taken. Counted only in debug builds, for tests.
-#[cfg(debug_assertions)]
-#[must_use]
-pub fn partition_lock_count() -> u64 {
-    partition::partition::LOCK_COUNT.get()
-}

@@ -406,15 +406,14 @@ async fn five_small_pipelined_batches_share_one_disk_write() {
 
 /// Limits how often an `acks=all` produce takes the partition lock, because the event loop and the disk sync thread
 /// contend for that lock.
-#[cfg(debug_assertions)]
 #[tokio::test]
 async fn durable_produce_takes_the_partition_lock_four_times() {
     let mut bench = HotPathFixture::start("hot-path-locks", "fsync");
     let frame = produce(-1, 9);
     drop(bench.process_frame(&frame));
-    let before = thalweg_server::partition_lock_count();
+    let before = partition::partition::testing::lock_count();
     drop(bench.process_frame(&frame));
-    assert_eq!(thalweg_server::partition_lock_count() - before, 4);
+    assert_eq!(partition::partition::testing::lock_count() - before, 4);
 }
 
 /// A timestamp lookup may decompress gigabytes, and a request may name a thousand partitions. The request therefore

@@ -6,11 +6,25 @@ use log_dirs::{Committer, DiskSpaceBudget};
 use partition_log::{FaultyMemDisk, Log, LogOptions, commit_pending_syncs};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use replication::{LeaderAndIsr, Replica};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use telemetry::ReplicaMetrics;
 use types::{LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp, TopicPartition};
+
+thread_local! {
+    static LOCK_COUNT: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Returns the number of partition locks that the calling thread has taken.
+pub fn lock_count() -> u64 {
+    LOCK_COUNT.get()
+}
+
+pub(super) fn count_lock() {
+    LOCK_COUNT.set(LOCK_COUNT.get() + 1);
+}
 
 /// Creates a partition of topic `t` that this node leads, on an in-memory disk.
 pub fn new_leader_partition(

@@ -257,7 +257,7 @@ fn only_adds_error_message(theirs: &str, ours: &str) -> bool {
 }
 
 /// Supported APIs for which Kafka's responses have not been recorded yet. AlterReplicaLogDirs is tested in
-/// `tests/recovery/log_dir_moves.rs` instead, with two log directories.
+/// `tests/integration/recovery/log_dir_moves.rs` instead, with two log directories.
 const UNRECORDED_APIS: [protocol::ApiKey; 1] = [protocol::ApiKey::AlterReplicaLogDirs];
 
 #[test]

@@ -10,7 +10,7 @@
 //! In the result, `out` lists the output records and `internal` lists the records of internal topics in hex. Each
 //! record comes with the index of the input that caused it. `topology` holds the topology description.
 
-use crate::named_functions::{
+use super::named_functions::{
     NullableString, append_to_aggregate, join_values, mapper_by_name, parse_number,
     predicate_by_name, reducer_for_step, split_words, str_or_null_text,
 };

@@ -542,7 +542,7 @@ fn append(
         unverified_txn,
         schema_error,
     } = target;
-    debug_assert!(
+    assert!(
         unverified_txn.is_none(),
         "transactions should be verified before the append"
     );

@@ -403,7 +403,7 @@ impl Simulation {
             let (_, event) = self.queue.pop_first().unwrap();
             self.handle_event(event);
         } else if let Some((at, id)) = sync.filter(|sync| Some(sync.0) == next) {
-            debug_assert!(at <= self.now_ns);
+            assert!(at <= self.now_ns);
             self.complete_sync(id);
         } else if let Some((_, id)) = timer {
             self.step_node(id, RaftInput::Tick);

@@ -1,0 +1,496 @@
+//! Authentication between nodes and from clients.
+//!
+//! The tests use the localhost certificate in `crates/security/auth/testdata/stores`.
+
+use super::nodes::Cluster;
+use crate::cluster::{WAIT_TIMEOUT, consume_values, create_topic, produce};
+use auth::{Credentials, Mechanism, SaslClient, ScramHash, Secret};
+use client::{Admin, Client, ClientOptions, ConfigResource, PoolId, Producer, ProducerOptions};
+use network::{Channel, ChannelError, ChannelOptions, ClientSecurity};
+use protocol::frame;
+use protocol::messages::alter_user_scram_credentials_request::{
+    AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
+};
+use protocol::messages::metadata_request::MetadataRequest;
+use protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
+use protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use types::ErrorCode;
+
+pub(crate) const KEYSTORE_PATH: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../security/auth/testdata/stores/node.p12"
+);
+pub(crate) const TRUSTSTORE_PATH: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../security/auth/testdata/stores/trust.jks"
+);
+pub(crate) const PLAIN_JAAS_CONFIG: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"node\" \
+                     password=\"node-secret\" user_node=\"node-secret\" user_alice=\"alice-secret\";";
+
+/// SASL for clients and brokers, mutual TLS for controllers, and TLS on all listeners.
+pub(crate) const SASL_SSL_CONFIGS: &[(&str, &str)] = &[
+    (
+        "listener.security.protocol.map",
+        "PLAINTEXT:SASL_SSL,CONTROLLER:SSL",
+    ),
+    ("listener.name.controller.ssl.client.auth", "required"),
+    ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256"),
+    ("sasl.mechanism.inter.broker.protocol", "PLAIN"),
+    ("sasl.jaas.config", PLAIN_JAAS_CONFIG),
+    ("ssl.keystore.location", KEYSTORE_PATH),
+    ("ssl.keystore.password", "secret"),
+    ("ssl.truststore.location", TRUSTSTORE_PATH),
+    ("ssl.truststore.password", "secret"),
+];
+
+/// SASL without TLS, for tests that inspect the exchange step by step or need no key store.
+pub(crate) const SASL_PLAINTEXT_CONFIGS: &[(&str, &str)] = &[
+    (
+        "listener.security.protocol.map",
+        "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+    ),
+    ("sasl.enabled.mechanisms", "PLAIN"),
+    ("sasl.mechanism.inter.broker.protocol", "PLAIN"),
+    ("sasl.jaas.config", PLAIN_JAAS_CONFIG),
+    ("connections.max.reauth.ms", "3600000"),
+    ("connection.failed.authentication.delay.ms", "250"),
+];
+
+pub(crate) fn client_security(
+    protocol: &str,
+    mechanism: &str,
+    user: &str,
+    password: &str,
+) -> Arc<ClientSecurity> {
+    let value = |name: &str| {
+        Some(match name {
+            "security.protocol" => protocol.to_owned(),
+            "sasl.mechanism" => mechanism.to_owned(),
+            "sasl.jaas.config" => {
+                format!("Module required username=\"{user}\" password=\"{password}\";")
+            }
+            "ssl.truststore.location" => TRUSTSTORE_PATH.to_owned(),
+            _ => return None,
+        })
+    };
+    ClientSecurity::read(&value)
+        .expect("the security configs should be valid")
+        .expect("TLS or SASL should be enabled")
+}
+
+pub(crate) fn client_options(security: Arc<ClientSecurity>) -> ClientOptions {
+    let channel = ChannelOptions {
+        security: Some(security),
+        ..ChannelOptions::default()
+    };
+    ClientOptions {
+        channel,
+        ..ClientOptions::default()
+    }
+}
+
+async fn scram_user(client: &Client, name: &str, password: &str) {
+    let rounds = NonZeroU32::new(4096).expect("4096 is not zero");
+    let salted = ScramHash::Sha256.salted_password(password, b"salt", rounds);
+    let user = ScramCredentialUpsertion {
+        name: name.into(),
+        mechanism: 1,
+        iterations: 4096,
+        salt: b"salt"[..].into(),
+        salted_password: salted.into(),
+        ..ScramCredentialUpsertion::default()
+    };
+    let request = AlterUserScramCredentialsRequest {
+        upsertions: vec![user],
+        ..AlterUserScramCredentialsRequest::default()
+    };
+    let channel = client
+        .controller_channel()
+        .await
+        .expect("the client should connect to the controller");
+    let frame = client
+        .send(&channel, &request)
+        .await
+        .expect("the request should get a response");
+    assert_eq!(
+        frame.decode().expect("the response should decode").results[0].error_code,
+        0
+    );
+}
+
+#[tokio::test]
+async fn nodes_and_clients_authenticate_over_tls() {
+    let mut cluster = Cluster::start_with("login-tls", 3, 3, SASL_SSL_CONFIGS);
+    cluster.wait_ready().await;
+    let alice = client_options(client_security(
+        "SASL_SSL",
+        "PLAIN",
+        "alice",
+        "alice-secret",
+    ));
+    let bootstrap = cluster.bootstrap_servers();
+    let connect = Client::connect(&bootstrap, alice);
+    let client = tokio::time::timeout(WAIT_TIMEOUT, connect)
+        .await
+        .expect("the operation should not time out")
+        .expect("alice should authenticate");
+    create_topic(&client, "t", 1).await;
+    let producer = Producer::new(client.clone(), ProducerOptions::default())
+        .await
+        .expect("the producer should be created");
+    produce(&producer, "t", 0..10).await;
+    cluster.kill(1).await;
+    produce(&producer, "t", 10..20).await;
+    assert_eq!(
+        consume_values(&client, "t", 20).await,
+        (0..20).collect::<Vec<_>>()
+    );
+
+    // A user created through one node can authenticate on all nodes.
+    scram_user(&client, "bob", "bob-secret").await;
+    let bob = client_options(client_security(
+        "SASL_SSL",
+        "SCRAM-SHA-256",
+        "bob",
+        "bob-secret",
+    ));
+    let client = Client::connect(&cluster.bootstrap_servers(), bob)
+        .await
+        .expect("bob should authenticate");
+    for node in [2, 3] {
+        super::nodes::wait_until("bob can authenticate on the node", async || {
+            client.channel(PoolId::SHARED, node).await.is_ok()
+        })
+        .await;
+    }
+    // DescribeConfigs never returns the value of a sensitive config (attack S45 in `docs/internals/attacks.md`).
+    let described = Admin::new(client)
+        .describe_configs(&ConfigResource::Broker(Some(2)))
+        .await;
+    let described = described.expect("DescribeConfigs should succeed");
+    let password = described
+        .iter()
+        .find(|entry| entry.name == "ssl.keystore.password");
+    assert_eq!(password.expect("the config should be listed").value, None);
+}
+
+/// Starts a node that requires SASL, and opens an unauthenticated connection to it.
+async fn connect_unauthenticated(name: &str) -> (Cluster, Channel) {
+    let cluster = Cluster::start_with(name, 1, 1, SASL_PLAINTEXT_CONFIGS);
+    cluster.wait_ready().await;
+    let channel = Channel::connect(&cluster.bootstrap_servers(), ChannelOptions::default()).await;
+    (
+        cluster,
+        channel.expect("ApiVersions should not require authentication"),
+    )
+}
+
+pub(crate) async fn handshake(channel: &Channel, mechanism: &str) -> ErrorCode {
+    let request = SaslHandshakeRequest {
+        mechanism: mechanism.into(),
+    };
+    let frame = channel
+        .send(&request, 1)
+        .await
+        .expect("the request should get a response");
+    ErrorCode::from_code(
+        frame
+            .decode()
+            .expect("the response should decode")
+            .error_code,
+    )
+    .expect("the error code should be known")
+}
+
+/// Sends SaslAuthenticate and returns the error code, error message and session lifetime.
+async fn authenticate(channel: &Channel, message: &[u8]) -> (ErrorCode, Option<String>, i64) {
+    let request = SaslAuthenticateRequest {
+        auth_bytes: message.into(),
+        ..SaslAuthenticateRequest::default()
+    };
+    let frame = channel
+        .send(&request, 2)
+        .await
+        .expect("the request should get a response");
+    let response = frame.decode().expect("the response should decode");
+    let code = ErrorCode::from_code(response.error_code).expect("the error code should be known");
+    (
+        code,
+        response.error_message.map(|text| text.into_owned()),
+        response.session_lifetime_ms,
+    )
+}
+
+async fn send_metadata_request(channel: &Channel) -> Result<(), ChannelError> {
+    channel.send(&MetadataRequest::default(), 9).await.map(drop)
+}
+
+const ALICE_PLAIN_TOKEN: &[u8] = b"\0alice\0alice-secret";
+
+/// A client gets no information until it has authenticated with an enabled mechanism.
+/// Covers attacks S11, S33 of `docs/internals/attacks.md`.
+#[tokio::test]
+async fn unauthenticated_client_gets_no_data() {
+    let (cluster, channel) = connect_unauthenticated("login-stranger").await;
+    assert!(matches!(
+        send_metadata_request(&channel).await,
+        Err(ChannelError::Closed { .. })
+    ));
+    let connect = async || {
+        Channel::connect(&cluster.bootstrap_servers(), ChannelOptions::default())
+            .await
+            .expect("the connection should open")
+    };
+    let channel = connect().await;
+    assert_eq!(
+        handshake(&channel, "SCRAM-SHA-512").await,
+        ErrorCode::UnsupportedSaslMechanism
+    );
+    assert!(send_metadata_request(&channel).await.is_err());
+    // Neither a handshake alone nor SaslAuthenticate without a handshake authenticates the client.
+    let channel = connect().await;
+    assert_eq!(handshake(&channel, "PLAIN").await, ErrorCode::None);
+    assert!(send_metadata_request(&channel).await.is_err());
+    let channel = connect().await;
+    assert_eq!(
+        authenticate(&channel, ALICE_PLAIN_TOKEN).await.0,
+        ErrorCode::IllegalSaslState
+    );
+    assert!(send_metadata_request(&channel).await.is_err());
+    // Before authentication, frames are limited to the size that a SASL exchange needs (attack S01 in
+    // `docs/internals/attacks.md`).
+    let mut stream = TcpStream::connect(cluster.bootstrap_servers())
+        .await
+        .expect("the node should accept connections");
+    stream.write_i32(600_000).await.expect("writes");
+    assert_eq!(stream.read(&mut [0; 1]).await.unwrap_or(0), 0);
+}
+
+/// A wrong password and an unknown user get the same delayed response (KIP-306).
+/// Covers attack S26 of `docs/internals/attacks.md`.
+#[tokio::test]
+async fn wrong_password_and_unknown_user_get_the_same_delayed_error() {
+    let (cluster, _) = connect_unauthenticated("login-guesses").await;
+    for guess in [&b"\0alice\0wrong"[..], b"\0carol\0alice-secret"] {
+        let channel = Channel::connect(&cluster.bootstrap_servers(), ChannelOptions::default())
+            .await
+            .expect("the connection should open");
+        assert_eq!(handshake(&channel, "PLAIN").await, ErrorCode::None);
+        let started = tokio::time::Instant::now();
+        let (code, text, _) = authenticate(&channel, guess).await;
+        assert!(
+            started.elapsed() >= Duration::from_millis(250),
+            "the response should take at least the configured delay"
+        );
+        assert_eq!(code, ErrorCode::SaslAuthenticationFailed);
+        assert_eq!(
+            text.as_deref(),
+            Some("Authentication failed: Invalid username or password")
+        );
+        assert!(
+            send_metadata_request(&channel).await.is_err(),
+            "the connection should be closed"
+        );
+    }
+}
+
+/// A connection may re-authenticate (KIP-368), but not as a different principal.
+/// Covers attack S32 of `docs/internals/attacks.md`.
+#[tokio::test]
+async fn reauthentication_cannot_change_principal() {
+    let (_cluster, channel) = connect_unauthenticated("login-again").await;
+    for _ in 0..2 {
+        assert_eq!(handshake(&channel, "PLAIN").await, ErrorCode::None);
+        let (code, _, lifetime_ms) = authenticate(&channel, ALICE_PLAIN_TOKEN).await;
+        assert_eq!((code, lifetime_ms), (ErrorCode::None, 3_600_000));
+        send_metadata_request(&channel)
+            .await
+            .expect("the authenticated client should be served");
+    }
+    assert_eq!(
+        authenticate(&channel, ALICE_PLAIN_TOKEN).await.0,
+        ErrorCode::IllegalSaslState
+    );
+    assert_eq!(handshake(&channel, "PLAIN").await, ErrorCode::None);
+    let (code, text, _) = authenticate(&channel, b"\0node\0node-secret").await;
+    assert_eq!(code, ErrorCode::SaslAuthenticationFailed);
+    assert!(text.is_some_and(|text| text.contains("Cannot change principals")));
+    assert!(send_metadata_request(&channel).await.is_err());
+}
+
+/// Kafka 4.4.0 rejects a re-authentication within one second of the previous one (ILLEGAL_SASL_STATE). Thalweg accepts
+/// it, because kafkajs re-authenticates before every request when the session lifetime is shorter than 10 s.
+#[tokio::test]
+async fn rapid_reauthentication_is_accepted_unlike_in_kafka_4_4_0() {
+    let (_cluster, channel) = connect_unauthenticated("login-early").await;
+    for _ in 0..5 {
+        assert_eq!(handshake(&channel, "PLAIN").await, ErrorCode::None);
+        assert_eq!(
+            authenticate(&channel, ALICE_PLAIN_TOKEN).await.0,
+            ErrorCode::None
+        );
+        send_metadata_request(&channel)
+            .await
+            .expect("the authenticated client should be served");
+    }
+}
+
+/// Authenticates a connection with SCRAM. Returns the session lifetime or the error.
+pub(crate) async fn scram_login(
+    channel: &Channel,
+    credentials: &Credentials,
+) -> Result<i64, ErrorCode> {
+    assert_eq!(handshake(channel, "SCRAM-SHA-256").await, ErrorCode::None);
+    let mut login = SaslClient::new(Mechanism::Scram(ScramHash::Sha256), credentials, "n0nce")
+        .expect("the SCRAM exchange should start");
+    let mut auth_bytes = login.first_message();
+    loop {
+        let request = SaslAuthenticateRequest {
+            auth_bytes: auth_bytes.into(),
+            ..SaslAuthenticateRequest::default()
+        };
+        let frame = channel
+            .send(&request, 2)
+            .await
+            .expect("the request should get a response");
+        let response = frame.decode().expect("the response should decode");
+        if response.error_code != 0 {
+            return Err(
+                ErrorCode::from_code(response.error_code).expect("the error code should be known")
+            );
+        }
+        match login
+            .respond(&response.auth_bytes)
+            .expect("the server's SCRAM message should be valid")
+        {
+            Some(next) => auth_bytes = next,
+            None => return Ok(response.session_lifetime_ms),
+        }
+    }
+}
+
+/// As in Kafka 4.4.0, a deleted SCRAM user's connections stay open until they must re-authenticate.
+#[tokio::test]
+async fn deleted_scram_user_stays_connected_until_reauthentication() {
+    let cluster = Cluster::start_with(
+        "login-deleted",
+        1,
+        1,
+        &[
+            SASL_PLAINTEXT_CONFIGS,
+            &[("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256")],
+        ]
+        .concat(),
+    );
+    cluster.wait_ready().await;
+    let admin = client_options(client_security(
+        "SASL_PLAINTEXT",
+        "PLAIN",
+        "alice",
+        "alice-secret",
+    ));
+    let admin = Client::connect(&cluster.bootstrap_servers(), admin)
+        .await
+        .expect("alice should authenticate");
+    scram_user(&admin, "bob", "bob-secret").await;
+    let bob = Credentials::Password {
+        user: "bob".into(),
+        password: Secret::new("bob-secret"),
+        is_token: false,
+    };
+    let channel = Channel::connect(&cluster.bootstrap_servers(), ChannelOptions::default())
+        .await
+        .expect("the connection should open");
+    assert_eq!(scram_login(&channel, &bob).await, Ok(3_600_000));
+    let deletion = ScramCredentialDeletion {
+        name: "bob".into(),
+        mechanism: 1,
+        ..ScramCredentialDeletion::default()
+    };
+    let request = AlterUserScramCredentialsRequest {
+        deletions: vec![deletion],
+        ..Default::default()
+    };
+    let controller = admin
+        .controller_channel()
+        .await
+        .expect("the client should connect to the controller");
+    let frame = admin
+        .send(&controller, &request)
+        .await
+        .expect("the request should get a response");
+    assert_eq!(
+        frame.decode().expect("the response should decode").results[0].error_code,
+        0
+    );
+    send_metadata_request(&channel)
+        .await
+        .expect("the deleted user's connection should stay open");
+    assert_eq!(
+        scram_login(&channel, &bob).await,
+        Err(ErrorCode::SaslAuthenticationFailed)
+    );
+    assert!(
+        send_metadata_request(&channel).await.is_err(),
+        "the connection should be closed"
+    );
+}
+
+/// After SaslHandshake v0, SASL tokens are sent as bare size-prefixed frames, as clients did before Kafka 1.0.
+#[tokio::test]
+async fn sasl_handshake_v0_uses_raw_tokens() {
+    let (cluster, _) = connect_unauthenticated("login-bare").await;
+    let mut stream = TcpStream::connect(cluster.bootstrap_servers())
+        .await
+        .expect("the node should accept connections");
+    let request = SaslHandshakeRequest {
+        mechanism: "PLAIN".into(),
+    };
+    let handshake = frame::encode_request(protocol::ApiKey::SaslHandshake, 0, 1, None, &request);
+    stream
+        .write_all(&handshake.expect("the request should encode"))
+        .await
+        .expect("writes");
+    let size = stream.read_i32().await.expect("a response should arrive");
+    let mut response = vec![0; usize::try_from(size).expect("the size should not be negative")];
+    stream
+        .read_exact(&mut response)
+        .await
+        .expect("the whole response should arrive");
+    assert_eq!(response[4..6], [0, 0], "the handshake should succeed");
+    stream
+        .write_i32(i32::try_from(ALICE_PLAIN_TOKEN.len()).expect("short"))
+        .await
+        .expect("writes");
+    stream.write_all(ALICE_PLAIN_TOKEN).await.expect("writes");
+    assert_eq!(
+        stream
+            .read_i32()
+            .await
+            .expect("an empty SASL token should arrive"),
+        0
+    );
+    let request = frame::encode_request(
+        protocol::ApiKey::Metadata,
+        9,
+        2,
+        None,
+        &MetadataRequest::default(),
+    );
+    stream
+        .write_all(&request.expect("the request should encode"))
+        .await
+        .expect("writes");
+    assert!(
+        stream
+            .read_i32()
+            .await
+            .expect("the authenticated client should be served")
+            > 0
+    );
+}

@@ -1,0 +1,116 @@
+//! Tests that a health check and the metrics report why a follower is out of sync.
+
+use super::nodes::{Cluster, wait_until};
+use super::peer_interception::{FetchDropFilter, start_intercepted};
+use crate::cluster::{connect_client, produce, set_config};
+use client::{
+    Admin, ConfigResource, HealthProblem, NewTopic, Producer, ProducerOptions, ProducerRecord,
+};
+
+/// Waits until a health check reports a problem of `subject` whose reason ends with `reason`.
+pub(super) async fn await_problem(admin: &Admin, subject: &str, reason: &str) -> HealthProblem {
+    let mut found = None;
+    wait_until(reason, async || {
+        let problems = admin
+            .check_health()
+            .await
+            .map(|health| health.problems)
+            .unwrap_or_default();
+        found = problems
+            .into_iter()
+            .find(|problem| problem.subject == subject && problem.reason.ends_with(reason));
+        found.is_some()
+    })
+    .await;
+    found.expect("the wait should end with a problem")
+}
+
+#[tokio::test]
+async fn health_reports_the_followers_own_view() {
+    let configs = [
+        ("replica.lag.time.max.ms", "1000"),
+        ("thalweg.metrics.listen", "127.0.0.1:0"),
+    ];
+    let mut cluster = Cluster::start_with("health", 3, 1, &configs);
+    cluster.wait_ready().await;
+    cluster.stop(3).await;
+    let network = start_intercepted(&mut cluster, 3);
+    cluster.wait_ready().await;
+    let client = connect_client(&cluster).await;
+    let admin = Admin::new(client.clone());
+    let topic = NewTopic {
+        name: "t".to_owned(),
+        assignments: [(0, vec![1, 2, 3])].into(),
+        ..NewTopic::default()
+    };
+    admin.create_topic(&topic, false).await.unwrap();
+    let producer = Producer::new(client.clone(), ProducerOptions::default())
+        .await
+        .unwrap();
+
+    network.set_drop_filter(FetchDropFilter::Containing(b"unreachable".to_vec()));
+    let record = ProducerRecord {
+        partition: Some(0),
+        value: Some(b"unreachable"),
+        ..ProducerRecord::default()
+    };
+    producer
+        .send("t", &record)
+        .await
+        .unwrap()
+        .wait()
+        .await
+        .unwrap();
+    let problem = await_problem(&admin, "t-0", "broker 3 cannot reach leader 1").await;
+    assert!(
+        problem
+            .detail
+            .is_some_and(|detail| detail.ends_with("timed out"))
+    );
+    let metrics = cluster.scrape_all_metrics().await;
+    assert!(
+        metrics.contains("thalweg_stalled_replicas{cause=\"leader_unreachable\"} 1"),
+        "{metrics}"
+    );
+    assert!(
+        metrics.contains("thalweg_build_info{version=")
+            && metrics.contains("thalweg_log_dir_free_bytes{path=")
+    );
+
+    let (leader, rate) = (
+        ConfigResource::Broker(Some(1)),
+        "leader.replication.throttled.rate",
+    );
+    set_config(&client, &leader, rate, Some("1")).await.unwrap();
+    let topic = ConfigResource::Topic("t".to_owned());
+    set_config(
+        &client,
+        &topic,
+        "leader.replication.throttled.replicas",
+        Some("*"),
+    )
+    .await
+    .unwrap();
+    produce(&producer, "t", 0..5).await;
+    let problem = await_problem(&admin, "t-0", "broker 3 is catching up under a throttle").await;
+    assert_eq!(
+        problem.detail.as_deref(),
+        Some("leader.replication.throttled.rate is 1 on broker 1")
+    );
+
+    network.set_drop_filter(FetchDropFilter::Nothing);
+    set_config(&client, &leader, rate, None).await.unwrap();
+    wait_until("a healthy cluster", async || {
+        admin
+            .check_health()
+            .await
+            .is_ok_and(|health| health.problems.is_empty())
+    })
+    .await;
+    assert!(
+        !cluster
+            .scrape_all_metrics()
+            .await
+            .contains("\"leader_unreachable\"} 1")
+    );
+}

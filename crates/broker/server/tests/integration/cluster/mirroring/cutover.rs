@@ -1,0 +1,447 @@
+//! Promotion, failover and failback.
+
+use super::{FIRST_SEGMENT, Site, mirrored_pair};
+use crate::cluster::nodes::wait_until;
+use crate::cluster::tiered_storage::{create_tiered_topic, produce_range, tiered_storage_configs};
+use crate::cluster::transactions::{transactional_producer, write_in_transaction};
+use crate::cluster::{produce, read_partition_values};
+use client::{Isolation, MirrorChange, NewTopic, ProducerRecord};
+use protocol::mirror::CutoverKind;
+use std::collections::BTreeMap;
+use std::path::Path;
+use test_util::TempDir;
+
+const THROTTLE: &str = "mirror.replication.throttled.rate";
+
+#[tokio::test]
+async fn promotion_waits_for_open_transactions_and_then_accepts_colliding_producer_ids() {
+    let (source, mut destination) = mirrored_pair("mirror-promote", 1).await;
+    let producer = transactional_producer(&source.client).await;
+    producer.begin_transaction().unwrap();
+    produce(&producer, "t", 10..12).await;
+    destination
+        .change(MirrorChange::Cutover(CutoverKind::Promotion))
+        .await;
+    destination
+        .wait_for(|progress| progress.waiting_for == ["t-0 has an open transaction at the source"])
+        .await;
+    producer.commit().await.unwrap();
+    destination
+        .wait_for(|progress| progress.state == "promoted")
+        .await;
+    assert_eq!(
+        destination.cluster.read_bytes(1, FIRST_SEGMENT),
+        source.cluster.read_bytes(1, FIRST_SEGMENT)
+    );
+
+    // Both clusters assign producer IDs from 0.
+    assert_eq!(
+        destination.admin.describe_producers("t", 0).await.unwrap(),
+        []
+    );
+    destination.produce("t", 12..20).await;
+    destination.cluster.kill(1).await;
+    destination.cluster.start_node(1);
+    destination.assert_values("t", 0..20).await;
+    assert_eq!(
+        destination
+            .admin
+            .describe_producers("t", 0)
+            .await
+            .unwrap()
+            .len(),
+        1
+    );
+    destination
+        .wait_for(|progress| progress.state == "promoted" && progress.partitions().count() == 1)
+        .await;
+}
+
+/// Fails over after transactions 0 and 1 were mirrored to all three partitions, transaction 2 to only two of them, and
+/// transaction 3 has started. Returns the committed values of each partition, and the offset of their group.
+async fn fail_over_during_transactions(name: &str, kind: CutoverKind) -> (Vec<Vec<u32>>, i64) {
+    let (mut source, mut destination) = (
+        Site::source(name, 1, &[]).await,
+        Site::destination(name, 3, &[]).await,
+    );
+    source
+        .admin
+        .create_topic(
+            &NewTopic {
+                name: "t".to_owned(),
+                partitions: Some(3),
+                ..NewTopic::default()
+            },
+            false,
+        )
+        .await
+        .expect("the topic should be created");
+    let producer = transactional_producer(&source.client).await;
+    write_in_transaction(&producer, 0, true).await;
+    write_in_transaction(&producer, 1, true).await;
+    source.wait_for_commit("movers", 2).await;
+    destination.mirror_from(&source, &[]).await;
+    destination
+        .wait_for(|progress| {
+            progress.has_exact_group_offsets
+                && progress
+                    .partitions()
+                    .map(|(_, one)| one.rollback_offset)
+                    .eq([4; 3])
+        })
+        .await;
+
+    destination.wait_for_commit("movers", 2).await;
+    destination.pause().await;
+    let (last_segment, size) = (
+        FIRST_SEGMENT.replace("t-0", "t-2"),
+        source.cluster.log_bytes(1, "t-2"),
+    );
+    write_in_transaction(&producer, 2, true).await;
+    producer
+        .begin_transaction()
+        .expect("no transaction should be open");
+    produce(&producer, "t", 3..4).await;
+    source
+        .cluster
+        .corrupt_byte(1, &last_segment, size as usize + 65);
+    destination.change(MirrorChange::Resume).await;
+    destination
+        .wait_for(|progress| {
+            progress
+                .partitions()
+                .map(|(_, one)| one.mirrored_end_offset)
+                .eq([7, 6, 4])
+        })
+        .await;
+    assert_eq!(
+        destination.committed("movers").await.map(|one| one.offset),
+        Some(2),
+        "offsets follow the recovery point"
+    );
+
+    // The coordinator fails too, and its node returns only after the failover.
+    let coordinator = destination
+        .admin
+        .describe_topic(metadata::MIRROR_STATE_TOPIC)
+        .await
+        .expect("the topic should exist")
+        .partitions[0]
+        .leader;
+    source.cluster.kill(1).await;
+    destination.cluster.kill(coordinator).await;
+    let report = destination.cut_over(kind).await;
+    assert!(
+        report
+            .partitions()
+            .map(|(_, one)| one.source_end_offset)
+            .eq([7, 6, 6]),
+        "{report:?}"
+    );
+    let (producer, mut values) = (destination.producer().await, Vec::new());
+    for partition in 0..3 {
+        let record = ProducerRecord {
+            partition: Some(partition),
+            value: Some(b"100"),
+            ..ProducerRecord::default()
+        };
+        producer
+            .send("t", &record)
+            .await
+            .expect("the record should be buffered")
+            .wait()
+            .await
+            .expect("the record should be acknowledged");
+        values.push(
+            read_partition_values(
+                &destination.client,
+                Isolation::ReadCommitted,
+                "t",
+                partition,
+                1,
+            )
+            .await,
+        );
+    }
+    destination.cluster.start_node(coordinator);
+    destination.cluster.wait_in_sync("t", 3).await;
+    assert!(
+        (2..=3).all(|node| destination.cluster.read_bytes(node, FIRST_SEGMENT)
+            == destination.cluster.read_bytes(1, FIRST_SEGMENT))
+    );
+    (
+        values,
+        destination
+            .committed("movers")
+            .await
+            .expect("the group should have an offset")
+            .offset,
+    )
+}
+
+#[tokio::test]
+async fn failover_rolls_back_a_partly_mirrored_transaction_and_its_offsets() {
+    assert_eq!(
+        fail_over_during_transactions("mirror-atomic", CutoverKind::RecoveryPoint).await,
+        (vec![vec![0, 1, 100]; 3], 2)
+    );
+}
+
+#[tokio::test]
+async fn failover_that_keeps_all_records_exposes_the_partial_transaction() {
+    let expected = vec![vec![0, 1, 2, 100], vec![0, 1, 2, 100], vec![0, 1, 100]];
+    assert_eq!(
+        fail_over_during_transactions("mirror-keep-all", CutoverKind::KeepAll).await,
+        (expected, 3)
+    );
+}
+
+#[tokio::test]
+async fn failover_without_a_recovery_point_waits_for_a_decision() {
+    let (source, destination) = (
+        Site::source("mirror-no-point", 1, &[]).await,
+        Site::destination("mirror-no-point", 1, &[]).await,
+    );
+    source.create_with("t", 0..1).await;
+    let producer = transactional_producer(&source.client).await;
+    producer.begin_transaction().unwrap();
+    produce(&producer, "t", 1..2).await;
+    producer.commit().await.unwrap();
+    wait_until("the marker is written", async || {
+        source
+            .client
+            .offset_range("t", 0, Isolation::ReadCommitted)
+            .await
+            .unwrap()
+            .1
+            == 3
+    })
+    .await;
+    // With the throttle, the first of these records delays the second for minutes.
+    let (plain, large) = (source.producer().await, vec![b'0'; 900_000]);
+    for _ in 0..2 {
+        plain
+            .send(
+                "t",
+                &ProducerRecord {
+                    value: Some(&large),
+                    ..ProducerRecord::default()
+                },
+            )
+            .await
+            .unwrap()
+            .wait()
+            .await
+            .unwrap();
+    }
+    destination
+        .mirror_from(&source, &[(THROTTLE, "2000")])
+        .await;
+    destination
+        .wait_for_partition("t", |one| one.mirrored_end_offset == 4)
+        .await;
+
+    destination
+        .change(MirrorChange::Cutover(CutoverKind::RecoveryPoint))
+        .await;
+    destination
+        .wait_for(|progress| {
+            progress
+                .waiting_for
+                .iter()
+                .any(|reason| reason.contains("no recovery point"))
+        })
+        .await;
+    assert_eq!(
+        destination
+            .cut_over(CutoverKind::DiscardAll)
+            .await
+            .lag()
+            .records,
+        3
+    );
+    destination.produce("t", 100..101).await;
+    assert_eq!(
+        read_partition_values(&destination.client, Isolation::ReadCommitted, "t", 0, 2).await,
+        [0, 100]
+    );
+}
+
+#[tokio::test]
+async fn failback_copies_only_the_difference() {
+    let (mut first, second) = mirrored_pair("mirror-failback", 1).await;
+    second.cut_over(CutoverKind::RecoveryPoint).await;
+    first.produce("t", 10..12).await;
+    first.cluster.kill(1).await;
+    first.cluster.start_node(1);
+    first.produce("t", 12..30).await;
+    first.commit("g", 30).await;
+    second.produce("t", 100..105).await;
+    second.commit("g", 12).await;
+
+    second
+        .change(MirrorChange::Delete {
+            delete_topics: false,
+        })
+        .await;
+    second.mirror_from(&first, &[("failback", "true")]).await;
+    second.wait_for_problem("--discard-cutover").await;
+    first.mirror_from(&second, &[]).await;
+    first.wait_for_problem("--failback").await;
+    first
+        .change(MirrorChange::Delete {
+            delete_topics: false,
+        })
+        .await;
+    first.mirror_from(&second, &[("failback", "true")]).await;
+    first.wait_for_offset("t", 15).await;
+    first
+        .wait_for_partition("t", |one| {
+            one.last_incident.starts_with("removed offsets 10 to 29")
+        })
+        .await;
+    first.cut_over(CutoverKind::Promotion).await;
+    assert_eq!(first.committed("g").await.unwrap().offset, 12);
+
+    // The second cluster becomes the standby again.
+    first.produce("t", 200..203).await;
+    second
+        .change(MirrorChange::Delete {
+            delete_topics: false,
+        })
+        .await;
+    second.mirror_from(&first, &[("failback", "true")]).await;
+    second.wait_for_offset("t", 18).await;
+    second
+        .assert_values("t", (0..10).chain(100..105).chain(200..203))
+        .await;
+    assert_eq!(
+        first.cluster.read_bytes(1, FIRST_SEGMENT),
+        second.cluster.read_bytes(1, FIRST_SEGMENT)
+    );
+}
+
+#[tokio::test]
+async fn failback_replaces_a_log_that_has_deleted_all_common_records() {
+    let (mut first, second) = mirrored_pair("mirror-failback-deleted", 1).await;
+    second.cut_over(CutoverKind::RecoveryPoint).await;
+    first.produce("t", 10..20).await;
+    first.cluster.kill(1).await;
+    first.cluster.start_node(1);
+    // With this much data, the deletion removes the segment, and with it the common leader epoch.
+    let (producer, value) = (first.producer().await, vec![b'0'; 256 << 10]);
+    for _ in 20..30 {
+        let record = ProducerRecord {
+            value: Some(&value),
+            ..ProducerRecord::default()
+        };
+        producer
+            .send("t", &record)
+            .await
+            .unwrap()
+            .wait()
+            .await
+            .unwrap();
+    }
+    first.admin.delete_records("t", 0, 30).await.unwrap();
+    wait_until("the segment is deleted", async || {
+        !first.cluster.log_dir(1).join(FIRST_SEGMENT).exists()
+    })
+    .await;
+    second.produce("t", 100..105).await;
+
+    first.mirror_from(&second, &[("failback", "true")]).await;
+    first.wait_for_offset("t", 15).await;
+    first.assert_values("t", (0..10).chain(100..105)).await;
+}
+
+#[tokio::test]
+async fn followers_discard_a_drill_below_the_log_start_of_the_source() {
+    let (source, standby) = mirrored_pair("mirror-drill-deleted", 3).await;
+    standby.cut_over(CutoverKind::RecoveryPoint).await;
+    for value in 100..110 {
+        standby.produce("t", value..value + 1).await;
+    }
+    source.produce("t", 10..15).await;
+    source.admin.delete_records("t", 0, 15).await.unwrap();
+
+    standby
+        .change(MirrorChange::Delete {
+            delete_topics: false,
+        })
+        .await;
+    standby
+        .mirror_from(&source, &[("failback", "discard-cutover")])
+        .await;
+    standby.wait_for_offset("t", 15).await;
+    source.produce("t", 15..30).await;
+    standby.wait_for_offset("t", 30).await;
+    standby.assert_values("t", 15..30).await;
+}
+
+#[tokio::test]
+async fn tiered_topic_is_mirrored_into_tiered_storage() {
+    let stores = ["mirror-store-1", "mirror-store-2"]
+        .map(|name| TempDir::new_in(Path::new(env!("CARGO_TARGET_TMPDIR")), name));
+    let source = Site::source("mirror-tiered", 1, &tiered_storage_configs(&stores[0])).await;
+    let mut destination =
+        Site::destination("mirror-tiered", 1, &tiered_storage_configs(&stores[1])).await;
+    create_tiered_topic(&source.client, BTreeMap::from([(0, vec![1])]), &[]).await;
+    produce_range(&source.client, 0..3_000).await;
+    source.admin.delete_records("t", 0, 7).await.unwrap();
+    let is_offloaded = |site: &Site| site.cluster.log_bytes(1, "t-0") < 1_500_000;
+    wait_until("the source has offloaded", async || is_offloaded(&source)).await;
+
+    destination.mirror_from(&source, &[]).await;
+    destination.wait_for_offset("t", 3_000).await;
+    wait_until("the destination has offloaded", async || {
+        is_offloaded(&destination)
+    })
+    .await;
+    destination.cluster.kill(1).await;
+    destination.cluster.start_node(1);
+    produce_range(&source.client, 3_000..3_100).await;
+    destination.cut_over(CutoverKind::Promotion).await;
+    produce_range(&destination.client, 3_100..5_000).await;
+    wait_until("the new records are offloaded", async || {
+        is_offloaded(&destination)
+    })
+    .await;
+    destination.assert_values("t", 7..5_000).await;
+}
+
+#[tokio::test]
+async fn recovery_point_survives_a_new_topic_but_not_the_addition_of_an_old_one() {
+    let (source, destination) = (
+        Site::source("mirror-joins", 1, &[]).await,
+        Site::destination("mirror-joins", 1, &[]).await,
+    );
+    source.create_with("old", 0..3).await;
+    destination
+        .mirror_from(&source, &[("topics.exclude", "old"), (THROTTLE, "1")])
+        .await;
+    destination
+        .wait_for(|progress| progress.recovery_point_time >= 0)
+        .await;
+    destination.change(MirrorChange::Pause).await;
+    destination
+        .wait_for(|progress| progress.state == "paused")
+        .await;
+    source.create_with("new", 0..20).await;
+    destination.change(MirrorChange::Resume).await;
+    assert!(
+        destination
+            .wait_for(|progress| progress.topics.len() == 1)
+            .await
+            .recovery_point_time
+            >= 0
+    );
+    destination.set("topics.exclude", "").await;
+    assert_eq!(
+        destination
+            .wait_for(|progress| progress.topics.len() == 2)
+            .await
+            .recovery_point_time,
+        -1
+    );
+}

@@ -1,0 +1,8 @@
+//! The crate's integration tests, which share one executable to save build time.
+
+mod cache;
+mod oracle;
+mod partitions;
+mod processors;
+mod records;
+mod topologies;
