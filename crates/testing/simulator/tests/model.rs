@@ -90,6 +90,26 @@ fn duplicate_record_is_allowed_only_after_replica_discards_its_whole_log() {
     }
 }
 
+/// After a restart, a broker may reject the retry of a batch that it has already written. The model then expects the
+/// batch in the log, but retention may have deleted it.
+#[test]
+fn record_rejected_as_out_of_order_may_be_missing_only_after_records_were_deleted() {
+    const VALUE: u64 = 7;
+
+    let mut log = LogModel::new(false, false);
+    log.on_record_sent(VALUE, (1, 0), 0, true);
+    log.assume_written(&[VALUE]);
+
+    let still_in_log = log.check_full_read(0, &[(0, VALUE)]);
+    assert_eq!(still_in_log, Ok(()));
+
+    let deleted_by_retention = log.check_full_read(1, &[]);
+    assert_eq!(deleted_by_retention, Ok(()));
+
+    let never_written = log.check_full_read(0, &[]);
+    assert!(never_written.unwrap_err().contains("is not in the log"));
+}
+
 #[test]
 fn committed_records_with_conflicting_leader_epochs_are_detected() {
     let mut committed = CommittedRecords::default();

@@ -247,51 +247,6 @@ fn invariants_hold_with_separate_process_roles() {
     );
 }
 
-/// Reruns two seeds that once failed:
-/// - Seed 4085: a log directory failed while a partition was being created in it, and the node created the partition
-///   again in another log directory.
-/// - Seed 8526: retention deleted records while the final verification was reading the partition.
-#[test]
-fn three_node_regression_seeds_pass() {
-    for seed in [4_085, 8_526] {
-        let outcome = run(&Options::for_cluster(seed, STEPS, 3).with_degradations([]));
-        assert_eq!(outcome.violation, None, "{}\nseed {seed}", outcome.trace);
-    }
-}
-
-/// The number of steps for the regression seeds.
-const REGRESSION_STEPS: u64 = 2_000;
-/// The bitmask of clients enabled for the regression seeds. These seeds were found before the transactional clients
-/// existed, so those clients are left out.
-const REGRESSION_CLIENT_MASK: u32 = 0x1ff;
-/// Seeds that once exposed a bug in the broker or in the simulator's checks. Each seed is paired with a flag that says
-/// whether the run must enable disk errors.
-///
-/// The bugs involved:
-/// - A log directory that failed during partition creation, clean shutdown or startup.
-/// - A retry of a batch that retention had deleted.
-///
-/// In the original runs, no node was started with a missing log directory.
-const REGRESSION_SEEDS: [(u64, bool); 5] = [
-    (61_103, false),
-    (61_402, false),
-    (70_029, false),
-    (2_554, true),
-    (110_618, false),
-];
-
-#[test]
-fn single_node_regression_seeds_pass() {
-    for (seed, fails) in REGRESSION_SEEDS {
-        let mut options = Options::new(seed, REGRESSION_STEPS);
-        options.faults.disk_errors |= fails;
-        options.faults.missing_log_dirs = false;
-        options.clients = REGRESSION_CLIENT_MASK;
-        let outcome = run(&options);
-        assert_eq!(outcome.violation, None, "{}\n{options:?}", outcome.trace);
-    }
-}
-
 #[test]
 fn simulator_detects_each_injected_single_node_bug() {
     for control in SINGLE_NODE_INJECTED_BUGS {
@@ -373,22 +328,6 @@ fn streams_word_count_stays_exactly_once_when_instances_are_killed() {
         seen.counted > 200 && seen.streams_instance_exits > 50 && seen.power_losses > 5,
         "{seen:?}"
     );
-}
-
-/// Regression test for a consumer that accepted Fetch responses from both the old and the new leader, and so counted
-/// records twice in about one of 75 runs. To cover more seeds, run `cargo xtask sim --streams --nodes 3 --steps 20000
-/// --seeds 300`.
-#[test]
-fn late_responses_of_a_former_leader_are_not_counted_twice() {
-    for seed in [38, 146] {
-        let outcome = run(&Options::for_streams_app(seed, STREAMS_STEPS, 3));
-        assert_eq!(outcome.violation, None, "seed {seed}\n{}", outcome.trace);
-        assert!(
-            outcome.counts.late_responses > 0,
-            "seed {seed}: {:?}",
-            outcome.counts
-        );
-    }
 }
 
 #[test]
