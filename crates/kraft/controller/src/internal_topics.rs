@@ -85,6 +85,12 @@ const INTERNAL_TOPICS: [InternalTopic; 7] = [
     },
 ];
 
+/// Returns whether brokers or services store their state in the topic `name`.
+#[must_use]
+pub fn is_internal_topic(name: &str) -> bool {
+    InternalTopic::by_name(name).is_some()
+}
+
 impl InternalTopic {
     /// Returns the rules for a topic, or `None` if it is an ordinary one.
     pub(crate) fn by_name(name: &str) -> Option<&'static InternalTopic> {

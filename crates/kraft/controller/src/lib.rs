@@ -46,6 +46,7 @@ pub use dead_letters::{DLQ_TOPIC_CONFIG, DeadLetterAuthor};
 pub use directories::assign_replica_dirs;
 pub use elections::MAX_ELECTIONS_PER_PASS;
 pub use incarnation::{is_thalweg_incarnation, new_incarnation_id};
+pub use internal_topics::is_internal_topic;
 pub use load_report::LoadReport;
 pub use log_report::{LogCondition, LogReport, MAX_REPORTED_EPOCHS, MAX_REPORTS_PER_REQUEST};
 pub use mirrors::merged_mirror_settings;

@@ -45,6 +45,16 @@ pub(crate) enum CoordinatorType {
 }
 
 impl CoordinatorType {
+    /// Returns the type of coordinator that stores its state in `topic`.
+    pub(crate) fn of_topic(topic: &str) -> Option<CoordinatorType> {
+        let all = [
+            CoordinatorType::Groups,
+            CoordinatorType::Transactions,
+            CoordinatorType::Share,
+        ];
+        all.into_iter().find(|kind| kind.topic() == topic)
+    }
+
     /// Returns the internal topic that stores the coordinator's state.
     fn topic(self) -> &'static str {
         match self {

@@ -1,6 +1,8 @@
 //! CreateTopics (KIP-4, KIP-195, KIP-525), and the automatic topic creation triggered by Metadata.
 
+use crate::Broker;
 use crate::api::forward_accepted_items;
+use crate::api::groups::find_coordinator::{CoordinatorType, ensure_internal_topic};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use config::RestoreSource;
@@ -103,27 +105,60 @@ pub(crate) struct AutoCreateResult {
     pub code: ErrorCode,
 }
 
-/// Creates the missing topics named in a Metadata request. The partition count and replication factor come from this
-/// broker's properties file, or from the controller's defaults if the file does not set them.
+/// Creates the missing topics named in a Metadata request.
 pub(crate) async fn auto_create_topics(
-    context: &Arc<NodeContext>,
+    broker: &Arc<Broker>,
     caller: &Caller,
     names: &[String],
 ) -> Vec<AutoCreateResult> {
-    let (names, denied): (Vec<&String>, Vec<&String>) = names
-        .iter()
-        .partition(|name| authorize_create(caller, name).is_ok());
-    let code = ErrorCode::TopicAuthorizationFailed;
-    let denied: Vec<_> = denied
-        .into_iter()
-        .map(|name| AutoCreateResult {
+    let mut results = Vec::new();
+    let mut ordinary = Vec::new();
+    for name in names {
+        let code = if authorize_create(caller, name).is_err() {
+            ErrorCode::TopicAuthorizationFailed
+        } else if controller::is_internal_topic(name) {
+            auto_create_internal_topic(broker, caller, name).await
+        } else {
+            ordinary.push(name);
+            continue;
+        };
+
+        results.push(AutoCreateResult {
             name: name.clone(),
             code,
-        })
-        .collect();
-    if names.is_empty() {
-        return denied;
+        });
     }
+
+    if !ordinary.is_empty() {
+        results.extend(create_with_defaults(&broker.context, caller, &ordinary).await);
+    }
+    results
+}
+
+/// Creates a coordinator's topic as its coordinator would. Any other internal topic is left to its owner. With the
+/// defaults for ordinary topics, the cluster's state could end up on a single replica.
+async fn auto_create_internal_topic(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    name: &str,
+) -> ErrorCode {
+    let Some(kind) = CoordinatorType::of_topic(name) else {
+        return ErrorCode::UnknownTopicOrPartition;
+    };
+
+    match ensure_internal_topic(broker, kind, caller).await {
+        Ok(()) => ErrorCode::None,
+        Err(error) => error.code,
+    }
+}
+
+/// Creates topics with the partition count and replication factor of this broker's properties file, or with the
+/// controller's defaults if the file does not set them.
+async fn create_with_defaults(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    names: &[&String],
+) -> Vec<AutoCreateResult> {
     let (config, is_set) = (&context.config, |name| {
         context.config.set.contains_key(name)
     });
@@ -176,7 +211,7 @@ pub(crate) async fn auto_create_topics(
         context.image().topics().by_name(name).is_some()
     })
     .await;
-    created.into_iter().chain(denied).collect()
+    created
 }
 
 /// Waits briefly until this broker's metadata includes the `created` topics. The controller's response can overtake

@@ -105,8 +105,7 @@ fn build_reply(
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     let include_ops = IncludeAuthorizedOps::from(request);
     Reply::Deferred(Box::pin(async move {
-        let created =
-            super::create_topics::auto_create_topics(&broker.context, &caller, &missing).await;
+        let created = super::create_topics::auto_create_topics(&broker, &caller, &missing).await;
         let mut resp = build_response(
             &broker,
             &broker.context.image(),

@@ -8,6 +8,7 @@ use client::{
     ProducerRecord, ReplayState, StateTopic, TransactionOptions,
 };
 use metadata::MetadataVersion;
+use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use types::ErrorCode;
@@ -163,6 +164,49 @@ async fn schemas_topic_waits_for_a_third_broker_to_get_three_replicas() {
         .await
         .expect("the topic should exist");
     assert_eq!(described.partitions[0].replicas.len(), 3);
+}
+
+/// Regression test: a consumer that subscribed to an internal topic created it with the defaults for ordinary topics,
+/// which are one partition and one replica.
+#[tokio::test]
+async fn metadata_request_does_not_create_an_internal_topic_with_ordinary_defaults() {
+    let configs = [
+        ("offsets.topic.num.partitions", "5"),
+        ("offsets.topic.replication.factor", "3"),
+    ];
+    let cluster = Cluster::start_with("auto-internal", 3, 3, &configs);
+    cluster.wait_ready().await;
+    let client = connect_client(&cluster).await;
+
+    let offsets = client
+        .refresh_topic("__consumer_offsets", true)
+        .await
+        .expect("the topic should be created");
+    assert_eq!(offsets.partitions.len(), 5);
+    assert_eq!(offsets.partitions[0].replicas.len(), 3);
+
+    let topic = MetadataRequestTopic {
+        name: Some(REMOTE_LOG_METADATA.into()),
+        ..MetadataRequestTopic::default()
+    };
+    let request = MetadataRequest {
+        topics: Some(vec![topic]),
+        allow_auto_topic_creation: true,
+        ..MetadataRequest::default()
+    };
+    let channel = client
+        .any_channel()
+        .await
+        .expect("a broker should be reachable");
+    let frame = client
+        .send(&channel, &request)
+        .await
+        .expect("the broker should respond");
+    let response = frame.decode().expect("the response should be valid");
+    assert_eq!(
+        response.topics[0].error_code,
+        ErrorCode::UnknownTopicOrPartition.code()
+    );
 }
 
 /// Returns the sum of all series of a metric.
