@@ -11,24 +11,26 @@ use std::process::{Command, ExitCode};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// The number of mutated inputs per target, in addition to its seeds.
-const DEFAULT_INPUT_COUNT: usize = 300_000;
+const DEFAULT_INPUT_COUNT: usize = 60_000;
 /// The slow targets, which recover a log, start a node or parse a schema for each input. They get fewer inputs and are
 /// started first.
 const SLOW_TARGETS: [(&str, usize); 11] = [
-    ("requests", 2_000),
-    ("write_ahead", 60_000),
-    ("node", 60_000),
-    ("recovery", 60_000),
-    ("registry", 60_000),
-    ("schema", 60_000),
-    ("schema_data", 60_000),
-    ("backup", 60_000),
-    ("sql", 30_000),
-    ("postgres_sql", 30_000),
-    ("jwt", 30_000),
+    ("requests", 400),
+    ("write_ahead", 12_000),
+    ("node", 12_000),
+    ("recovery", 12_000),
+    ("registry", 12_000),
+    ("schema", 12_000),
+    ("schema_data", 12_000),
+    ("backup", 12_000),
+    ("sql", 6_000),
+    ("postgres_sql", 6_000),
+    ("jwt", 6_000),
 ];
 /// Overrides the number of inputs for each target, for a longer run.
 const INPUT_COUNT_ENV: &str = "THALWEG_FUZZ_INPUTS";
+/// Selects another series of mutated inputs. The default is 0.
+const SEED_ENV: &str = "THALWEG_FUZZ_SEED";
 /// The flag that runs a single target. It is followed by the target name and the path of the progress file.
 const RUN_FLAG: &str = "--run";
 /// The stack size in KiB, a tenth of a node thread's stack. The small stack makes this test overflow if any code
@@ -140,7 +142,11 @@ fn run_target(name: &str, progress: &Path) {
         report(panic);
         std::process::abort();
     }));
-    for number in 0..seeds.len() + input_count {
+
+    let series: usize = std::env::var(SEED_ENV)
+        .map_or(0, |seed| seed.parse().expect("the seed should be a number"));
+    let first_mutation = seeds.len() + (series << u32::BITS);
+    for number in (0..seeds.len()).chain(first_mutation..first_mutation + input_count) {
         progress
             .write_all_at(&number.to_le_bytes(), 0)
             .expect("the progress file should be writable");

@@ -32,6 +32,12 @@ pub fn workspace_root() -> PathBuf {
         .to_owned()
 }
 
+/// Returns Cargo's target directory.
+pub fn target_dir() -> PathBuf {
+    let configured = std::env::var_os("CARGO_TARGET_DIR");
+    workspace_root().join(configured.unwrap_or_else(|| "target".into()))
+}
+
 /// Creates a directory in `parent` that no earlier or concurrent run uses.
 fn create_unique_dir(parent: &Path) -> Result<PathBuf, TestError> {
     std::fs::create_dir_all(parent).context(parent.display())?;
@@ -47,6 +53,19 @@ fn create_unique_dir(parent: &Path) -> Result<PathBuf, TestError> {
         "{} contains the files of {MAX_RETAINED_RUNS} failed runs; remove it",
         parent.display()
     ))
+}
+
+/// Returns the CPU seconds of a process and of the children that it has waited for, or `None` if it is gone.
+fn cpu_seconds_with_children(pid: u32) -> Option<f64> {
+    const TICKS_PER_SECOND: f64 = 100.0;
+
+    // The fields `utime`, `stime`, `cutime` and `cstime` of proc_pid_stat(5) start at the twelfth after the name.
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let (_, after_name) = stat.rsplit_once(") ")?;
+    let times = after_name.split(' ').skip(11).take(4);
+
+    let ticks: f64 = times.filter_map(|time| time.parse::<f64>().ok()).sum();
+    Some(ticks / TICKS_PER_SECOND)
 }
 
 /// State that all scenarios of a run share.
@@ -154,6 +173,14 @@ impl Harness {
         Ok(left)
     }
 
+    /// Returns the CPU seconds so far of this process, of its children that have exited, and of the shared JVM.
+    pub fn cpu_seconds(&self) -> f64 {
+        let java_pid = self.java.borrow().as_ref().map(JvmProcess::pid);
+        let pids = [std::process::id()].into_iter().chain(java_pid);
+
+        pids.filter_map(cpu_seconds_with_children).sum()
+    }
+
     /// Removes the run's files unless a scenario failed.
     pub fn close(self) {
         *self.java.borrow_mut() = None;
@@ -240,6 +267,16 @@ impl ScenarioContext<'_> {
         work(&mut JvmProcess::start(
             &self.harness.run_dir.join("java.log"),
         )?)
+    }
+
+    /// Returns how often to repeat a fault: `rounds`, or twice that if `THALWEG_CONFORMANCE_LONG` is set, as it is in
+    /// the nightly run.
+    pub fn repetitions(&self, rounds: usize) -> usize {
+        if std::env::var_os("THALWEG_CONFORMANCE_LONG").is_some() {
+            2 * rounds
+        } else {
+            rounds
+        }
     }
 
     /// Prints a measurement that does not affect the test result.

@@ -81,9 +81,19 @@ pub fn run<S: Copy>(
         if !share.map_or(Ok(true), |share| share.try_claim(name))? {
             continue;
         }
-        let (started, context) = (now(), rig.scenario_context(name)?);
+
+        let context = rig.scenario_context(name)?;
+        let started = now();
+        let cpu_seconds_before = rig.cpu_seconds();
         let ended = watchdog.run_with_timeout(name, || rig.end_scenario(play(scenario, &context)));
-        tally.report_result(&context, &ended, (now() - started).as_secs_f64());
+
+        let seconds = (now() - started).as_secs_f64();
+        let cpu_seconds = rig.cpu_seconds() - cpu_seconds_before;
+        tally.report_result(
+            &context,
+            &ended,
+            &format!("{seconds:.1} s, {cpu_seconds:.1} CPU-s"),
+        );
     }
     rig.close();
     tally
@@ -109,7 +119,7 @@ impl ScenarioTotals {
         &mut self,
         context: &ScenarioContext<'_>,
         ended: &Result<(), TestError>,
-        seconds: f64,
+        cost: &str,
     ) {
         let name = context.name;
         for (part, reason) in context.skipped_parts.borrow().iter() {
@@ -121,7 +131,7 @@ impl ScenarioTotals {
         }
         match ended {
             Ok(()) => {
-                println!("test {name} ... ok ({seconds:.1} s)");
+                println!("test {name} ... ok ({cost})");
                 self.passed += 1;
             }
             Err(TestError::Skipped(reason)) => {
@@ -130,7 +140,7 @@ impl ScenarioTotals {
             }
             Err(TestError::Failed(reason)) => {
                 println!(
-                    "test {name} ... FAILED ({seconds:.1} s): {reason}\n    its files: {}",
+                    "test {name} ... FAILED ({cost}): {reason}\n    its files: {}",
                     context.dir.display()
                 );
                 self.failed.push(name);

@@ -1,11 +1,14 @@
-//! Simulator runs for the regular test suite: determinism checks, a few hundred seeds, and runs that disable each
-//! safety measure to check that the simulator notices.
+//! The simulator runs of every commit: determinism checks, enough fixed seeds to reach each kind of fault, and runs
+//! that disable each safety measure to check that the simulator notices. `cargo xtask nightly` tries new seeds.
 
 use thalweg_simulator::{
     ALL_SCENARIOS, CLUSTER_INJECTED_BUGS, Degradation, EventCounts, InjectedBug, Options,
     RiskyScenario, SINGLE_NODE_INJECTED_BUGS, STREAMS_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS,
     find_detecting_seed, run,
 };
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const STEPS: u64 = Options::DEFAULT_STEPS;
 /// Risky situations that occur only once in tens of cluster runs. The test that checks which situations were exercised
@@ -22,7 +25,7 @@ const CLUSTER_STEPS: u64 = Options::DEFAULT_CLUSTER_STEPS;
 const MAX_SEEDS_TO_DETECT_BUG: u64 = 60;
 
 /// The number and the length of the runs for each fault that lasts for an episode.
-const DEGRADED_SEED_COUNT: u64 = 8;
+const DEGRADED_SEED_COUNT: u64 = 4;
 const DEGRADED_STEPS: u64 = 8_000;
 
 /// The number of runs with tiered storage. Each is followed by a simulated day.
@@ -51,7 +54,7 @@ fn assert_seeds_pass(seeds: std::ops::Range<u64>) -> EventCounts {
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    for seed in 0..12 {
+    for seed in 0..4 {
         let (first, second) = (
             run(&Options::new(seed, STEPS)),
             run(&Options::new(seed, STEPS)),
@@ -96,11 +99,6 @@ fn invariants_hold_for_first_hundred_seeds() {
         seen.share_acquired > 2_000 && seen.accepted > 500,
         "{seen:?}"
     );
-}
-
-#[test]
-fn invariants_hold_for_second_hundred_seeds() {
-    assert_seeds_pass(100..200);
 }
 
 #[test]
@@ -232,7 +230,7 @@ fn invariants_hold_with_four_and_five_nodes() {
 #[test]
 fn invariants_hold_with_separate_process_roles() {
     let mut seen = EventCounts::default();
-    for seed in 0..10 {
+    for seed in 0..4 {
         let outcome = run(&Options::with_split_roles(seed, CLUSTER_STEPS));
         assert_eq!(
             outcome.violation, None,
@@ -242,7 +240,7 @@ fn invariants_hold_with_separate_process_roles() {
         seen.add(&outcome.counts);
     }
     assert!(
-        seen.acked_batches > 100 && seen.controllers > 20 && seen.leaders > 100,
+        seen.acked_batches > 40 && seen.controllers > 8 && seen.leaders > 40,
         "{seen:?}"
     );
 }
@@ -259,7 +257,7 @@ fn simulator_detects_each_injected_single_node_bug() {
 }
 
 /// Injected bugs that the cluster test leaves out. Detecting them takes tens or hundreds of seeds, and the exact number
-/// varies with any change to the broker. To run them, use `cargo xtask sim --nodes 3 --controls --seeds 3000`.
+/// varies with any change to the broker. `cargo xtask nightly negative-controls` runs them.
 const SLOW_TO_DETECT_BUGS: [InjectedBug; 3] = [
     InjectedBug::IsrJoinedTooEarly,
     InjectedBug::VoteNotPersisted,
@@ -324,6 +322,7 @@ fn streams_word_count_stays_exactly_once_when_instances_are_killed() {
         assert_eq!(outcome.violation, None, "seed {seed}\n{}", outcome.trace);
         seen.add(&outcome.counts);
     }
+    assert!(seen.late_responses > 0, "{seen:?}");
     assert!(
         seen.counted > 200 && seen.streams_instance_exits > 50 && seen.power_losses > 5,
         "{seen:?}"

@@ -17,8 +17,8 @@ use conformance::table_peer::TablePeer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// The number of migrations between the two broker implementations. Four migrations make two round trips.
-const MIGRATION_COUNT: u32 = 4;
+/// The number of migrations between the two broker implementations. Two migrations make a round trip.
+const MIGRATION_COUNT: usize = 2;
 /// The load in records per second. All records are read back at the end.
 const RECORDS_PER_SECOND: &str = "3000";
 /// The partition count of the topic under load, enough to use both log directories.
@@ -82,7 +82,7 @@ pub(super) fn migrates_after_kill_under_load(
         query_results: query_state(&mut java)?,
         log_dirs: BTreeMap::new(),
     };
-    for round in 0..MIGRATION_COUNT {
+    for round in 0..context.repetitions(MIGRATION_COUNT) {
         // Vary the number of acknowledgements, so that the kills occur at different points.
         context.with_shared_jvm(|java| {
             java.run_java_client_command(&["load-await", &(300 + 373 * round).to_string(), "240"])
@@ -228,11 +228,11 @@ fn query_state(java: &mut TablePeer) -> Result<Vec<String>, TestError> {
 
 /// Changes the cluster's state between two migrations: creates a topic, alters a config, resets a group offset, and
 /// writes new values for existing keys.
-fn apply_changes(java: &mut TablePeer, round: u32) -> Result<(), TestError> {
+fn apply_changes(java: &mut TablePeer, round: usize) -> Result<(), TestError> {
     let commands = [
         format!(
             "create made-{round} 2 retention.ms={}",
-            999_999_999_990_u64 + u64::from(round)
+            999_999_999_990 + round
         ),
         format!("fill made-{round} 20 60"),
         format!("alter configured max.message.bytes={}", 7_654_322 + round),

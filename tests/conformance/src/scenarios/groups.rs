@@ -15,8 +15,8 @@ const TOPIC: &str = "load";
 const PARTITION_COUNT: usize = 6;
 /// The load in records per second, slow enough for an interpreted client on a busy machine.
 const RECORDS_PER_SECOND: &str = "1000";
-/// The number of times that the node is killed, each while a member is joining.
-const KILL_COUNT: usize = 6;
+/// The number of times that the node is killed: before, during and after a rebalance.
+const KILL_COUNT: usize = 3;
 /// The API key of ConsumerGroupHeartbeat (KIP-848).
 const CONSUMER_GROUP_HEARTBEAT: i16 = 68;
 
@@ -216,7 +216,8 @@ pub(super) fn groups_survive_broker_crash(context: &ScenarioContext<'_>) -> Resu
     let flavours = client_variants(context, supports_consumer_protocol(&node)?)?;
     let mut groups: Vec<Group> = flavours.into_iter().map(Group::new).collect();
     start_load(context, &node)?;
-    for round in 0..KILL_COUNT {
+    let kill_count = context.repetitions(KILL_COUNT);
+    for round in 0..kill_count {
         groups
             .iter_mut()
             .try_for_each(|group| group.join(context, &node))?;
@@ -242,7 +243,7 @@ pub(super) fn groups_survive_broker_crash(context: &ScenarioContext<'_>) -> Resu
         leaving
             .into_iter()
             .try_for_each(|member| member.leave(context))?;
-        let (last, group_id) = (&group.members[KILL_COUNT - 1], group.variant.name);
+        let (last, group_id) = (&group.members[kill_count - 1], group.variant.name);
         let committed = || committed_offsets(context, &node.address, group_id);
         let until = now() + conformance::process::CLIENT_DEADLINE;
         while committed()? != ends {
