@@ -1,10 +1,11 @@
 //! `cargo xtask containers [--images DIR] [NAME..]`: runs the container images with Podman, Docker Compose and
 //! Testcontainers. Needs root. The names select the checks that contain them.
 //!
-//! Without `--images`, the images are built from unoptimized executables. Pass `--images target/package` to test those
-//! of `cargo xtask package`.
+//! Without `--images`, the images are built from the test build, or from the node in `THALWEG_CONFORMANCE_BINARY`. Pass
+//! `--images target/package` to test those of `cargo xtask package`.
 
-use crate::{package, process};
+use crate::steps::StepRunner;
+use crate::{builds, package};
 use conformance::external_tools::containers::{install, scripts_dir};
 use conformance::guide_code_blocks::{NumberMatching, check_output, code_blocks};
 use std::os::unix::fs::symlink;
@@ -48,7 +49,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
             CHECKS.join(", ")
         ));
     }
-    let tools = install().map_err(|error| format!("{error:?}"))?;
+    let tools = install()?;
     let images = images.map_or_else(|| build_images(root), Ok)?;
     let mut failed = Vec::new();
     for name in selected {
@@ -83,19 +84,11 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
 }
 
 fn build_images(root: &Path) -> Result<PathBuf, String> {
-    process::run(
-        root,
-        &[
-            "cargo",
-            "build",
-            "--package=thalweg",
-            "--package=thalweg-sql",
-        ],
-    )?;
-    let target =
-        std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
+    let node = builds::node_under_test(&StepRunner::new(root))?;
     let images = root.join(WORK_DIR).join("images");
-    let [from, to] = [&target.join("debug"), &images].map(|dir| dir.display().to_string());
+
+    let from = node.with_file_name("").display().to_string();
+    let to = images.display().to_string();
     package::run(
         root,
         &["--images-only", "--executables", &from, "--out", &to].map(str::to_owned),

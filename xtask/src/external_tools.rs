@@ -1,5 +1,5 @@
-//! `cargo xtask peers`: downloads the third-party clients and tools that the test harnesses use, in parallel. CI runs
-//! this while the node compiles. Without it, the harnesses download each tool on first use.
+//! `cargo xtask peers`: downloads the third-party clients and tools that the test harnesses use, in parallel. The test
+//! command runs this while the node compiles. Without it, the harnesses download each tool on first use.
 
 use conformance::error::TestError;
 use conformance::external_tools;
@@ -55,8 +55,8 @@ fn fetch_maven_jars() -> Result<(), TestError> {
 }
 
 fn fetch_python_packages() -> Result<(), TestError> {
-    external_tools::object_store_binaries(S3Server::DEFAULT.package())?;
-    external_tools::object_store_binaries("kubernetes-helm")?;
+    external_tools::conda_binaries(S3Server::DEFAULT.package())?;
+    external_tools::conda_binaries("kubernetes-helm")?;
     external_tools::python_with_clients().map(drop)
 }
 

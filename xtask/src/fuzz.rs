@@ -20,6 +20,8 @@ const MAX_INPUT_BYTES: u32 = 16 * 1024;
 /// The stack size in KiB, a tenth of a node thread's stack. The small stack makes fuzzing overflow it if any code
 /// recurses to a depth that the input controls.
 const STACK_KIB: u32 = 1024;
+/// The number of lines at the end of libFuzzer's output that are shown for a failure.
+const FAILURE_OUTPUT_LINES: usize = 60;
 
 /// The rustc flags that cargo-fuzz would use without a sanitizer. They instrument the code to count control flow edges
 /// and trace comparison operands.
@@ -85,7 +87,7 @@ fn run_targets(root: &Path, names: &[String], seconds: u32) -> Result<Vec<Target
             .map(|target| start_target(root, &binary, target, seconds))
             .collect();
         for (target, child) in pair.iter().zip(started) {
-            let outcome = finish_target(target, child?)?;
+            let outcome = finish_target(&binary, target, child?)?;
             println!(
                 "fuzz {}: {} executions{}",
                 outcome.target,
@@ -208,22 +210,33 @@ fn start_target(
 }
 
 fn finish_target(
+    binary: &Path,
     target: &str,
     started: process::BackgroundCommand,
 ) -> Result<TargetResult, String> {
     let (success, output) = started.finish()?;
-    let executions = output
-        .lines()
-        .find_map(|line| line.strip_prefix("stat::number_of_executed_units:"));
-    let executions = executions
-        .and_then(|count| count.trim().parse().ok())
-        .unwrap_or(0);
-    let tail: Vec<&str> = output.lines().rev().take(60).collect();
-    let failure_output = (!success).then(|| tail.into_iter().rev().collect::<Vec<_>>().join("\n"));
+    let text_after = |prefix: &str| {
+        output
+            .lines()
+            .find_map(|line| Some(line.split_once(prefix)?.1.trim()))
+    };
+
+    let executions =
+        text_after("stat::number_of_executed_units:").and_then(|count| count.parse().ok());
+
+    let lines: Vec<&str> = output.lines().collect();
+    let mut report = lines[lines.len().saturating_sub(FAILURE_OUTPUT_LINES)..].join("\n");
+    if let Some(input) = text_after("Test unit written to") {
+        let binary = binary.display();
+        report += &format!(
+            "\nrepeat: (ulimit -S -s {STACK_KIB} && THALWEG_FUZZ_TARGET={target} {binary} {input})"
+        );
+    }
+
     Ok(TargetResult {
         target: target.to_owned(),
-        executions,
-        failure_output,
+        executions: executions.unwrap_or(0),
+        failure_output: (!success).then_some(report),
     })
 }
 

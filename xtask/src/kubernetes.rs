@@ -5,10 +5,9 @@
 //! build.
 
 use crate::steps::StepRunner;
-use crate::{process, test_suite};
-use conformance::error::TestError;
+use crate::{builds, process};
 use conformance::external_tools;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// The directory of the cluster's files and logs, relative to the workspace root.
 const WORK_DIR: &str = "target/kubernetes";
@@ -26,15 +25,8 @@ const DEBIAN_PACKAGES: [&str; 8] = [
 ];
 
 pub(crate) fn run(root: &Path) -> Result<(), String> {
-    let binary = match std::env::var_os("THALWEG_CONFORMANCE_BINARY") {
-        Some(binary) => PathBuf::from(binary),
-        None => {
-            let steps = StepRunner::new(root);
-            test_suite::build(&steps)?;
-            test_suite::build_sql(&steps)?;
-            test_suite::binary_path(root, test_suite::TEST_PROFILE, "thalweg")
-        }
-    };
+    let binary = builds::node_under_test(&StepRunner::new(root))?;
+
     if !process::succeeds(
         root,
         &[&["dpkg", "--status"], &DEBIAN_PACKAGES[..]].concat(),
@@ -51,8 +43,7 @@ pub(crate) fn run(root: &Path) -> Result<(), String> {
     }
     let mut path = std::env::var("PATH").unwrap_or_default();
     for package in CONDA_PACKAGES {
-        let dir = external_tools::object_store_binaries(package);
-        let dir = dir.map_err(|(TestError::Failed(reason) | TestError::Skipped(reason))| reason)?;
+        let dir = external_tools::conda_binaries(package)?;
         path = format!("{}:{path}", dir.display());
     }
     let (binary, dir) = (

@@ -1,22 +1,22 @@
-//! Developer tasks, each with its own arguments:
-//! - checks: `tidy`, `test [STAGE]`, `libraries`, `fuzz [TARGET..] [--seconds N]`, `sim`, `crash`, `ci`
-//! - long checks: `object-stores`, `engines [NAME..]`, `mirroring [NAME..]`, `kubernetes`, `soak [--minutes N]`
-//! - the container images: `containers [--images DIR] [NAME..]`
-//! - comparisons with Apache Kafka: `diff`, `migration`, `bench [CASE..]`
-//! - comparison with PostgreSQL: `sql-diff [--queries N] [--seed S]`
-//! - generated files: `codegen [--check]`, `book`, `console-libraries`
-//! - packages and downloads: `package [--try] [ARCHITECTURE..]`, `peers`
+//! Developer tasks. CONTRIBUTING.md describes each of them.
 
 mod bench;
 mod book;
+mod builds;
+mod cargo;
 mod ci;
 mod codegen;
 mod console_libraries;
 mod containers;
+mod crate_cache;
+mod dependency_policy;
 mod external_tools;
 mod fuzz;
+mod kafka_tests;
 mod kubernetes;
+mod nightly;
 mod package;
+mod prerequisites;
 mod process;
 mod published_crates;
 mod repeat_tests;
@@ -25,51 +25,42 @@ mod steps;
 mod test_counts;
 mod test_suite;
 mod tidy;
+mod upgrade;
 
-use std::path::PathBuf;
+use builds::Targets;
+use std::path::Path;
 use std::process::ExitCode;
+use steps::StepRunner;
+
+const USAGE: &str = "\
+usage: cargo xtask TASK [ARGUMENT..]
+
+  every commit:     test, ci, tidy, libraries
+  long checks:      nightly, sim, fuzz, crash, soak, upgrade, mirroring, engines, object-stores, containers, kubernetes
+  comparisons:      diff, migration, kafka-tests, sql-diff, bench, measurements
+  other checks:     advisories, workflows
+  generated files:  codegen, book, console-libraries
+  packages, tools:  package, peers
+
+CONTRIBUTING.md describes each task.";
+
+/// The page that `cargo xtask diff` writes.
+const DIFFERENCES_PAGE: &str = "docs/book/differences.md";
+/// Name filters that select the migration scenarios, in which Thalweg starts from Kafka's files or vice versa.
+const MIGRATION_SCENARIO_FILTERS: [&str; 5] = [
+    "takes_over",
+    "taken_over",
+    "is_shared",
+    "kafka_starts_on",
+    "same_workload",
+];
 
 fn main() -> ExitCode {
     let mut args = std::env::args().skip(1);
     let task = args.next().unwrap_or_default();
-    let rest: Vec<String> = args.collect();
-    let done = match task.as_str() {
-        "codegen" => codegen::run(&workspace_root(), rest.iter().any(|arg| arg == "--check")),
-        "book" => book::run(&workspace_root()),
-        "console-libraries" => console_libraries::run(&workspace_root()),
-        "libraries" => published_crates::check(&steps::StepRunner::new(&workspace_root())),
-        "tidy" => tidy::run(&workspace_root(), &rest),
-        "test" if repeat_tests::is_requested(&rest) => repeat_tests::run(&workspace_root(), &rest),
-        "test" => test_suite::run(&workspace_root(), &rest),
-        "diff" => test_suite::run_diff(&workspace_root(), &rest),
-        "sql-diff" => sql_diff::run(&workspace_root(), &rest),
-        "migration" => test_suite::run_migration_tests(&workspace_root()),
-        "object-stores" => test_suite::run_object_store_tests(&workspace_root(), &rest),
-        "engines" => test_suite::run_engine_tests(&workspace_root(), &rest),
-        "mirroring" => test_suite::run_mirroring_tests(&workspace_root(), &rest),
-        "kubernetes" => kubernetes::run(&workspace_root()),
-        "containers" => containers::run(&workspace_root(), &rest),
-        "peers" => {
-            external_tools::run();
-            Ok(())
-        }
-        "crash" => test_suite::run_crash(&workspace_root(), &rest),
-        "soak" => test_suite::run_crash(
-            &workspace_root(),
-            &[vec!["--soak".to_owned()], rest].concat(),
-        ),
-        "bench" => bench::run(&workspace_root(), &rest),
-        "fuzz" => fuzz::run(&workspace_root(), &rest),
-        "package" => package::run(&workspace_root(), &rest),
-        "sim" => simulate(&rest),
-        "ci" => ci::run(&workspace_root()),
-        other => Err(format!(
-            "`{other}` is not a task: try codegen, book, console-libraries, containers, \
-             tidy, test, object-stores, libraries, diff, \
-             sql-diff, migration, engines, mirroring, kubernetes, crash, soak, peers, sim, bench, fuzz, package or ci"
-        )),
-    };
-    match done {
+    let args: Vec<String> = args.collect();
+
+    match run(&conformance::harness::workspace_root(), &task, &args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(reason) => {
             eprintln!("xtask: {reason}");
@@ -78,26 +69,66 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs the simulator, passing the arguments through.
-fn simulate(args: &[String]) -> Result<(), String> {
-    let mut command = vec![
-        "cargo",
-        "run",
-        "--quiet",
-        "--profile",
-        test_suite::RELEASE_PROFILE,
-        "--package",
-        "thalweg-simulator",
-        "--",
-    ];
-    command.extend(args.iter().map(String::as_str));
-    process::run(&workspace_root(), &command)
+fn run(root: &Path, task: &str, args: &[String]) -> Result<(), String> {
+    let steps = StepRunner::new(root);
+    let words: Vec<&str> = args.iter().map(String::as_str).collect();
+    let run_harness = |harness, first_args: &[&str]| {
+        test_suite::run_scenarios(root, harness, &[first_args, &words].concat())
+    };
+
+    match task {
+        "test" if repeat_tests::is_requested(args) => repeat_tests::run(root, args),
+        "test" => test_suite::run(root, args),
+        "ci" => ci::run(root),
+        "tidy" => tidy::run(root, args),
+        "libraries" => published_crates::check(&steps).map(drop),
+
+        "nightly" => nightly::run(root, &words),
+        "sim" => simulate(&steps, &words),
+        "fuzz" => fuzz::run(root, args),
+        "crash" => run_harness("crash", &[]),
+        "soak" => run_harness("crash", &["--soak"]),
+        "upgrade" => upgrade::run(root, &words),
+        "mirroring" => run_harness("conformance", &["--mirroring"]),
+        "engines" => run_harness("conformance", &["--engines"]),
+        "object-stores" => run_harness("conformance", &["--object-stores"]),
+        "containers" => containers::run(root, args),
+        "kubernetes" => kubernetes::run(root),
+
+        "diff" => run_harness("conformance", &["--diff", DIFFERENCES_PAGE]),
+        "migration" => run_harness("conformance", &MIGRATION_SCENARIO_FILTERS),
+        "kafka-tests" => kafka_tests::run(&steps, &words),
+        "sql-diff" => sql_diff::run(root, args),
+        "bench" => bench::run(root, args),
+        "measurements" => run_harness("conformance", &["--measurements"]),
+
+        "advisories" => dependency_policy::check(&steps, &["advisories"]),
+        "workflows" => lint_workflows(root),
+
+        "codegen" => codegen::run(root, words.contains(&"--check")),
+        "book" => book::run(root),
+        "console-libraries" => console_libraries::run(root),
+
+        "package" => package::run(root, args),
+        "peers" => {
+            external_tools::run();
+            Ok(())
+        }
+
+        _ => Err(format!("`{task}` is not a task\n\n{USAGE}")),
+    }
 }
 
-/// Returns the workspace root.
-fn workspace_root() -> PathBuf {
-    let manifest_dir = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-    manifest_dir
-        .parent()
-        .map_or(manifest_dir.clone(), PathBuf::from)
+/// Runs the simulator of the test build with `args`.
+fn simulate(steps: &StepRunner<'_>, args: &[&str]) -> Result<(), String> {
+    builds::build(steps, Targets::Simulator)?;
+
+    let simulator = builds::executable("thalweg-simulator");
+    process::run(steps.root, &[&[simulator.as_str()], args].concat())
+}
+
+/// Checks the GitHub workflows with actionlint.
+fn lint_workflows(root: &Path) -> Result<(), String> {
+    let actionlint = conformance::external_tools::conda_binaries("actionlint")?.join("actionlint");
+    process::run(root, &[&actionlint.display().to_string()])
 }

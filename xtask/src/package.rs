@@ -18,7 +18,7 @@ mod kafka_image;
 mod notices;
 mod test_broker;
 
-use crate::process;
+use crate::{builds, process};
 use image::Image;
 use std::path::{Path, PathBuf};
 
@@ -204,15 +204,8 @@ fn compile(root: &Path, target: &str) -> Result<PathBuf, String> {
     if !installed.lines().any(|known| known == target) {
         process::run(root, &["rustup", "target", "add", target])?;
     }
-    let mut build = vec![
-        "cargo",
-        "zigbuild",
-        "--profile",
-        "dist",
-        "--locked",
-        "--target",
-        target,
-    ];
+    let mut build = vec!["cargo", "zigbuild", "--target", target];
+    build.extend(builds::SHIPPED_BUILD_OPTIONS);
     build.extend(EXECUTABLES.iter().flat_map(|name| ["--package", *name]));
     if process::succeeds(root, &["cargo", "zigbuild", "--version"]) {
         process::run(root, &build)?;

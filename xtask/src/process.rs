@@ -17,6 +17,11 @@ pub(crate) fn command_without_cargo_env(binary: &str) -> Command {
     command
 }
 
+/// Returns whether this is a CI run, in which a skipped test is a failure.
+pub(crate) fn is_ci() -> bool {
+    std::env::var("CI").is_ok_and(|ci| ci == "true")
+}
+
 /// Runs `args[0]` with the remaining arguments, passing its output through. Fails if the command fails.
 pub(crate) fn run(root: &Path, args: &[&str]) -> Result<(), String> {
     let status = run_streaming(root, args, &mut |_| {})?;

@@ -1,7 +1,8 @@
 //! `cargo xtask libraries`: checks that the client and the streams library are usable from outside the workspace.
 
-use crate::steps::StepRunner;
-use crate::test_suite::WITH_TEST_FEATURES;
+use crate::cargo::BuildReport;
+use crate::steps::{LOW_PRIORITY, StepRunner};
+use std::collections::BTreeSet;
 use std::path::Path;
 
 /// The crates that can be published: the client and streams libraries and their dependencies. `cargo package` fails if
@@ -28,44 +29,48 @@ const STARTER_PROJECT_GUIDE_PAGE: &str = "rust.md";
 /// The relative path by which the starter project's `Cargo.toml` in the guide refers to the Thalweg repository.
 const REPO_PATH_IN_GUIDE: &str = "../thalweg/";
 
-/// Builds the API documentation with warnings denied, packages the libraries, and compiles the starter project.
-pub(crate) fn check(steps: &StepRunner<'_>) -> Result<(), String> {
-    let doc = [
-        "env",
-        "RUSTDOCFLAGS=-D warnings",
-        "cargo",
-        "doc",
-        "--quiet",
-        "--workspace",
-        "--no-deps",
-        "--lib",
-        // Reuse the dependencies that Clippy has checked.
-        WITH_TEST_FEATURES,
-        "--document-private-items",
-    ];
-    steps.run_low_priority("API documentation", &doc)?;
-    // Pass `--no-verify` to skip compiling the packages. Building the guide's starter project compiles the same sources
-    // anyway.
-    let mut package = vec![
+/// Turns off what only helps a project that is compiled again or debugged.
+const ONE_OFF_BUILD_ENV: [&str; 3] = [
+    "env",
+    "CARGO_INCREMENTAL=0",
+    "CARGO_PROFILE_DEV_DEBUG=false",
+];
+
+/// Packages the libraries, compiles the guide's starter project, and builds the libraries' API documentation with
+/// warnings denied. Returns the third-party units that this needed.
+pub(crate) fn check(steps: &StepRunner<'_>) -> Result<BTreeSet<String>, String> {
+    // The starter project compiles the same sources, so the packages need not be verified.
+    let package = [
         "cargo",
         "package",
         "--quiet",
         "--allow-dirty",
         "--no-verify",
+        "--target-dir",
+        "target/libraries",
     ];
-    package.extend(["--target-dir", "target/libraries"]);
-    package.extend(PUBLISHED_CRATES.iter().flat_map(|name| ["--package", name]));
-    steps.run("library packages", &package)?;
+    steps.run(
+        "library packages",
+        &[&package[..], &package_options()].concat(),
+    )?;
 
     let dir = std::env::temp_dir().join(format!("thalweg-starter-{}", std::process::id()));
-    let checked = check_starter_project(steps, &dir);
-    let removed = std::fs::remove_dir_all(&dir)
-        .map_err(|error| format!("failed to remove {}: {error}", dir.display()));
-    checked.and(removed)
+    let checked =
+        create_starter_project(steps.root, &dir).and_then(|()| check_starter_project(steps, &dir));
+    std::fs::remove_dir_all(&dir)
+        .map_err(|error| format!("failed to remove {}: {error}", dir.display()))?;
+    checked
 }
 
-/// Creates the guide's starter project in `dir` and compiles it with the workspace's dependency versions.
-fn check_starter_project(steps: &StepRunner<'_>, dir: &Path) -> Result<(), String> {
+fn package_options() -> Vec<&'static str> {
+    PUBLISHED_CRATES
+        .iter()
+        .flat_map(|name| ["--package", name])
+        .collect()
+}
+
+/// Creates the guide's starter project in `dir`, with the workspace's dependency versions.
+fn create_starter_project(root: &Path, dir: &Path) -> Result<(), String> {
     let io_error = |error| {
         format!(
             "failed to create the starter project in {}: {error}",
@@ -73,27 +78,64 @@ fn check_starter_project(steps: &StepRunner<'_>, dir: &Path) -> Result<(), Strin
         )
     };
     std::fs::create_dir_all(dir.join("src")).map_err(io_error)?;
-    let blocks = conformance::guide_code_blocks::code_blocks(STARTER_PROJECT_GUIDE_PAGE)
-        .map_err(|error| format!("{error:?}"))?;
+    std::fs::copy(root.join("Cargo.lock"), dir.join("Cargo.lock")).map_err(io_error)?;
+
+    let blocks = conformance::guide_code_blocks::code_blocks(STARTER_PROJECT_GUIDE_PAGE)?;
     for (kind, file) in [("toml", "Cargo.toml"), ("rust", "src/main.rs")] {
-        let block = blocks.iter().find(|block| block.info_string == kind);
-        let block =
-            block.ok_or_else(|| format!("{STARTER_PROJECT_GUIDE_PAGE} has no `{kind}` block"))?;
+        let Some(block) = blocks.iter().find(|block| block.info_string == kind) else {
+            return Err(format!(
+                "{STARTER_PROJECT_GUIDE_PAGE} has no `{kind}` block"
+            ));
+        };
+
         let text = block
             .text
-            .replace(REPO_PATH_IN_GUIDE, &format!("{}/", steps.root.display()));
+            .replace(REPO_PATH_IN_GUIDE, &format!("{}/", root.display()));
         std::fs::write(dir.join(file), text).map_err(io_error)?;
     }
-    std::fs::copy(steps.root.join("Cargo.lock"), dir.join("Cargo.lock")).map_err(io_error)?;
-    let manifest = dir.join("Cargo.toml").display().to_string();
+
+    Ok(())
+}
+
+fn check_starter_project(steps: &StepRunner<'_>, dir: &Path) -> Result<BTreeSet<String>, String> {
+    let manifest = format!("--manifest-path={}", dir.join("Cargo.toml").display());
+    let target_dir = format!(
+        "--target-dir={}",
+        conformance::harness::target_dir().display()
+    );
+    let project = ["--quiet", &manifest, &target_dir];
+
     let check = [
+        &LOW_PRIORITY[..],
+        &ONE_OFF_BUILD_ENV,
+        &["cargo", "check"],
+        &project,
+    ]
+    .concat();
+    let mut report = BuildReport::default();
+    report.run_cargo(steps, "starter project", &check)?;
+
+    // Within the starter project, rustdoc reuses the crates that have just been checked, and sees the features that
+    // users get.
+    let doc = [
+        "env",
+        "RUSTDOCFLAGS=-D warnings",
         "cargo",
-        "check",
-        "--quiet",
-        "--manifest-path",
-        &manifest,
-        "--target-dir",
-        "target",
+        "doc",
+        "--no-deps",
+        "--document-private-items",
     ];
-    steps.run_low_priority("starter project", &check)
+    steps.run(
+        "API documentation",
+        &[
+            &LOW_PRIORITY[..],
+            &ONE_OFF_BUILD_ENV,
+            &doc,
+            &project,
+            &package_options(),
+        ]
+        .concat(),
+    )?;
+
+    Ok(report.third_party_units)
 }

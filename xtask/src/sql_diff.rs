@@ -1,18 +1,14 @@
 //! `cargo xtask sql-diff [--queries N] [--seed S]`: compares the results of generated queries with PostgreSQL's.
 
+use crate::builds;
 use crate::steps::StepRunner;
-use crate::test_suite::{self, TEST_PROFILE};
-use conformance::error::TestError;
 use conformance::external_tools;
 use std::path::Path;
 
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
-    let steps = StepRunner::new(root);
-    test_suite::build(&steps)?;
-    test_suite::build_sql(&steps)?;
-    let mut command =
-        external_tools::sql_diff_command(&test_suite::binary_path(root, TEST_PROFILE, "thalweg"))
-            .map_err(|(TestError::Failed(reason) | TestError::Skipped(reason))| reason)?;
+    let node = builds::node_under_test(&StepRunner::new(root))?;
+
+    let mut command = external_tools::sql_diff_command(&node)?;
     let status = command
         .args(args)
         .status()

@@ -1,8 +1,8 @@
-//! Test and CI steps. A step is a named command. Its output is streamed, its test results are totaled, and a final
-//! table shows each step's duration.
+//! Test and CI steps. A step is a named command. Its output is streamed, its test results are totaled, and its wall
+//! and CPU time are printed when it ends and again in a final table.
 //!
-//! Steps may run concurrently, in which case each line is prefixed with its step's name. Compilers that run alongside
-//! tests get a low priority, because tests have deadlines.
+//! Steps may run concurrently, in which case each line is prefixed with its step's name. Work that has no deadline gets
+//! a low priority when it runs alongside tests that do.
 
 use crate::process;
 use crate::test_counts::TestCounts;
@@ -16,12 +16,19 @@ use std::time::Instant;
 /// A shell script that runs a command and then prints the CPU times of itself and its children.
 const TIMING_SCRIPT: &str = "\"$@\"; status=$?; times; exit $status";
 
+/// The prefix of a command that must not take CPU time from tests with deadlines.
+pub(crate) const LOW_PRIORITY: [&str; 3] = ["nice", "-n", "10"];
+
+/// Receives each line of a step's output, and returns the text to print for it.
+type LineFilter<'a> = &'a mut dyn FnMut(&str) -> Option<String>;
+
 /// Runs the named commands (steps) of one `cargo xtask` invocation, and collects their timings and test results.
 pub(crate) struct StepRunner<'a> {
     /// The working directory of the commands.
     pub(crate) root: &'a Path,
     test_counts: Mutex<TestCounts>,
     timings: Mutex<Vec<StepTiming>>,
+    started: Instant,
     /// The number of [`StepRunner::run_in_parallel`] calls in progress.
     active_parallel_calls: AtomicUsize,
 }
@@ -39,13 +46,24 @@ impl<'a> StepRunner<'a> {
             root,
             test_counts: Mutex::default(),
             timings: Mutex::default(),
+            started: now(),
             active_parallel_calls: AtomicUsize::new(0),
         }
     }
 
     /// Runs a command, and fails if it does.
     pub(crate) fn run(&self, name: &str, command: &[&str]) -> Result<(), String> {
-        let status = self.run_timed(name, command, &mut |_| {})?;
+        self.run_filtered(name, command, &mut |line| Some(line.to_owned()))
+    }
+
+    /// Like [`StepRunner::run`], but prints what `filter` returns for each line of output.
+    pub(crate) fn run_filtered(
+        &self,
+        name: &str,
+        command: &[&str],
+        filter: LineFilter<'_>,
+    ) -> Result<(), String> {
+        let status = self.run_timed(name, command, filter)?;
         if status.success() {
             Ok(())
         } else {
@@ -53,16 +71,16 @@ impl<'a> StepRunner<'a> {
         }
     }
 
-    /// Like [`StepRunner::run`], with a low priority.
-    pub(crate) fn run_low_priority(&self, name: &str, command: &[&str]) -> Result<(), String> {
-        self.run(name, &[&["nice", "-n", "10"], command].concat())
-    }
-
     /// Runs a test command and adds its results to the totals. If the command fails without reporting a failed test,
     /// for example because of a compile error or a crash, that counts as one failure.
     pub(crate) fn run_tests(&self, name: &str, command: &[&str]) {
         let mut tally = TestCounts::default();
-        match self.run_timed(name, command, &mut |line| tally.count_output_line(line)) {
+        let mut count = |line: &str| {
+            tally.count_output_line(line);
+            Some(line.to_owned())
+        };
+
+        match self.run_timed(name, command, &mut count) {
             Ok(status) if status.success() || tally.failed > 0 => {}
             Ok(status) => tally.record_runner_failure(&format!(
                 "{name}: `{}` ended with {status} and no failing test",
@@ -84,23 +102,15 @@ impl<'a> StepRunner<'a> {
             .record_runner_failure(reason);
     }
 
-    /// Runs both closures concurrently.
-    pub(crate) fn run_in_parallel<A: Send, B>(
-        &self,
-        one: impl FnOnce() -> A + Send,
-        other: impl FnOnce() -> B,
-    ) -> (A, B) {
+    /// Runs each lane on its own thread, and waits for all of them.
+    pub(crate) fn run_in_parallel(&self, lanes: &[&(dyn Fn() + Sync)]) {
         self.active_parallel_calls.fetch_add(1, Relaxed);
-        let done = std::thread::scope(|scope| {
-            let one = scope.spawn(one);
-            let other = other();
-            (one.join(), other)
+        std::thread::scope(|scope| {
+            for lane in lanes {
+                scope.spawn(lane);
+            }
         });
         self.active_parallel_calls.fetch_sub(1, Relaxed);
-        match done {
-            (Ok(one), other) => (one, other),
-            (Err(panic), _) => std::panic::resume_unwind(panic),
-        }
     }
 
     /// Prints each step's wall and CPU time.
@@ -116,66 +126,81 @@ impl<'a> StepRunner<'a> {
             println!("{name:<24} {seconds:>8.1} {cpu_seconds:>12.1}");
         }
         let all: f64 = costs.iter().map(|cost| cost.cpu_seconds).sum();
-        println!("{:<24} {:>8} {all:>12.1}\n", "all", "");
+        println!(
+            "{:<24} {:>8.1} {all:>12.1}\n",
+            "all",
+            self.started.elapsed().as_secs_f64()
+        );
     }
 
     /// Prints the failures, the skipped tests and the summary line. Fails unless the run succeeded.
     pub(crate) fn print_test_summary(&self) -> Result<(), String> {
-        let ci = std::env::var("CI").is_ok_and(|ci| ci == "true");
         self.test_counts
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .print_summary(ci)
+            .print_summary(process::is_ci())
     }
 
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "step durations are only reported, never asserted"
-    )]
     fn run_timed(
         &self,
         name: &str,
         command: &[&str],
-        line: &mut dyn FnMut(&str),
+        filter: LineFilter<'_>,
     ) -> Result<ExitStatus, String> {
-        let started = Instant::now();
+        let started = now();
         let command_line = command.join(" ");
         let failed = |error: std::io::Error| format!("`{command_line}`: {error}");
-        let (lines, writer) = std::io::pipe().map_err(failed)?;
+        self.print_progress(&format!("{name} started: {command_line}"));
+
+        let (output, writer) = std::io::pipe().map_err(failed)?;
         let mut shell = process::command_without_cargo_env("sh");
-        shell
-            .args(["-c", TIMING_SCRIPT, "sh"])
-            .args(command)
-            .current_dir(self.root)
-            .stdin(Stdio::null());
+        shell.args(["-c", TIMING_SCRIPT, "sh"]).args(command);
+        shell.current_dir(self.root).stdin(Stdio::null());
         shell
             .stdout(writer.try_clone().map_err(failed)?)
             .stderr(writer);
-        self.print(name, &format!("$ {command_line}"));
         let mut child = shell.spawn().map_err(failed)?;
         // Close this process's write end of the pipe, or reading would never reach EOF.
         drop(shell);
+
         let mut cpu_seconds = 0.0;
-        for read in BufReader::new(lines).split(b'\n') {
-            let text = String::from_utf8_lossy(&read.map_err(failed)?).into_owned();
-            if let Some(seconds) = parse_cpu_seconds(&text) {
+        for line in BufReader::new(output).split(b'\n') {
+            let line = String::from_utf8_lossy(&line.map_err(failed)?).into_owned();
+            if let Some(seconds) = parse_cpu_seconds(&line) {
                 cpu_seconds = seconds;
-                continue;
+            } else if let Some(text) = filter(&line) {
+                self.print(name, &text);
             }
-            self.print(name, &text);
-            line(&text);
         }
+
         let status = child.wait().map_err(failed)?;
-        let cost = StepTiming {
-            name: name.to_owned(),
-            seconds: started.elapsed().as_secs_f64(),
-            cpu_seconds,
+        let seconds = started.elapsed().as_secs_f64();
+        let verb = if status.success() {
+            "finished"
+        } else {
+            "failed"
         };
-        self.timings
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(cost);
+        self.print_progress(&format!(
+            "{name} {verb} after {seconds:.0} s and {cpu_seconds:.0} CPU-seconds"
+        ));
+
+        let mut timings = self.timings.lock().unwrap_or_else(PoisonError::into_inner);
+        timings.push(StepTiming {
+            name: name.to_owned(),
+            seconds,
+            cpu_seconds,
+        });
         Ok(status)
+    }
+
+    /// Prints an event with the minutes and seconds since the start of the run.
+    fn print_progress(&self, event: &str) {
+        let elapsed_seconds = self.started.elapsed().as_secs();
+        println!(
+            "==> [{:02}:{:02}] {event}",
+            elapsed_seconds / 60,
+            elapsed_seconds % 60
+        );
     }
 
     fn print(&self, name: &str, line: &str) {
@@ -185,6 +210,15 @@ impl<'a> StepRunner<'a> {
             println!("{line}");
         }
     }
+}
+
+/// Returns the current time.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "durations are reported and budgeted, but never asserted"
+)]
+pub(crate) fn now() -> Instant {
+    Instant::now()
 }
 
 /// Parses a line of the shell's `times`, such as `1m2.50s 0m0.50s`, and returns user plus system time.
@@ -222,19 +256,15 @@ mod tests {
     }
 
     #[test]
-    fn parallel_steps_each_return_their_own_result_and_timing() {
+    fn failure_in_one_parallel_lane_fails_the_run() {
         let steps = StepRunner::new(Path::new("."));
-        let run = |name, command: &[&str]| steps.run(name, command);
-        let (one, other) =
-            steps.run_in_parallel(|| run("one", &["true"]), || run("other", &["false"]));
-        assert!(one.is_ok() && other.is_err());
-        assert_eq!(
-            steps
-                .timings
-                .lock()
-                .expect("the lock should not be poisoned")
-                .len(),
-            2
-        );
+        let passing =
+            || steps.run_tests("passing", &["echo", "test result: ok. 1 passed; 0 failed"]);
+        let failing = || steps.run_tests("failing", &["false"]);
+
+        steps.run_in_parallel(&[&passing, &failing]);
+
+        assert_eq!(steps.timings.lock().unwrap().len(), 2);
+        assert!(steps.print_test_summary().is_err());
     }
 }

@@ -2,10 +2,11 @@
 //! conventions, and paths in the docs.
 //!
 //! Each rule is a pure function from text to [`Finding`]s, with tests for what it must catch and what it must allow.
-//! The checks only use git to list files, and never change any file.
+//! The checks use git to list files and Cargo to list dependencies, and never change any file.
 
 mod conventions;
 mod crate_layers;
+mod dependency_features;
 mod docs;
 mod import_cycles;
 mod length_limits;
@@ -54,6 +55,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
         findings.extend(conventions::check(file));
         findings.extend(manifests::check(file));
     }
+    findings.extend(dependency_features::check(root)?);
     findings.extend(import_cycles::check(&files));
     findings.extend(manifests::find_unreachable_tests(&files));
     findings.extend(docs::check(&files, &|path| root.join(path).exists()));

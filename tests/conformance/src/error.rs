@@ -21,6 +21,15 @@ impl TestError {
     }
 }
 
+/// Lets programs that do not skip, such as xtask, report either kind as a message.
+impl From<TestError> for String {
+    fn from(error: TestError) -> String {
+        match error {
+            TestError::Failed(reason) | TestError::Skipped(reason) => reason,
+        }
+    }
+}
+
 impl From<std::io::Error> for TestError {
     fn from(error: std::io::Error) -> TestError {
         TestError::Failed(error.to_string())

@@ -1,16 +1,19 @@
 //! Downloads third-party clients and tools through their package managers, and caches them.
 //!
-//! The cache is in `$THALWEG_PEERS` or `target/peers`. Each tool has a manifest in `tests/conformance/peers`. A copy of
-//! the manifest is kept next to the installed files, to detect when they are out of date. If a tool is unavailable, the
-//! test is skipped with an explanation.
+//! Each tool has a manifest in `tests/conformance/peers`. If a tool is unavailable, the test is skipped with an
+//! explanation.
 
+pub mod cache;
 pub mod containers;
 pub mod engines;
 
 use crate::error::{ErrorContext, TestError, fail};
 use crate::process::{last_lines, run};
+use cache::CacheKey;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// The download timeout, long enough for a slow mirror.
@@ -24,14 +27,6 @@ pub const GO_FLAGS: [&str; 2] = ["-gcflags=all=-dwarf=false -l", "-ldflags=-s -w
 /// Returns the directory that holds the package manifests and scripts for the third-party clients and tools.
 pub fn manifests_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("peers")
-}
-
-/// Returns the directory in which downloaded third-party clients and tools are cached.
-fn cache_dir() -> PathBuf {
-    std::env::var_os("THALWEG_PEERS").map_or_else(
-        || crate::harness::workspace_root().join("target/peers"),
-        PathBuf::from,
-    )
 }
 
 /// Returns Debian's kcat.
@@ -112,7 +107,7 @@ fn install_debian_package(name: &str) -> Result<(), TestError> {
 /// Returns the directory with Debian's `prometheus` and `promtool`. The package is unpacked rather than installed,
 /// because installing it starts a service.
 pub fn prometheus_dir() -> Result<PathBuf, TestError> {
-    let dir = get_or_fill_cache_dir("prometheus", &[], |dir| {
+    let dir = cache::download("prometheus", os_release_key(), |dir| {
         require_binary("dpkg-deb", &["--version"])?;
         let script = "(apt-get download prometheus || (apt-get update && apt-get download prometheus)) && \
                       dpkg-deb --extract prometheus_*.deb . && rm prometheus_*.deb";
@@ -123,18 +118,18 @@ pub fn prometheus_dir() -> Result<PathBuf, TestError> {
     Ok(dir.join("usr/bin"))
 }
 
+/// Returns a cache key that changes with the release of the operating system.
+fn os_release_key() -> CacheKey {
+    CacheKey::of(std::fs::read("/etc/os-release").ok())
+}
+
 /// Returns the directory with the broker and tool jars of Apache Kafka 4.4.0.
 pub fn kafka_jars() -> Result<PathBuf, TestError> {
-    require_binary("java", &["-version"])?;
-    let manifest = manifests_dir().join("kafka.pom.xml");
-    get_or_fill_cache_dir("kafka", std::slice::from_ref(&manifest), |dir| {
-        fetch_maven_jars(&manifest, dir, "Apache Kafka's jars")
-    })
+    maven_jars("kafka", &manifests_dir().join("kafka.pom.xml"))
 }
 
 /// Returns the directory with the compiled classes of the Java test program (`Peer.java`) and its helpers.
 pub fn java_peer(jars: &Path) -> Result<PathBuf, TestError> {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("java");
     let classes = [
         "Peer",
         "Bystanders",
@@ -146,18 +141,37 @@ pub fn java_peer(jars: &Path) -> Result<PathBuf, TestError> {
         "SharePeer",
         "Soak",
     ];
-    let sources = classes.map(|name| dir.join(format!("{name}.java")));
-    get_or_fill_cache_dir("java", &sources, |dir| {
-        require_binary("javac", &["-version"])?;
+    let sources = classes.map(|name| java_sources_dir().join(format!("{name}.java")));
+    compile_java("java", &sources, jars)
+}
+
+fn java_sources_dir() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("java")
+}
+
+/// Returns the directories with the classes of `tests/kafka-integration`, and with the jars of Kafka's tests.
+pub fn kafka_integration_tests() -> Result<(PathBuf, PathBuf), TestError> {
+    let suite_dir = crate::harness::workspace_root().join("tests/kafka-integration");
+    let jars = maven_jars("kafka-integration-jars", &suite_dir.join("pom.xml"))?;
+
+    let sources = cache::list_files(&suite_dir.join("src"))?;
+    let classes = compile_java("kafka-integration", &sources, &jars)?;
+    Ok((classes, jars))
+}
+
+/// Compiles `sources` against the jars in `jars`, and returns the directory with the classes.
+fn compile_java(name: &str, sources: &[PathBuf], jars: &Path) -> Result<PathBuf, TestError> {
+    let compiler_version = require_binary("javac", &["-version"])?;
+    let key = CacheKey::of_files(sources)?
+        .and(jars.canonicalize()?)
+        .and(compiler_version);
+
+    cache::build_in_clone(name, key, |dir| {
         let mut command = Command::new("javac");
-        command
-            .arg(format!("-J{C1_ONLY_JIT_FLAG}"))
-            .arg("-cp")
-            .arg(jars.join("*"))
-            .arg("-d")
-            .arg(dir)
-            .args(&sources);
-        run(&mut command, FETCH_DEADLINE).map(|_| ())
+        command.arg(format!("-J{C1_ONLY_JIT_FLAG}"));
+        command.arg("-cp").arg(jars.join("*"));
+        command.arg("-d").arg(dir).args(sources);
+        run(&mut command, FETCH_DEADLINE).map(drop)
     })
 }
 
@@ -175,8 +189,7 @@ pub fn python_with_clients() -> Result<PathBuf, TestError> {
 /// Returns the interpreter of a virtual environment with the packages in `manifest`.
 fn python_venv(name: &str, manifest: &str, description: &str) -> Result<PathBuf, TestError> {
     let manifest = manifests_dir().join(manifest);
-    let dir = get_or_fill_cache_dir(name, std::slice::from_ref(&manifest), |dir| {
-        require_binary("python3", &["--version"])?;
+    let dir = cache::download(name, python_key(&manifest)?, |dir| {
         skip_on_error(
             run(
                 Command::new("python3").args(["-m", "venv"]).arg(dir),
@@ -200,10 +213,20 @@ fn python_venv(name: &str, manifest: &str, description: &str) -> Result<PathBuf,
     Ok(dir.join("bin/python"))
 }
 
+/// Returns the cache key of the packages in `manifest`. A virtual environment works only with the interpreter that
+/// created it.
+fn python_key(manifest: &Path) -> Result<CacheKey, TestError> {
+    let interpreter = require_binary(
+        "python3",
+        &["-c", "import sys; print(sys.executable, sys.version)"],
+    )?;
+    Ok(CacheKey::of_files(&[manifest])?.and(interpreter))
+}
+
 /// Returns the directory with pg8000, a pure-Python Postgres client.
 pub fn pg8000_dir() -> Result<PathBuf, TestError> {
     let manifest = manifests_dir().join("postgres.txt");
-    get_or_fill_cache_dir("pg8000", std::slice::from_ref(&manifest), |dir| {
+    cache::download("pg8000", python_key(&manifest)?, |dir| {
         let mut command = Command::new(python_with_clients()?);
         command.args([
             "-m",
@@ -232,9 +255,17 @@ pub fn postgres_server_dir() -> Result<PathBuf, TestError> {
         .flatten();
     let mut candidates =
         std::env::split_paths(&path).chain(debian.map(|version| version.path().join("bin")));
-    candidates
-        .find(|dir| dir.join("initdb").exists())
-        .map_or_else(|| object_store_binaries("postgresql"), Ok)
+    if let Some(installed) = candidates.find(|dir| dir.join("initdb").exists()) {
+        return Ok(installed);
+    }
+
+    // When the tests run as root, PostgreSQL runs as `nobody`, who cannot read root's cache.
+    let manifest = conda_manifest();
+    let key = CacheKey::of_files(&[&manifest])?;
+    let dir = cache::build_in_clone("postgresql", key, |dir| {
+        install_conda_package(&manifest, "postgresql", dir)
+    })?;
+    Ok(dir.join("bin"))
 }
 
 /// Returns a command that compares the results of generated queries on the node `thalweg` and on PostgreSQL.
@@ -251,123 +282,121 @@ pub fn sql_diff_command(thalweg: &Path) -> Result<Command, TestError> {
     Ok(command)
 }
 
-/// Returns the directory with the executables of a conda-forge package that `stores/servers.txt` pins. The conda client
-/// is a Python library, so conda need not be installed.
-pub fn object_store_binaries(package: &str) -> Result<PathBuf, TestError> {
-    let files = ["servers.txt", "install.py"].map(|name| manifests_dir().join("stores").join(name));
-    let dir = get_or_fill_cache_dir(package, &files, |dir| {
-        let mut command = Command::new(python_venv(
-            "rattler",
-            "stores/requirements.txt",
-            "the conda client",
-        )?);
-        command.arg(&files[1]).arg(&files[0]).arg(package).arg(dir);
-        skip_on_error(run(&mut command, FETCH_DEADLINE), package)
+/// Returns the directory with the executables of a conda-forge package that `stores/servers.txt` pins.
+pub fn conda_binaries(package: &str) -> Result<PathBuf, TestError> {
+    let manifest = conda_manifest();
+    let pins = std::fs::read_to_string(&manifest).context(manifest.display())?;
+    let pin = pins
+        .lines()
+        .find(|line| line.starts_with(&format!("{package}==")));
+
+    let dir = cache::download(package, os_release_key().and(pin), |dir| {
+        install_conda_package(&manifest, package, dir)
     })?;
     Ok(dir.join("bin"))
 }
 
+fn conda_manifest() -> PathBuf {
+    manifests_dir().join("stores/servers.txt")
+}
+
+/// Installs the version of `package` that `manifest` pins. The conda client is a Python library, so conda need not be
+/// installed.
+fn install_conda_package(manifest: &Path, package: &str, dir: &Path) -> Result<(), TestError> {
+    let python = python_venv("rattler", "stores/requirements.txt", "the conda client")?;
+
+    let mut command = Command::new(python);
+    command.arg(manifests_dir().join("stores/install.py"));
+    command.arg(manifest).arg(package).arg(dir);
+    skip_on_error(run(&mut command, FETCH_DEADLINE), package)
+}
+
 /// Returns the script that starts Azurite, an Azure Blob Storage emulator.
 pub fn azurite_script() -> Result<PathBuf, TestError> {
-    require_binary("node", &["--version"])?;
-    let manifest = manifests_dir().join("stores/package.json");
-    let dir = get_or_fill_cache_dir("azurite", std::slice::from_ref(&manifest), |dir| {
-        require_binary("npm", &["--version"])?;
-        std::fs::copy(&manifest, dir.join("package.json")).context("copying package.json")?;
-        let mut command = Command::new("npm");
-        command
-            .args([
-                "install",
-                "--no-audit",
-                "--no-fund",
-                "--no-package-lock",
-                "--ignore-scripts",
-                "--omit=optional",
-            ])
-            .current_dir(dir);
-        skip_on_error(run(&mut command, FETCH_DEADLINE), "azurite")
-    })?;
-    Ok(dir.join("node_modules/azurite/dist/src/blob/main.js"))
+    let modules = npm_modules("stores", &["--omit=optional"])?;
+    Ok(modules.join("azurite/dist/src/blob/main.js"))
 }
 
 /// Returns the path of the test script that uses Confluent's Schema Registry client for Node.js. That client has a
 /// hundred dependencies of its own.
 pub fn node_schemas() -> Result<PathBuf, TestError> {
-    require_binary("node", &["--version"])?;
-    let source = manifests_dir().join("schemas");
-    let files = ["package.json", "schemas.mjs"].map(|name| source.join(name));
-    let dir = get_or_fill_cache_dir("schemas-node", &files, |dir| {
-        require_binary("npm", &["--version"])?;
-        for (name, file) in ["package.json", "schemas.mjs"].into_iter().zip(&files) {
-            std::fs::copy(file, dir.join(name)).context(name)?;
-        }
-        let mut command = Command::new("npm");
-        command
-            .args([
-                "install",
-                "--no-audit",
-                "--no-fund",
-                "--no-package-lock",
-                "--ignore-scripts",
-            ])
-            .current_dir(dir);
-        skip_on_error(
-            run(&mut command, FETCH_DEADLINE),
-            "Confluent's Schema Registry client for Node",
-        )
-    })?;
-    Ok(dir.join("schemas.mjs"))
+    Ok(npm_project("schemas")?.join("schemas.mjs"))
 }
 
-/// Returns the script that drives Chromium, installed next to its packages.
+/// Returns the named script that drives Chromium.
 pub fn browser_script(name: &str) -> Result<PathBuf, TestError> {
-    require_binary("node", &["--version"])?;
-    let source = manifests_dir().join("console");
-    let files = [source.join("package.json")];
-    let dir = get_or_fill_cache_dir("console", &files, |dir| {
+    Ok(npm_project("console")?.join(name))
+}
+
+/// Returns the named Node.js client script.
+pub fn nodejs_client_script(name: &str) -> Result<PathBuf, TestError> {
+    Ok(npm_project("node")?.join(name))
+}
+
+/// Returns a directory with the scripts of `peers/PROJECT` and with their packages.
+fn npm_project(project: &str) -> Result<PathBuf, TestError> {
+    let modules = npm_modules(project, &[])?;
+    let mut scripts = cache::list_files(&manifests_dir().join(project))?;
+    scripts.retain(|file| file.extension().is_some_and(|extension| extension == "mjs"));
+
+    cache::build_in_clone(
+        project,
+        CacheKey::of_files(&scripts)?.and(&modules),
+        |dir| {
+            for script in &scripts {
+                let copy = dir.join(script.file_name().unwrap_or_default());
+                std::fs::copy(script, copy).context(script.display())?;
+            }
+            std::os::unix::fs::symlink(&modules, dir.join("node_modules"))
+                .context(modules.display())
+        },
+    )
+}
+
+/// Returns the `node_modules` directory for `peers/PROJECT/package.json`. `options` are passed to `npm install`.
+fn npm_modules(project: &str, options: &[&str]) -> Result<PathBuf, TestError> {
+    let manifest = manifests_dir().join(project).join("package.json");
+    let node_version = require_binary("node", &["--version"])?;
+    let key = CacheKey::of_files(&[&manifest])?
+        .and(node_version)
+        .and(options);
+
+    let dir = cache::download(&format!("{project}-npm"), key, |dir| {
         require_binary("npm", &["--version"])?;
-        std::fs::copy(&files[0], dir.join("package.json")).context("copying package.json")?;
+        std::fs::copy(&manifest, dir.join("package.json")).context(manifest.display())?;
+
         let mut command = Command::new("npm");
-        command
-            .args([
-                "install",
-                "--no-audit",
-                "--no-fund",
-                "--no-package-lock",
-                "--ignore-scripts",
-            ])
-            .current_dir(dir);
-        skip_on_error(run(&mut command, FETCH_DEADLINE), "the browser driver")
+        command.args([
+            "install",
+            "--no-audit",
+            "--no-fund",
+            "--no-package-lock",
+            "--ignore-scripts",
+        ]);
+        command.args(options).current_dir(dir);
+        skip_on_error(
+            run(&mut command, FETCH_DEADLINE),
+            &format!("the npm packages of `{project}`"),
+        )
     })?;
-    // Replace the scripts atomically, because another test process may be loading them.
-    let staged = dir.join(format!("staged-{}", std::process::id()));
-    for script in ["browser.mjs", name] {
-        std::fs::copy(source.join(script), &staged).context(script)?;
-        std::fs::rename(&staged, dir.join(script)).context(script)?;
-    }
-    Ok(dir.join(name))
+    Ok(dir.join("node_modules"))
 }
 
 /// Returns the command prefix that runs a Java test program built on Apache Flink's Schema Registry serializer. That
 /// serializer bundles Confluent's Java client.
 pub fn java_schemas() -> Result<Vec<PathBuf>, TestError> {
-    require_binary("java", &["-version"])?;
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("java/Schemas.java");
-    let files = [manifests_dir().join("schemas/flink.pom.xml"), source];
-    let dir = get_or_fill_cache_dir("schemas-java", &files, |dir| {
-        fetch_maven_jars(&files[0], dir, "Apache Flink's Schema Registry format")?;
-        let mut command = Command::new("javac");
-        command
-            .arg(format!("-J{C1_ONLY_JIT_FLAG}"))
-            .arg("-cp")
-            .arg(dir.join("*"))
-            .arg("-d")
-            .arg(dir)
-            .arg(&files[1]);
-        run(&mut command, FETCH_DEADLINE).map(|_| ())
-    })?;
-    let path = format!("{0}/*:{0}", dir.display());
-    Ok(["java", C1_ONLY_JIT_FLAG, "-cp", &path, "Schemas"]
+    let jars = maven_jars(
+        "schemas-jars",
+        &manifests_dir().join("schemas/flink.pom.xml"),
+    )?;
+    let classes = compile_java(
+        "schemas-java",
+        &[java_sources_dir().join("Schemas.java")],
+        &jars,
+    )?;
+
+    let class_path = format!("{}/*:{}", jars.display(), classes.display());
+    Ok(["java", C1_ONLY_JIT_FLAG, "-cp", &class_path, "Schemas"]
         .map(PathBuf::from)
         .into())
 }
@@ -376,10 +405,12 @@ pub fn java_schemas() -> Result<Vec<PathBuf>, TestError> {
 pub fn rust_schema_client_binary() -> Result<PathBuf, TestError> {
     let source = manifests_dir().join("schemas/rust");
     let files = ["Cargo.toml", "Cargo.lock", "src/main.rs"].map(|name| source.join(name));
-    let dir = get_or_fill_cache_dir("schemas-rust", &files, |dir| {
+
+    let dir = cache::build_in_clone("schemas-rust", CacheKey::of_files(&files)?, |dir| {
         let mut command = Command::new("cargo");
+        command.args(["build", "--quiet", "--locked"]);
         command
-            .args(["build", "--quiet", "--locked", "--manifest-path"])
+            .arg("--manifest-path")
             .arg(source.join("Cargo.toml"));
         command.arg("--target-dir").arg(dir);
         skip_on_error(
@@ -390,101 +421,32 @@ pub fn rust_schema_client_binary() -> Result<PathBuf, TestError> {
     Ok(dir.join("debug/schemas-peer"))
 }
 
-/// Returns the named Node client script, copied next to the installed packages.
-pub fn nodejs_client_script(name: &str) -> Result<PathBuf, TestError> {
-    require_binary("node", &["--version"])?;
-    let manifest = manifests_dir().join("node/package.json");
-    let dir = get_or_fill_cache_dir("node", std::slice::from_ref(&manifest), |dir| {
-        require_binary("npm", &["--version"])?;
-        std::fs::copy(&manifest, dir.join("package.json")).context("copying package.json")?;
-        let mut command = Command::new("npm");
-        command
-            .args([
-                "install",
-                "--no-audit",
-                "--no-fund",
-                "--no-package-lock",
-                "--ignore-scripts",
-            ])
-            .current_dir(dir);
-        skip_on_error(run(&mut command, FETCH_DEADLINE), "the Node clients")
-    })?;
-    for name in ["words.mjs", name] {
-        // Replace the file atomically, because another process may be reading it.
-        let temp_path = dir.join(format!("{}-{name}", std::process::id()));
-        std::fs::copy(manifests_dir().join("node").join(name), &temp_path).context(name)?;
-        std::fs::rename(&temp_path, dir.join(name)).context(name)?;
-    }
-    Ok(dir.join(name))
-}
-
-/// Returns the compiled Go test program with the given directory name. Its modules are pinned by `go.sum` and
-/// downloaded through the module proxy.
+/// Returns the compiled Go test program with the given directory name. Its modules are pinned by `go.sum`. Go keeps
+/// them, and their compiled packages, in its own caches.
 pub fn go_binary(name: &str) -> Result<PathBuf, TestError> {
-    require_binary("go", &["version"])?;
     let source = manifests_dir().join("go");
-    let files = [
-        "go.mod",
-        "go.sum",
-        "words/words.go",
-        "franz/main.go",
-        "franz/shares.go",
-        "login/main.go",
-        "mover/main.go",
-        "sarama/main.go",
-        "schemas/main.go",
-        "soak/main.go",
-    ]
-    .map(|name| source.join(name));
-    let dir = get_or_fill_cache_dir("go", &files, |dir| {
+    let go_version = require_binary("go", &["version"])?;
+    let key = CacheKey::of_files(&cache::list_files(&source)?)?.and(go_version);
+
+    let dir = cache::build_in_clone("go", key, |dir| {
         let mut fetch = Command::new("go");
-        skip_on_error(
-            run(
-                fetch.args(["mod", "download"]).current_dir(&source),
-                FETCH_DEADLINE,
-            ),
-            "the Go clients",
-        )?;
+        fetch.args(["mod", "download"]).current_dir(&source);
+        skip_on_error(run(&mut fetch, FETCH_DEADLINE), "the Go clients")?;
+
         let mut build = Command::new("go");
-        build.arg("build").args(GO_FLAGS);
-        build
-            .args(["-mod=readonly", "-o"])
-            .arg(dir)
-            .arg("./...")
-            .current_dir(&source);
-        run(&mut build, FETCH_DEADLINE).map(|_| ())
+        build.arg("build").args(GO_FLAGS).arg("-mod=readonly");
+        build.arg("-o").arg(dir).arg("./...").current_dir(&source);
+        run(&mut build, FETCH_DEADLINE).map(drop)
     })?;
     Ok(dir.join(name))
 }
 
-/// Returns the cache directory `name`. Calls `fill` to populate the directory, unless it was already populated from
-/// identical `manifests`.
-fn get_or_fill_cache_dir(
-    name: &str,
-    manifests: &[PathBuf],
-    fill: impl FnOnce(&Path) -> Result<(), TestError>,
-) -> Result<PathBuf, TestError> {
-    let dir = cache_dir().join(name);
-    let stamp = dir.join("manifest.kept");
-    // One process downloads while the others wait. The lock is released when the file is closed.
-    std::fs::create_dir_all(cache_dir()).context(cache_dir().display())?;
-    let lock = std::fs::File::create(cache_dir().join(format!("{name}.lock"))).context(name)?;
-    lock.lock().context(name)?;
-    let mut expected = Vec::new();
-    for manifest in manifests {
-        expected.extend(std::fs::read(manifest).context(manifest.display())?);
-    }
-    if std::fs::read(&stamp).is_ok_and(|stored| stored == expected) {
-        return Ok(dir);
-    }
-    if dir.exists() {
-        std::fs::remove_dir_all(&dir).context(dir.display())?;
-    }
-    std::fs::create_dir_all(&dir).context(dir.display())?;
-    println!("fetching the peer `{name}` into {}", dir.display());
-    fill(&dir)?;
-    std::fs::write(&stamp, expected).context(stamp.display())?;
-    Ok(dir)
+/// Returns a directory with the jars that a pom depends on.
+fn maven_jars(name: &str, pom: &Path) -> Result<PathBuf, TestError> {
+    require_binary("java", &["-version"])?;
+    cache::download(name, CacheKey::of_files(&[pom])?, |dir| {
+        fetch_maven_jars(pom, dir, name)
+    })
 }
 
 /// Copies the jars that a pom depends on to `dir`.
@@ -505,12 +467,23 @@ fn succeeds(command: &mut Command) -> bool {
     run(command, FETCH_DEADLINE).is_ok()
 }
 
-fn require_binary(binary: &str, version: &[&str]) -> Result<(), TestError> {
-    if succeeds(Command::new(binary).args(version)) {
-        Ok(())
-    } else {
-        skip(format!("`{binary}` is not installed"))
+/// Returns what `binary` prints when it is run with `args`, which ask for its version. Skips the test if that fails.
+/// Each command runs only once per process, because some take a tenth of a second.
+fn require_binary(binary: &str, args: &[&str]) -> Result<String, TestError> {
+    static VERSIONS: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
+
+    let command_line = format!("{binary} {}", args.join(" "));
+    let mut versions = VERSIONS.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(version) = versions.get(&command_line) {
+        return Ok(version.clone());
     }
+
+    let Ok(output) = run(Command::new(binary).args(args), FETCH_DEADLINE) else {
+        return skip(format!("`{binary}` is not installed"));
+    };
+    let version = output.stdout_text();
+    versions.insert(command_line, version.clone());
+    Ok(version)
 }
 
 fn skip<T>(reason: impl Into<String>) -> Result<T, TestError> {
@@ -535,11 +508,7 @@ pub fn thalweg_binary() -> Result<PathBuf, TestError> {
     if let Some(path) = std::env::var_os("THALWEG_CONFORMANCE_BINARY") {
         return Ok(PathBuf::from(path));
     }
-    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(
-        || crate::harness::workspace_root().join("target"),
-        PathBuf::from,
-    );
-    let path = target.join("testing/thalweg");
+    let path = crate::harness::target_dir().join("testing/thalweg");
     if path.exists() {
         return Ok(path);
     }

@@ -4,7 +4,7 @@
 //! contain one of the given names, or all by default. They run sequentially, each with its own node and data directory,
 //! and results are printed in the format of cargo's test runner. Processes that are given the same `--share` directory
 //! divide the scenarios among themselves. `--object-stores [NAME..]` runs the scenarios of `cargo xtask object-stores`
-//! instead. `--engines` and `--mirroring` do the same for the tasks with those names.
+//! instead. `--engines`, `--measurements` and `--mirroring` do the same for the tasks with those names.
 //!
 //! The harness shares no code with the node. `--diff PAGE [--only clients|requests]` compares Thalweg with Apache Kafka
 //! and writes the differences to `PAGE` (`cargo xtask diff`). For environment variables, see
@@ -17,7 +17,7 @@ mod sample_text;
 mod scenarios;
 mod table;
 
-use conformance::error::TestError;
+use conformance::error::{TestError, ensure};
 use conformance::runner::{self, ScenarioClaimDir};
 use std::process::ExitCode;
 
@@ -39,6 +39,9 @@ fn main() -> ExitCode {
             .and_then(|parts| diff::compare_and_update_report(std::path::Path::new(page), &parts)),
         [flag, words @ ..] if flag == "--object-stores" => {
             run(scenarios::OBJECT_STORE_SCENARIOS, words, None)
+        }
+        [flag, words @ ..] if flag == "--measurements" => {
+            run(scenarios::MEASUREMENT_SCENARIOS, words, None)
         }
         [flag, words @ ..] if flag == "--engines" => run(scenarios::ENGINE_SCENARIOS, words, None),
         [flag, words @ ..] if flag == "--mirroring" => {
@@ -67,6 +70,10 @@ fn run(
     share: Option<&ScenarioClaimDir>,
 ) -> Result<bool, TestError> {
     let selected = runner::select_scenarios(all, words);
+    ensure(!selected.is_empty(), || {
+        format!("no scenario matches {words:?}")
+    })?;
+
     runner::run(
         &selected,
         share,

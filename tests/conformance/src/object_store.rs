@@ -1,7 +1,7 @@
 //! Runs a real S3-compatible server on the loopback interface, with one empty bucket, for tests of tiered storage.
 
 use crate::error::{ErrorContext, TestError, ensure};
-use crate::external_tools::object_store_binaries;
+use crate::external_tools::conda_binaries;
 use crate::process::{
     CLIENT_DEADLINE, ChildProcess, CommandOutput, poll_until, run, run_unchecked,
 };
@@ -54,7 +54,7 @@ impl ObjectStore {
     /// Starts a server and waits until its bucket accepts objects. The server is downloaded on first use. Its data and
     /// its log, `server.log`, are stored in `dir`, which must be an absolute path and is created.
     pub fn start(server: S3Server, dir: &Path) -> Result<ObjectStore, TestError> {
-        let binaries = object_store_binaries(server.package())?;
+        let binaries = conda_binaries(server.package())?;
         std::fs::create_dir_all(dir.join("data")).context(dir.display())?;
         let (port, mut internal_ports) = (ReservedPort::new(), Vec::new());
         let address = port.address().to_string();

@@ -77,6 +77,14 @@ pub(crate) const OBJECT_STORE_SCENARIOS: &[(&str, Scenario)] = &[
     ("tiered_storage_works_with_seaweedfs", |context| tiered_storage::works_with(context, S3Server::SeaweedFs)),
 ];
 
+/// The scenarios of `cargo xtask measurements`. They print figures, which mean little on a machine that runs other
+/// tests.
+#[rustfmt::skip]
+pub(crate) const MEASUREMENT_SCENARIOS: &[(&str, Scenario)] = &[
+    ("figures_of_startup_time_and_memory", measurements::startup_time_and_memory),
+    ("figures_of_schemas_and_http", schema_benchmarks::measure_schemas_and_http),
+];
+
 /// The scenarios of `cargo xtask engines`. They are not among [`ALL_SCENARIOS`], because the engines are large
 /// downloads and slow to start.
 #[rustfmt::skip]
@@ -323,6 +331,4 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("metrics_track_consumer_group_state", metrics::group_metrics),
     ("metrics_pushed_by_clients_are_exposed", metrics::client_pushed_metrics),
     ("metrics_report_a_nearly_full_disk", metrics::full_log_dirs),
-    ("figures_of_startup_time_and_memory", measurements::startup_time_and_memory),
-    ("figures_of_schemas_and_http", schema_benchmarks::measure_schemas_and_http),
 ];

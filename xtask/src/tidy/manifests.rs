@@ -14,7 +14,9 @@ pub(super) fn check(file: &SourceFile) -> Vec<Finding> {
     let is_separate_workspace = ["fuzz/fuzz_targets/", "tests/conformance/peers/"]
         .iter()
         .any(|dir| file.path.starts_with(dir));
-    let ours = file.path.ends_with("/Cargo.toml") && !is_separate_workspace;
+    // This crate names indirect dependencies, all for the same reason.
+    let is_feature_list = file.path == "crates/common/dependency-features/Cargo.toml";
+    let ours = file.path.ends_with("/Cargo.toml") && !is_separate_workspace && !is_feature_list;
     if ours {
         check_member_manifest(file)
     } else {

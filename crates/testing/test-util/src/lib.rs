@@ -3,12 +3,16 @@
 //! A test that uses these helpers behaves the same on a busy machine, alongside another run of the same test, and after
 //! an earlier run was killed.
 
+#[cfg(feature = "clocks")]
 mod clock;
+#[cfg(feature = "clocks")]
 mod manual_clock;
 mod port;
 mod temp_dir;
 
+#[cfg(feature = "clocks")]
 pub use clock::{PausedClockGuard, pause_clock};
+#[cfg(feature = "clocks")]
 pub use manual_clock::ManualClock;
 pub use port::ReservedPort;
 pub use temp_dir::TempDir;

@@ -1,13 +1,12 @@
 //! The container engine, Docker Compose and Testcontainers, for `cargo xtask containers`.
 
+use super::cache::{self, CacheKey};
 use super::{
-    FETCH_DEADLINE, binary_from_package, debian_binary, ensure_network_tools, fetch_maven_jars,
-    get_or_fill_cache_dir, manifests_dir, python_venv, require_binary, skip_on_error,
+    binary_from_package, debian_binary, ensure_network_tools, install_conda_package, manifests_dir,
+    maven_jars, npm_modules, python_venv,
 };
-use crate::error::{ErrorContext, TestError};
-use crate::process::run;
+use crate::error::TestError;
 use std::path::PathBuf;
-use std::process::Command;
 
 /// Returns the directory with the checks' scripts and manifests.
 pub fn scripts_dir() -> PathBuf {
@@ -32,58 +31,18 @@ pub fn install() -> Result<[(&'static str, PathBuf); 4], TestError> {
                 "Testcontainers for Python",
             )?,
         ),
-        ("JARS", java_jars()?),
-        ("NODE_PATH", node_modules()?),
+        (
+            "JARS",
+            maven_jars("containers-java", &scripts_dir().join("pom.xml"))?,
+        ),
+        ("NODE_PATH", npm_modules("containers", &[])?),
     ])
 }
 
 fn docker_compose() -> Result<PathBuf, TestError> {
-    let files = [
-        scripts_dir().join("conda.txt"),
-        manifests_dir().join("stores/install.py"),
-    ];
-    let dir = get_or_fill_cache_dir("docker-compose", &files, |dir| {
-        let mut command = Command::new(python_venv(
-            "rattler",
-            "stores/requirements.txt",
-            "the conda client",
-        )?);
-        command
-            .arg(&files[1])
-            .arg(&files[0])
-            .arg("docker-compose")
-            .arg(dir);
-        skip_on_error(run(&mut command, FETCH_DEADLINE), "Docker Compose")
-    })?;
+    let manifest = scripts_dir().join("conda.txt");
+    let install = |dir: &_| install_conda_package(&manifest, "docker-compose", dir);
+
+    let dir = cache::download("docker-compose", CacheKey::of_files(&[&manifest])?, install)?;
     Ok(dir.join("bin/docker-compose"))
-}
-
-fn java_jars() -> Result<PathBuf, TestError> {
-    let pom = [scripts_dir().join("pom.xml")];
-    get_or_fill_cache_dir("containers-java", &pom, |dir| {
-        fetch_maven_jars(&pom[0], dir, "Testcontainers for Java")
-    })
-}
-
-fn node_modules() -> Result<PathBuf, TestError> {
-    let manifest = [scripts_dir().join("package.json")];
-    let dir = get_or_fill_cache_dir("containers-node", &manifest, |dir| {
-        require_binary("npm", &["--version"])?;
-        std::fs::copy(&manifest[0], dir.join("package.json")).context("copying package.json")?;
-        let mut command = Command::new("npm");
-        command
-            .args([
-                "install",
-                "--no-audit",
-                "--no-fund",
-                "--no-package-lock",
-                "--ignore-scripts",
-            ])
-            .current_dir(dir);
-        skip_on_error(
-            run(&mut command, FETCH_DEADLINE),
-            "Testcontainers for Node.js",
-        )
-    })?;
-    Ok(dir.join("node_modules"))
 }

@@ -1,9 +1,10 @@
 //! Downloads the engines and connectors that the guide's pages `engines.md` and `connect.md` use, the older Kafka
 //! releases of the mirroring scenarios, and MirrorMaker 2. Their manifests are in `tests/conformance/peers/engines`.
 
+use super::cache::{self, CacheKey};
 use super::{
-    FETCH_DEADLINE, fetch_maven_jars, get_or_fill_cache_dir, manifests_dir, python_venv,
-    require_binary, skip_on_error,
+    FETCH_DEADLINE, fetch_maven_jars, manifests_dir, maven_jars, python_venv, require_binary,
+    skip_on_error,
 };
 use crate::error::{ErrorContext, TestError};
 use crate::process::run;
@@ -20,11 +21,10 @@ pub fn manifest(name: &str) -> PathBuf {
 
 /// Returns the directory with the jars that `NAME.pom.xml` lists, and their dependencies.
 pub fn jars(name: &str) -> Result<PathBuf, TestError> {
-    require_binary("java", &["-version"])?;
-    let pom = manifest(&format!("{name}.pom.xml"));
-    get_or_fill_cache_dir(&format!("{name}-jars"), std::slice::from_ref(&pom), |dir| {
-        fetch_maven_jars(&pom, dir, name)
-    })
+    maven_jars(
+        &format!("{name}-jars"),
+        &manifest(&format!("{name}.pom.xml")),
+    )
 }
 
 /// Returns the `bin` directory of a virtual environment with the packages that `NAME.txt` lists.
@@ -39,7 +39,7 @@ pub fn python_bin_dir(name: &str) -> Result<PathBuf, TestError> {
 pub fn spark_package_cache() -> Result<PathBuf, TestError> {
     require_binary("java", &["-version"])?;
     let bin = python_bin_dir("spark")?;
-    get_or_fill_cache_dir("spark-packages", &[manifest("spark.txt")], |dir| {
+    cache::download("spark-packages", CacheKey::of(SPARK_KAFKA_PACKAGE), |dir| {
         std::fs::write(dir.join("empty.py"), "").context("empty.py")?;
         let mut command = Command::new(bin.join("spark-submit"));
         command
@@ -84,5 +84,5 @@ pub fn flink_home() -> Result<PathBuf, TestError> {
             "Flink's SQL gateway",
         )
     };
-    Ok(get_or_fill_cache_dir("flink", &manifests, install)?.join("pyflink"))
+    Ok(cache::download("flink", CacheKey::of_files(&manifests)?, install)?.join("pyflink"))
 }

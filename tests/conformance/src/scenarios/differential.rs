@@ -3,7 +3,7 @@
 //! `THALWEG_DIFFERENTIAL_RECORD` regenerates the transcript.
 
 use conformance::error::{TestError, ensure};
-use conformance::harness::{ScenarioContext, workspace_root};
+use conformance::harness::{ScenarioContext, target_dir, workspace_root};
 use conformance::node::{BrokerKind, Node};
 use conformance::process::run;
 use std::process::Command;
@@ -11,8 +11,7 @@ use std::time::Duration;
 
 /// The name of the Cargo test that sends the differential test's requests.
 const DIFFERENTIAL_TEST_NAME: &str = "every_api_and_version_responds_as_kafka_does";
-/// The timeout for the whole test. It is long because the test waits for some requests that Kafka never responds to,
-/// and may need to be compiled first.
+/// The timeout for the whole test. It is long because the test waits for some requests that Kafka never responds to.
 const DEADLINE: Duration = Duration::from_secs(900);
 
 pub(super) fn all_apis_match_transcript(context: &ScenarioContext<'_>) -> Result<(), TestError> {
@@ -24,13 +23,13 @@ pub(super) fn all_apis_match_transcript(context: &ScenarioContext<'_>) -> Result
         BrokerKind::Thalweg => "THALWEG_DIFFERENTIAL_TARGET",
     };
     let output = run(
-        cargo_test_command()
+        differential_test_command()
             .env_remove("THALWEG_DIFFERENTIAL_RECORD")
             .env(variable, &node.address),
         DEADLINE,
     )?
     .stdout_text();
-    // Check that the test really ran, because `cargo test` also succeeds when its filter matches no test.
+    // Check that the test really ran, because a test executable also succeeds when its filter matches no test.
     ensure(output.contains(" 1 passed"), || {
         format!("{DIFFERENTIAL_TEST_NAME} did not run: {output}")
     })?;
@@ -47,7 +46,7 @@ pub(crate) fn compare_brokers(
         start_fresh_broker(context, BrokerKind::Thalweg)?,
     );
     let page = context.path("requests.md");
-    let mut command = cargo_test_command();
+    let mut command = differential_test_command();
     command
         .env("THALWEG_DIFFERENTIAL_KAFKA", &kafka.address)
         .env("THALWEG_DIFFERENTIAL_TARGET", &ours.address);
@@ -62,29 +61,13 @@ pub(crate) fn compare_brokers(
     }
 }
 
-fn cargo_test_command() -> Command {
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+/// Returns the command that runs the differential test. `cargo xtask` puts its executable next to this harness.
+fn differential_test_command() -> Command {
+    let mut command = Command::new(target_dir().join("testing/differential"));
+    command.current_dir(workspace_root().join("crates/broker/server"));
     // Make the output end with the test's message rather than a backtrace.
-    command
-        .current_dir(workspace_root())
-        .env("RUST_BACKTRACE", "0");
-    // Use the same packages as `cargo xtask test`. Otherwise the features differ and the server is recompiled.
-    command.args([
-        "test",
-        "--quiet",
-        "--workspace",
-        "--exclude",
-        "thalweg-simulator",
-        "--exclude",
-        "fuzz",
-    ]);
-    command.args([
-        "--test",
-        "differential",
-        "--",
-        "--exact",
-        DIFFERENTIAL_TEST_NAME,
-    ]);
+    command.env("RUST_BACKTRACE", "0");
+    command.args(["--quiet", "--exact", DIFFERENTIAL_TEST_NAME]);
     command
 }
 

@@ -33,7 +33,7 @@ pub(super) fn renders_valid_configs(ctx: &ScenarioContext<'_>) -> Result<(), Tes
             "the chart only applies to Thalweg".to_owned(),
         ));
     }
-    let executable = external_tools::object_store_binaries("kubernetes-helm")?.join("helm");
+    let executable = external_tools::conda_binaries("kubernetes-helm")?.join("helm");
     let helm = |args: &[&str]| {
         let mut command = Command::new(&executable);
         command

@@ -4,7 +4,6 @@ use super::browser::Browser;
 use crate::scenarios::cli_commands::thalweg_binary;
 use crate::scenarios::metrics::reserve_address;
 use conformance::error::{ErrorContext, TestError};
-use conformance::external_tools;
 use conformance::harness::ScenarioContext;
 use conformance::node::BrokerKind;
 use conformance::process::{CLIENT_DEADLINE, ChildProcess};
@@ -98,7 +97,6 @@ pub(in crate::scenarios) fn security_pages_work(
         if is_kafka { "kafka" } else { "thalweg" },
     );
     // The test script imports this module.
-    external_tools::browser_script("hanging.mjs")?;
     Browser::start(
         context,
         "security.mjs",
