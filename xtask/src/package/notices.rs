@@ -21,6 +21,7 @@ pub(super) fn render(root: &Path, target: &str) -> Result<String, String> {
         "cargo",
         "tree",
         "--locked",
+        "--no-default-features",
         "--target",
         target,
         "--edges=normal",
