@@ -25,7 +25,7 @@ const CLUSTER_STEPS: u64 = Options::DEFAULT_CLUSTER_STEPS;
 const MAX_SEEDS_TO_DETECT_BUG: u64 = 60;
 
 /// The number and the length of the runs for each fault that lasts for an episode.
-const DEGRADED_SEED_COUNT: u64 = 4;
+const DEGRADED_SEED_COUNT: u64 = 8;
 const DEGRADED_STEPS: u64 = 8_000;
 
 /// The number of runs with tiered storage. Each is followed by a simulated day.
