@@ -101,11 +101,16 @@ impl SharedState {
     /// its sequence number, past data that was lost.
     fn receive_response(&self, connection: &mut Connection) -> Result<Vec<u8>, TestError> {
         let body = connection.receive()?;
-        if self.power_loss_active.load(Ordering::SeqCst) {
+        if self.is_discarding_responses() {
             fail("a power loss is in progress")
         } else {
             Ok(body)
         }
+    }
+
+    /// Returns whether a power loss is in progress, during which responses prove nothing.
+    fn is_discarding_responses(&self) -> bool {
+        self.power_loss_active.load(Ordering::SeqCst)
     }
 
     /// Sends a request, and returns its time span and response.

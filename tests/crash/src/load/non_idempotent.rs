@@ -120,6 +120,15 @@ impl NonIdempotentProducer {
         world: &SharedState,
         events: &mut Vec<Event>,
     ) -> Result<(), TestError> {
+        // Discard the response, but keep the connection. The node may still be handling its requests, and those of a
+        // new connection could overtake them. Only an idempotent producer is protected from that.
+        if world.is_discarding_responses() {
+            if let Some(flight) = self.in_flight.pop_front() {
+                self.record_outcome(flight, Tick::MAX, ProduceOutcome::Unknown, events);
+            }
+            return Ok(());
+        }
+
         let completed_at = world.next_logical_time();
         for (partition, (error, base)) in messages::parse_produce_response(body)? {
             let Some(flight) = self.in_flight.pop_front() else {
@@ -195,7 +204,7 @@ impl Client for NonIdempotentProducer {
             } else if self.acks == Acks::None {
                 self.sync_with_broker(connection, world, events)?;
             } else {
-                let body = world.receive_response(connection)?;
+                let body = connection.receive()?;
                 self.handle_response(&body, world, events)?;
             }
         }
