@@ -118,11 +118,12 @@ pub(crate) fn run(
     let mut soak = Soak::start(context, seed)?;
     let (started, mut fault_count) = (now(), 0);
     let mut usage = LONG_RUNNING_NODES.map(|id| (id, ResourceSamples::default()));
-    for fault in [OUTAGE]
-        .into_iter()
-        .chain(FAULTS.into_iter().cycle())
-        .take_while(|_| now() - started < duration)
-    {
+    for fault in [OUTAGE].into_iter().chain(FAULTS.into_iter().cycle()) {
+        let has_enough_samples = fault_count >= resources::MIN_SAMPLE_COUNT;
+        if has_enough_samples && now() - started >= duration {
+            break;
+        }
+
         let candidates =
             (1..=NODE_COUNT).filter(|id| !(fault.stops_node() && LONG_RUNNING_NODES.contains(id)));
         let node = soak

@@ -8,6 +8,8 @@ const MAX_GROWTH_PERCENT: u64 = 25;
 /// The growth that a change of leaderships can explain.
 const MEMORY_ALLOWANCE_KIB: u64 = 8 << 10;
 const DESCRIPTOR_ALLOWANCE: u64 = 24;
+/// The check for growth needs a sample in each quarter of the run.
+pub(super) const MIN_SAMPLE_COUNT: usize = 4;
 
 /// A node's resource usage, sampled after each recovery from a fault.
 #[derive(Debug, Default)]
