@@ -1,5 +1,5 @@
-//! `cargo xtask upgrade [OPTION..]`: upgrades a cluster under load from the oldest supported version, and rolls it back.
-//! The options are those of `cargo xtask crash`.
+//! `cargo xtask upgrade [OPTION..]`: upgrades a cluster under load from the oldest supported version, and rolls it
+//! back. The options are those of `cargo xtask crash`.
 
 use crate::{process, test_suite};
 use conformance::error::TestError;

@@ -139,7 +139,8 @@ impl PartitionRegistry {
                     true if written[*dir] => self.dirs[*dir].mark_offline_on_disk_error(
                         log.name_topic_id().and_then(|()| log.prepare_sync()),
                     ),
-                    // Do not log the failure for this partition, because it was already logged for the whole log directory.
+                    // Do not log the failure for this partition, because it was already logged for the whole log
+                    // directory.
                     true => return false,
                 };
                 named

@@ -341,8 +341,8 @@ fn add_window_store_node<K: Key, V: Value>(
                             value.encode(&mut bytes);
                             (&[][..], &bytes[..])
                         });
-                        // Match the sequence numbers of Kafka Streams: they start at 1, and an event with a null value uses up
-                        // a number even though it is not stored.
+                        // Match the sequence numbers of Kafka Streams: they start at 1, and an event with a null value
+                        // uses up a number even though it is not stored.
                         let number = (context.operator_clocks[store.sequence_counter].max(0) + 1)
                             & i64::from(i32::MAX);
                         context.operator_clocks[store.sequence_counter] = number;

@@ -399,8 +399,8 @@ async fn frame_split_across_reads_at_any_byte_is_reassembled() {
                     .set_nodelay(true)
                     .expect("the socket option should be set");
                 stream.write_all(&bytes[..split]).await.expect("writes");
-                // Complete a round trip on another connection served by the same thread. This ensures that the server has
-                // read the first part of the split frame.
+                // Complete a round trip on another connection served by the same thread. This ensures that the server
+                // has read the first part of the split frame.
                 let mut other = running.connect().await;
                 other
                     .write_all(&with_size_prefix(b"e"))

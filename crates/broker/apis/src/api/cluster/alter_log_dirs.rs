@@ -75,8 +75,8 @@ fn start_replica_move(
     let partition = manager
         .partition_by_name(topic, index)
         .inspect_err(|error| {
-            // Remember the requested log directory for later, because `kafka-reassign-partitions` sends this request before
-            // this node hosts the replica.
+            // Remember the requested log directory for later, because `kafka-reassign-partitions` sends this request
+            // before this node hosts the replica.
             if error.code == ErrorCode::NotLeaderOrFollower {
                 manager.partitions.set_preferred_dir(tp.clone(), to);
             }

@@ -627,9 +627,9 @@ fn sampler_cpu_ms() -> f64 {
         / 1e6
 }
 
-/// Also serves as a benchmark. `THALWEG_LAG_GROUPS=1000 cargo test --release -p thalweg-server --test integration sampled
-/// -- --nocapture` prints the cost of sampling the lag of a thousand groups. Each group consumes 100 partitions across
-/// 10 topics, and half of the groups have lag.
+/// Also serves as a benchmark. `THALWEG_LAG_GROUPS=1000 cargo test --release -p thalweg-server --test integration
+/// sampled -- --nocapture` prints the cost of sampling the lag of a thousand groups. Each group consumes 100 partitions
+/// across 10 topics, and half of the groups have lag.
 #[tokio::test]
 async fn every_group_is_sampled_each_minute() {
     let count: usize = std::env::var("THALWEG_LAG_GROUPS").map_or(20, |count| {
