@@ -44,6 +44,17 @@ usage: cargo xtask TASK [ARGUMENT..]
 
 CONTRIBUTING.md describes each task.";
 
+const TASKS_WITHOUT_ARGUMENTS: [&str; 8] = [
+    "advisories",
+    "book",
+    "ci",
+    "console-libraries",
+    "kubernetes",
+    "libraries",
+    "peers",
+    "workflows",
+];
+
 /// The page that `cargo xtask diff` writes.
 const DIFFERENCES_PAGE: &str = "docs/book/differences.md";
 /// Name filters that select the migration scenarios, in which Thalweg starts from Kafka's files or vice versa.
@@ -75,6 +86,10 @@ fn run(root: &Path, task: &str, args: &[String]) -> Result<(), String> {
     let run_harness = |harness, first_args: &[&str]| {
         test_suite::run_scenarios(root, harness, &[first_args, &words].concat())
     };
+
+    if TASKS_WITHOUT_ARGUMENTS.contains(&task) && !args.is_empty() {
+        return Err(format!("`{task}` takes no arguments"));
+    }
 
     match task {
         "test" if repeat_tests::is_requested(args) => repeat_tests::run(root, args),

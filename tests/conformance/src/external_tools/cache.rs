@@ -12,6 +12,7 @@ use crate::harness::target_dir;
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 use std::time::Duration;
 
 /// Overrides the location of the user's cache.
@@ -24,7 +25,7 @@ const RECEIPT_FILE: &str = "thalweg-receipt";
 const MAX_IDLE_TIME: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Returns the directory that all of the user's clones share: `$THALWEG_CACHE_DIR`, or `thalweg` in
-/// `$XDG_CACHE_HOME` or `~/.cache`. If that directory is not writable, returns `target/cache`.
+/// `$XDG_CACHE_HOME` or `~/.cache`. If that directory is not writable, warns and returns `target/cache`.
 pub fn user_cache_dir() -> PathBuf {
     let variable = |name| {
         std::env::var_os(name)
@@ -36,9 +37,21 @@ pub fn user_cache_dir() -> PathBuf {
         .or_else(|| Some(variable("HOME")?.join(".cache/thalweg")))
         .and_then(|dir| std::path::absolute(dir).ok());
 
+    let fallback = target_dir().join("cache");
     match configured {
         Some(dir) if is_writable(&dir) => dir,
-        _ => target_dir().join("cache"),
+        Some(dir) => {
+            static WARNING: Once = Once::new();
+            WARNING.call_once(|| {
+                eprintln!(
+                    "warning: the cache {} is not writable; using {}",
+                    dir.display(),
+                    fallback.display()
+                );
+            });
+            fallback
+        }
+        None => fallback,
     }
 }
 
