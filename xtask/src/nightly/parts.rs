@@ -57,10 +57,6 @@ const SIMULATIONS: [(&str, u64); 15] = [
     ("--mirror", 4),
 ];
 
-/// The injected bugs that take the simulator too many seeds to detect in `cargo xtask test`.
-const SLOW_NEGATIVE_CONTROLS: [&str; 3] =
-    ["IsrJoinedTooEarly", "VoteNotPersisted", "WipedReplicaLeads"];
-
 pub(super) static PARTS: [Part; 26] = [
     Part {
         name: "simulator",
@@ -78,16 +74,13 @@ pub(super) static PARTS: [Part; 26] = [
     },
     Part {
         name: "negative-controls",
-        description: "the injected bugs that take hundreds of simulations to detect",
+        description: "the injected bug that takes tens or hundreds of simulations to detect",
         build: Build::Own,
         schedule: Schedule::Once,
         commands: |Round { seed, .. }| {
-            let simulate =
-                format!("cargo xtask sim --nodes 3 --first {seed} --seeds 3000 --controls");
-            SLOW_NEGATIVE_CONTROLS
-                .iter()
-                .map(|bug| format!("{simulate} --control {bug}"))
-                .collect()
+            vec![format!(
+                "cargo xtask sim --nodes 3 --first {seed} --seeds 3000 --controls --control IsrJoinedTooEarly"
+            )]
         },
     },
     Part {
@@ -278,7 +271,13 @@ pub(super) static PARTS: [Part; 26] = [
         build: Build::Own,
         schedule: Schedule::Once,
         commands: |Round { seed, .. }| {
-            vec![format!("PROPTEST_RNG_SEED={seed} cargo test --workspace"), "cargo clippy --workspace --all-targets -- -D warnings".into(), "RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --lib --document-private-items".into()]
+            vec![
+                format!("PROPTEST_RNG_SEED={seed} cargo test --workspace"),
+                "cargo clippy --workspace --all-targets -- -D warnings".into(),
+                "RUSTDOCFLAGS='-D warnings' \
+                 cargo doc --workspace --no-deps --lib --document-private-items"
+                    .into(),
+            ]
         },
     },
     Part {

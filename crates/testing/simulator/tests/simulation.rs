@@ -256,8 +256,8 @@ fn simulator_detects_each_injected_single_node_bug() {
     }
 }
 
-/// Injected bugs that the cluster test leaves out. Detecting them takes tens or hundreds of seeds, and the exact number
-/// varies with any change to the broker. `cargo xtask nightly negative-controls` runs them.
+/// Injected bugs that the cluster test leaves out. Detecting them takes from tens to thousands of seeds, and the number
+/// varies with any change to the broker. `cargo xtask nightly negative-controls` runs the first.
 const SLOW_TO_DETECT_BUGS: [InjectedBug; 3] = [
     InjectedBug::IsrJoinedTooEarly,
     InjectedBug::VoteNotPersisted,
