@@ -43,7 +43,7 @@ pub struct RemoteReadRequest {
 pub struct TieredRecords {
     /// The batches.
     pub records: RemoteRecords,
-    /// The aborted transactions, for `read_committed` consumers.
+    /// The aborted transactions, for `read_committed` consumers. Where segments overlap, an entry is repeated.
     pub aborted: Option<Vec<TxnEntry>>,
 }
 
@@ -320,10 +320,7 @@ impl RemoteLogManager {
         let local_aborted = partition.local_aborted(offset, upper);
         let local_aborted = local_aborted
             .map_err(|error| ApiError::new(ErrorCode::KafkaStorageError, error.to_string()))?;
-        // A segment may exist both locally and remotely, so duplicates are removed below.
         found.extend(local_aborted);
-        found.sort_unstable_by_key(|entry| (entry.last_offset, entry.producer_id));
-        found.dedup();
         Ok(found)
     }
 

@@ -8,6 +8,7 @@ use crate::request::caller::Caller;
 use log_dirs::SegmentFile;
 use network::{FileRange, OutgoingResponse, ProtocolError};
 use partition::partition::ReadOutcome;
+use partition_log::TxnEntry;
 use protocol::custom_tagged_fields::{FETCH_PURPOSE_TAG, LEADER_COMPACTION_TAG};
 use protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch,
@@ -204,14 +205,7 @@ fn partition_data(
             Records::FileRegionLen(len)
         }
     };
-    let aborted = read.aborted.map(|entries| {
-        let entries = entries.into_iter().map(|entry| AbortedTransaction {
-            producer_id: entry.producer_id.0,
-            first_offset: entry.first_offset.0,
-            ..AbortedTransaction::default()
-        });
-        entries.collect()
-    });
+    let aborted = read.aborted.map(list_aborted_transactions);
     let diverging = read.diverging.map(|(epoch, end)| EpochEndOffset {
         epoch: epoch.0,
         end_offset: end.0,
@@ -305,5 +299,46 @@ fn leader_and_epoch(broker: &Broker, target: &FetchTarget) -> Option<(NodeId, Le
                 .context
                 .partition_leader(Uuid::ZERO, name, target.key.1)
         }
+    }
+}
+
+/// Returns each aborted transaction once, sorted by first offset.
+///
+/// Transaction indexes are sorted by last offset, and segments in tiered storage overlap. Clients rely on both
+/// properties: kafkajs reads the list in order, and librdkafka applies a repeated entry to the producer's next
+/// transaction, even if that one was committed.
+fn list_aborted_transactions(mut entries: Vec<TxnEntry>) -> Vec<AbortedTransaction> {
+    let identity = |entry: &TxnEntry| (entry.first_offset, entry.producer_id);
+    entries.sort_unstable_by_key(identity);
+    entries.dedup_by_key(|entry| identity(entry));
+
+    let transactions = entries.into_iter().map(|entry| AbortedTransaction {
+        producer_id: entry.producer_id.0,
+        first_offset: entry.first_offset.0,
+        ..AbortedTransaction::default()
+    });
+    transactions.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Offset, TxnEntry, list_aborted_transactions};
+    use types::ProducerId;
+
+    #[test]
+    fn aborted_transactions_are_listed_once_and_by_first_offset() {
+        let entry = |producer, first, last| TxnEntry {
+            producer_id: ProducerId(producer),
+            first_offset: Offset(first),
+            last_offset: Offset(last),
+            last_stable_offset: Offset::ZERO,
+        };
+        let first_segment = [entry(1, 3, 4), entry(2, 0, 6)];
+        let overlapping_segment = [entry(1, 3, 4), entry(2, 0, 6), entry(1, 9, 10)];
+
+        let listed = list_aborted_transactions([&first_segment[..], &overlapping_segment].concat());
+
+        let listed = Vec::from_iter(listed.iter().map(|txn| (txn.producer_id, txn.first_offset)));
+        assert_eq!(listed, [(2, 0), (1, 3), (1, 9)]);
     }
 }
