@@ -449,8 +449,8 @@ impl PartitionRegistry {
         if registration.directory_of(self.node) != Uuid::LOST_DIR {
             self.assignments.add(partition, Uuid::LOST_DIR);
         }
-        // After an I/O error the records may be intact, so the replica stays eligible to lead after a restart.
-        if matches!(error, LogError::Disk(_)) {
+        // The records may be intact, so the replica stays eligible to lead after a restart.
+        if matches!(error, LogError::Disk(_) | LogError::LegacyFormat { .. }) {
             return;
         }
         let report = LogReport {

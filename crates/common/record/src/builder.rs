@@ -96,7 +96,15 @@ impl BatchBuilder {
     /// Panics after 2^31-1 records, which is the maximum for a batch.
     pub fn append(&mut self, record: &NewRecord<'_>) -> i32 {
         let delta = self.count;
-        if delta == 0 {
+        self.append_at(delta, record);
+        delta
+    }
+
+    /// Adds a record with the offset delta `delta`. If that leaves a gap, the caller must correct the last offset delta
+    /// of the built batch.
+    #[inline]
+    pub(crate) fn append_at(&mut self, delta: i32, record: &NewRecord<'_>) {
+        if self.count == 0 {
             self.base_timestamp = record.timestamp;
         }
         let timestamp_delta = record.timestamp.0.wrapping_sub(self.base_timestamp.0);
@@ -118,7 +126,6 @@ impl BatchBuilder {
             .checked_add(1)
             .expect("a batch should hold fewer than 2^31 records");
         self.max_timestamp = self.max_timestamp.max(record.timestamp);
-        delta
     }
 
     /// Adds a record and returns its offset delta, or returns `None` if the uncompressed batch would then exceed

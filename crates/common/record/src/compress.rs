@@ -10,6 +10,7 @@ mod stream;
 mod xerial;
 mod zstandard;
 
+pub(crate) use lz4::fix_legacy_lz4_header;
 pub use stream::CompressionScratch;
 pub(crate) use stream::Reader;
 

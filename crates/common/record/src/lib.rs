@@ -11,6 +11,7 @@ mod compress;
 pub mod control;
 mod crc;
 mod header;
+mod legacy;
 mod validate;
 mod varint;
 
@@ -25,6 +26,7 @@ pub use compress::{
 };
 pub use crc::crc32c;
 pub use header::{BATCH_OVERHEAD, BatchError, BatchHeader, LOG_OVERHEAD, TimestampType};
+pub use legacy::LegacyMessage;
 pub use validate::{BatchRejection, BatchValidationConfig, StampedHeader, ValidBatch, validate};
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use crate::disk::DiskFile;
 use crate::error::DiskError;
-use record::{BATCH_OVERHEAD, BatchHeader, BatchView};
+use record::{BATCH_OVERHEAD, BatchHeader, BatchView, LegacyMessage};
 use std::path::Path;
 
 /// Number of bytes that the recovery scan reads from the file at a time. More is read if a single batch is larger.
@@ -13,6 +13,8 @@ pub(crate) enum InvalidBatchReason {
     Disk(DiskError),
     /// The data is corrupt, as described by the message.
     Bytes(String),
+    /// The data is an intact message in this format, v0 or v1. It must never be removed as corrupt.
+    LegacyFormat(u8),
 }
 
 /// Read buffer over the part of a file that is being scanned.
@@ -59,8 +61,16 @@ impl ScanBuffer {
         let head = self
             .read_at(file, position, left.min(BATCH_OVERHEAD), left)
             .map_err(on_disk)?;
-        let header = BatchHeader::parse(head)
-            .map_err(|error| InvalidBatchReason::Bytes(error.to_string()))?;
+        let header = BatchHeader::parse(head);
+
+        if let Some(size) = LegacyMessage::declared_size(head).filter(|size| *size <= left) {
+            let bytes = self.read_at(file, position, size, left).map_err(on_disk)?;
+            if let Some(message) = LegacyMessage::parse(bytes) {
+                return Err(InvalidBatchReason::LegacyFormat(message.version));
+            }
+        }
+
+        let header = header.map_err(|error| InvalidBatchReason::Bytes(error.to_string()))?;
         if header.size > left {
             return Err(InvalidBatchReason::Bytes(format!(
                 "truncated batch: expected {} bytes, but only {left} bytes remain in the file",

@@ -67,8 +67,24 @@ pub enum LogError {
         /// What is wrong and how to fix it.
         reason: String,
     },
+    /// A segment has intact records in message format v0 or v1.
+    #[error(
+        "{path} has records in message format v{version}, from before Kafka 0.11, which Thalweg does not serve. The \
+         file is intact and unchanged. While the node is stopped, run `thalweg storage convert` on each log directory: \
+         it keeps all records and offsets, and Apache Kafka can read the result",
+        path = path.display()
+    )]
+    LegacyFormat {
+        /// The segment.
+        path: PathBuf,
+        /// The message format: 0 or 1.
+        version: u8,
+    },
     /// The log directory has no `meta.properties`.
-    #[error("the log dir {path} is not formatted: run `thalweg storage format`", path = .0.display())]
+    #[error(
+        "the log dir {path} is not formatted: if it has held data, mount its disk or correct log.dirs. Run `thalweg \
+         storage format` only for a new disk: the node then starts without the records and votes that it had there",
+        path = .0.display())]
     NotFormatted(PathBuf),
     /// Another process has locked the log directory.
     #[error("the log dir {path} is in use by another process", path = .0.display())]
@@ -87,7 +103,7 @@ impl LogError {
     /// Converts this error into a [`DiskError`], which takes only the affected log directory offline.
     ///
     /// As in Kafka, a directory that is unformatted or locked by another process does not count as failed. Both cases
-    /// are operator errors that prevent the node from starting.
+    /// are operator errors that prevent the node from starting, as does an unsupported message format.
     ///
     /// # Errors
     ///
@@ -106,7 +122,9 @@ impl LogError {
             LogError::Corrupt { path, .. } | LogError::Malformed { path, .. } => {
                 unreadable(path, self.to_string())
             }
-            LogError::NotFormatted(_) | LogError::InUse(_) => Err(self),
+            LogError::LegacyFormat { .. } | LogError::NotFormatted(_) | LogError::InUse(_) => {
+                Err(self)
+            }
         }
     }
 }

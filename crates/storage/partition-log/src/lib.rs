@@ -23,6 +23,7 @@ mod epochs;
 mod error;
 mod file_names;
 mod index;
+mod legacy_format;
 mod log;
 mod log_config;
 mod mem_disk;
@@ -58,6 +59,7 @@ pub use epochs::{EpochEntry, LeaderEpochs};
 pub use error::{AppendError, DiskError, LogError, ReadError};
 pub use file_names::parse_file_name;
 pub use index::{OffsetEntry, TimeEntry, TxnEntry};
+pub use legacy_format::check_message_format;
 pub use log::{
     AppendInfo, CleanableStats, ClosedSegment, Log, LogOptions, RecoveryListener, RecoveryStats,
     SegmentFiles, SegmentIndexes, SegmentSlice, TimestampLookupResult, has_move_marker,

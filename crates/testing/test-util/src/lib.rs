@@ -5,6 +5,7 @@
 
 #[cfg(feature = "clocks")]
 mod clock;
+mod legacy_message;
 #[cfg(feature = "clocks")]
 mod manual_clock;
 mod port;
@@ -12,6 +13,7 @@ mod temp_dir;
 
 #[cfg(feature = "clocks")]
 pub use clock::{PausedClockGuard, pause_clock};
+pub use legacy_message::legacy_message;
 #[cfg(feature = "clocks")]
 pub use manual_clock::ManualClock;
 pub use port::ReservedPort;

@@ -11,12 +11,15 @@ use partition_log::{
 use raft_runtime::{METADATA_DIR, METADATA_TOPIC};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use types::{BrokerEpoch, Offset, SeededRng, TopicPartition, Uuid};
 
 /// The maximum number of messages logged per log directory about segments that could not be restored from the
 /// write-ahead log.
 const MAX_SKIPPED_SEGMENT_WARNINGS: usize = 10;
+/// The maximum number of threads that check message formats, and the number of partitions that justifies one.
+const MAX_FORMAT_CHECK_THREADS: usize = 8;
+const MIN_FORMAT_CHECKS_PER_THREAD: usize = 256;
 
 /// A node's locked log directories and their contents.
 pub(super) struct LockedLogDirs {
@@ -62,6 +65,7 @@ impl LockedLogDirs {
         };
         check_unique_dir_ids(opened.iter().flatten().map(|(dir, _)| dir))?;
         check_no_duplicate_partitions(opened.iter().flatten())?;
+        check_message_formats(environment, opened.iter().flatten())?;
         let mut handles = Vec::new();
         for (at, (path, opened)) in paths.iter().zip(opened).enumerate() {
             let handle = |dir: LogDir, rng: &mut SeededRng| {
@@ -270,6 +274,45 @@ fn check_no_duplicate_partitions<'d>(
         }
     }
     Ok(())
+}
+
+/// Fails if a partition has records in message format v0 or v1. No log has been opened yet, so Apache Kafka can start
+/// again on the same files.
+fn check_message_formats<'d>(
+    environment: &NodeEnvironment,
+    dirs: impl Iterator<Item = &'d (LogDir, LogDirState)>,
+) -> Result<(), LogError> {
+    let mut paths = Vec::new();
+    for (dir, state) in dirs {
+        // Recovery scans a log that has no recovery point, and refuses only that log.
+        let needs_check = |tp: &&TopicPartition| match state.recovery_points.0.get(*tp) {
+            Some(recovery_point) => *recovery_point > Offset::ZERO,
+            None => state.clean_shutdown.is_some(),
+        };
+        let partitions = live_partitions(state).filter(needs_check);
+        paths.extend(partitions.map(|tp| dir.path().join(tp.to_string())));
+    }
+
+    let chunk_len = paths.len().div_ceil(MAX_FORMAT_CHECK_THREADS);
+    let chunks = Vec::from_iter(paths.chunks(chunk_len.max(MIN_FORMAT_CHECKS_PER_THREAD)));
+    let refusal = OnceLock::new();
+    let check_chunk = |index: usize| {
+        for path in chunks[index] {
+            // A disk error is reported when the log is opened.
+            let checked = partition_log::check_message_format(environment.disk.as_ref(), path);
+            if let Err(error @ LogError::LegacyFormat { .. }) = checked {
+                refusal.get_or_init(|| error);
+                return;
+            }
+        }
+    };
+    match chunks.len() {
+        0 => {}
+        1 => check_chunk(0),
+        count => environment.startup_runner.run(count, &check_chunk),
+    }
+
+    refusal.into_inner().map_or(Ok(()), Err)
 }
 
 /// Distinguishes a log directory failure from an error that prevents startup.

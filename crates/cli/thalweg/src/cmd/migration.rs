@@ -6,6 +6,7 @@
 //! replace next, and then waits until all replicas are in sync again.
 
 mod inventory;
+mod message_formats;
 mod preflight;
 
 use clap::Args;
@@ -53,7 +54,11 @@ pub(crate) async fn run(command: MigrationArgs) -> Result<(), Failure> {
     let Some(mut next) = inventory.next_node_to_migrate(target).cloned() else {
         return print_migration_complete(&inventory, target, format);
     };
-    let failures = preflight::run_checks(&inventory, target, command.allow_downtime);
+    let mut failures = preflight::run_checks(&inventory, target, command.allow_downtime);
+    // Reading from a replica that is offline would only time out.
+    if target == NodeImplementation::Thalweg && inventory.problems.is_empty() {
+        failures.extend(message_formats::check(&admin, &inventory).await?);
+    }
     if !failures.is_empty() {
         return Err(report_preflight_failures(&failures, format)?);
     }

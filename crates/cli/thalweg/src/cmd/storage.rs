@@ -1,6 +1,7 @@
 //! `thalweg storage`: offline tools for log directories on this machine.
 
 mod batch_scan;
+mod convert;
 mod dump;
 mod files;
 mod format;
@@ -68,6 +69,18 @@ pub(crate) enum StorageCommand {
         #[arg(long, short, value_enum, default_value_t = OutputFormat::Text)]
         output: OutputFormat,
     },
+    /// Convert records from before Kafka 0.11 (message formats v0 and v1) to the current format, keeping their offsets
+    #[command(after_help = examples!("thalweg storage convert --dry-run thalweg-data"))]
+    Convert {
+        /// A log directory. Its node must be stopped, except for a dry run
+        dir: PathBuf,
+        /// Only count the records that would be converted
+        #[arg(long)]
+        dry_run: bool,
+        /// Output format
+        #[arg(long, short, value_enum, default_value_t = OutputFormat::Text)]
+        output: OutputFormat,
+    },
     /// Print a new random UUID, for example to use as --cluster-id
     #[command(after_help = examples!("thalweg storage random-uuid"))]
     RandomUuid(OutputArgs),
@@ -92,6 +105,18 @@ pub(crate) fn run(command: StorageCommand) -> Result<(), Failure> {
             output,
         } => dump::run(&file, records, decode_as, output),
         StorageCommand::Verify { path, output } => verify::run(&path, output),
+        StorageCommand::Convert {
+            dir,
+            dry_run,
+            output,
+        } => {
+            let mode = if dry_run {
+                convert::Mode::DryRun
+            } else {
+                convert::Mode::Convert
+            };
+            convert::run(&dir, mode, output)
+        }
         StorageCommand::RandomUuid(args) => {
             let uuid = types::Uuid::random(&mut format::os_seeded_rng()?).to_string();
             cli_common::output::print_result(args.output, serde_json::json!({"uuid": uuid}), &uuid)

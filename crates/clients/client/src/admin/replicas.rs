@@ -19,6 +19,8 @@ const TOPIC_NAMES_MAX_VERSION: i16 = 12;
 const WAIT_MS: i32 = 1_000;
 /// Bytes fetched at a time from each replica.
 const READ_BYTES: i32 = 4 << 20;
+/// The position of the magic byte, which is the same in every message format.
+const MAGIC_POSITION: usize = 16;
 
 /// The offsets and CRC of a record batch, which are used to compare the batch across replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,8 +110,34 @@ impl Admin {
         Ok(ReplicaComparison::Identical)
     }
 
-    /// Fetches from one replica, starting at the given offset, and returns the offsets and CRC of each batch in the
-    /// response.
+    /// Returns the message format of the oldest record on one replica of a partition: 0 or 1 if it was written before
+    /// Kafka 0.11, and 2 otherwise. Returns `None` if the replica serves no record at the log start offset.
+    ///
+    /// # Errors
+    /// Fails if the replica cannot be read.
+    pub async fn oldest_message_format(
+        &self,
+        topic: &TopicMetadata,
+        partition: i32,
+        node: i32,
+    ) -> Result<Option<u8>, Error> {
+        let isolation = crate::Isolation::ReadUncommitted;
+        let (start, end) = self
+            .client
+            .offset_range(&topic.name, partition, isolation)
+            .await?;
+        if start == end {
+            return Ok(None);
+        }
+
+        // KIP-74: the first batch is returned whatever the limit.
+        let bytes = self
+            .fetch_from_replica(node, topic, partition, start, 1)
+            .await?;
+        Ok(bytes.get(MAGIC_POSITION).copied())
+    }
+
+    /// Returns the offsets and CRC of the next batches on one replica.
     async fn fetch_fingerprints(
         &self,
         node: i32,
@@ -117,18 +145,44 @@ impl Admin {
         partition: i32,
         from: i64,
     ) -> Result<Vec<BatchFingerprint>, Error> {
+        let bytes = self
+            .fetch_from_replica(node, topic, partition, from, READ_BYTES)
+            .await?;
+
+        let mut fingerprints = Vec::new();
+        let mut rest = &bytes[..];
+        while let Ok((batch, after)) = BatchView::parse(rest) {
+            fingerprints.push(BatchFingerprint {
+                base_offset: batch.header.base_offset.0,
+                last_offset: batch.header.last_offset().0,
+                crc: batch.header.crc,
+            });
+            rest = after;
+        }
+        Ok(fingerprints)
+    }
+
+    /// Fetches batches from one replica. Returns no bytes if the replica does not have the offset `from`.
+    async fn fetch_from_replica(
+        &self,
+        node: i32,
+        topic: &TopicMetadata,
+        partition: i32,
+        from: i64,
+        max_bytes: i32,
+    ) -> Result<Vec<u8>, Error> {
         let context = format!("cannot read {}-{partition} on broker {node}", topic.name);
         let fetch_partition = FetchPartition {
             partition,
             current_leader_epoch: -1,
             fetch_offset: from,
-            partition_max_bytes: READ_BYTES,
+            partition_max_bytes: max_bytes,
             ..FetchPartition::default()
         };
         let request = FetchRequest {
             max_wait_ms: WAIT_MS,
             min_bytes: 1,
-            max_bytes: READ_BYTES,
+            max_bytes,
             session_epoch: -1,
             topics: vec![FetchTopic {
                 topic: Cow::Borrowed(&topic.name),
@@ -162,21 +216,10 @@ impl Admin {
                 }
                 _ => Error::check_error_code(&*context, data.error_code, None)?,
             }
-            let mut rest: &[u8] = match &data.records {
-                Records::Bytes(bytes) => bytes,
-                _ => &[],
-            };
-            let mut marks = Vec::new();
-            while let Ok((batch, after)) = BatchView::parse(rest) {
-                let header = &batch.header;
-                marks.push(BatchFingerprint {
-                    base_offset: header.base_offset.0,
-                    last_offset: header.last_offset().0,
-                    crc: header.crc,
-                });
-                rest = after;
-            }
-            Ok(marks)
+            Ok(match &data.records {
+                Records::Bytes(bytes) => bytes.to_vec(),
+                _ => Vec::new(),
+            })
         };
         self.client.with_retries(&context, attempt).await
     }

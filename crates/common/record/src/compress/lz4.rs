@@ -175,6 +175,31 @@ impl<'a> Reader<'a> {
     }
 }
 
+/// Recomputes the header checksum of a frame. In message format v0, Kafka computed it over the wrong bytes (KIP-57).
+pub(crate) fn fix_legacy_lz4_header(frame: &mut [u8]) {
+    let Some(descriptor) = frame.get_mut(MAGIC.len()..) else {
+        return;
+    };
+
+    let len = descriptor_len(descriptor.first().copied().unwrap_or_default());
+    if let Some((described, [checksum, ..])) = descriptor.split_at_mut_checked(len) {
+        *checksum = header_checksum(described);
+    }
+}
+
+/// Returns the number of bytes between the magic number and the header checksum.
+fn descriptor_len(flags: u8) -> usize {
+    if flags & FLAG_CONTENT_SIZE != 0 {
+        10
+    } else {
+        2
+    }
+}
+
+fn header_checksum(descriptor: &[u8]) -> u8 {
+    (XxHash32::oneshot(0, descriptor) >> 8) as u8
+}
+
 /// Parses the frame header. Returns the flags, the maximum block size and the remaining input.
 fn parse_frame_header(input: &[u8]) -> Option<(u8, usize, &[u8])> {
     let descriptor = input.strip_prefix(&MAGIC)?;
@@ -189,12 +214,7 @@ fn parse_frame_header(input: &[u8]) -> Option<(u8, usize, &[u8])> {
         0x70 => 4 * 1024 * 1024,
         _ => return None,
     };
-    let len = if flags & FLAG_CONTENT_SIZE != 0 {
-        10
-    } else {
-        2
-    };
-    let (described, rest) = descriptor.split_at_checked(len)?;
+    let (described, rest) = descriptor.split_at_checked(descriptor_len(flags))?;
     let (&sum, rest) = rest.split_first()?;
-    (sum == (XxHash32::oneshot(0, described) >> 8) as u8).then_some((flags, block_max, rest))
+    (sum == header_checksum(described)).then_some((flags, block_max, rest))
 }

@@ -7,7 +7,8 @@ use crate::control::{
 };
 use crate::{
     BatchBuilder, BatchOptions, BatchValidationConfig, BatchView, Codec, CompressionScratch,
-    Header, MAX_DECOMPRESSED_BATCH_BYTES, NewRecord, RecordView, TimestampType, validate,
+    Header, LegacyMessage, MAX_DECOMPRESSED_BATCH_BYTES, NewRecord, RecordView, TimestampType,
+    validate,
 };
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -356,4 +357,79 @@ fn decode_control_batch(bytes: &[u8]) -> Vec<ControlRecord> {
     records
         .map(|record| ControlRecord::decode(&record.unwrap()).unwrap().unwrap())
         .collect()
+}
+
+/// Returns the message sets that `testdata/LegacyVectors.java` has written, with their names.
+fn load_legacy_messages() -> impl Iterator<Item = (&'static str, Vec<u8>)> {
+    include_str!("../../testdata/kafka-legacy-messages.txt")
+        .lines()
+        .map(|line| line.split_once(' ').unwrap())
+        .map(|(name, text)| (name, decode_base64(text)))
+}
+
+#[test]
+fn legacy_messages_convert_to_batches_with_the_same_records() {
+    assert_eq!(load_legacy_messages().count(), 12);
+
+    for (name, bytes) in load_legacy_messages() {
+        let mut records = Vec::new();
+        let mut rest = &bytes[..];
+        while !rest.is_empty() {
+            let message = LegacyMessage::parse(rest).expect(name);
+            rest = &rest[message.size..];
+
+            let batch = message.to_batch().expect(name);
+            records.extend(read_records_all_ways(name, &batch));
+
+            let header = BatchView::parse(&batch).unwrap().0.header;
+            let has_append_time = header.timestamp_type() == TimestampType::LogAppendTime;
+            assert_eq!(has_append_time, name.contains("appendtime"), "{name}");
+            assert_eq!(header.last_offset().0, records.last().unwrap().0, "{name}");
+            assert!(name.ends_with(header.codec().unwrap().name()), "{name}");
+        }
+
+        let times = match name.split('-').nth(1) {
+            Some("createtime") => [NOW.0 + 2, NOW.0, NOW.0 + 1],
+            Some("appendtime") => [NOW.0 + 9; 3],
+            _ => [-1; 3],
+        };
+        let bytes = |text: &str| Some(text.as_bytes().to_vec());
+        let expected = [
+            (100, times[0], bytes("key"), bytes("value"), vec![]),
+            (101, times[1], None, bytes(""), vec![]),
+            (105, times[2], bytes("deleted"), None, vec![]),
+        ];
+        assert_eq!(records, expected, "{name}");
+    }
+}
+
+#[test]
+fn corrupt_data_is_not_mistaken_for_a_legacy_message() {
+    assert_eq!(LegacyMessage::parse(&[0; 100]), None);
+
+    for (name, mut batch) in load_kafka_batches() {
+        batch[16] = 0;
+        assert_eq!(LegacyMessage::parse(&batch), None, "{name}");
+    }
+}
+
+/// The checksum is repaired after each change, so that the parser sees the damaged field.
+#[test]
+fn damaged_legacy_message_gives_an_error_or_a_valid_batch() {
+    for (name, original) in load_legacy_messages() {
+        let size = LegacyMessage::declared_size(&original).unwrap();
+
+        for (position, mask) in (0..size).flat_map(|position| [(position, 0x01), (position, 0x80)])
+        {
+            let mut bytes = original[..size].to_vec();
+            bytes[position] ^= mask;
+            let crc = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32IsoHdlc, &bytes[16..]);
+            bytes[12..16].copy_from_slice(&crc.to_be_bytes()[4..]);
+
+            if let Some(Ok(batch)) = LegacyMessage::parse(&bytes).map(|message| message.to_batch())
+            {
+                assert!(!read_records_all_ways(name, &batch).is_empty());
+            }
+        }
+    }
 }

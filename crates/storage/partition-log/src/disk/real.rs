@@ -389,9 +389,16 @@ impl Disk for RealDisk {
             .create(true)
             .truncate(false)
             .open(path)?;
-        match rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive) {
+
+        // The two kinds of lock do not see each other. Apache Kafka takes a POSIX lock, but that kind cannot exclude
+        // another node in the same process.
+        let exclusive = rustix::fs::FlockOperation::NonBlockingLockExclusive;
+        let locked = rustix::fs::flock(&file, exclusive)
+            .and_then(|()| rustix::fs::fcntl_lock(&file, exclusive));
+
+        match locked {
             Ok(()) => Ok(Some(Box::new(RealLock { _file: file }))),
-            Err(rustix::io::Errno::WOULDBLOCK) => Ok(None),
+            Err(rustix::io::Errno::WOULDBLOCK | rustix::io::Errno::ACCESS) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }

@@ -4,6 +4,7 @@ use super::swap;
 use crate::disk::Disk;
 use crate::error::{DiskError, LogError};
 use crate::file_names::parse_file_name;
+use crate::producers::SNAPSHOT;
 use crate::segment::Segment;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -38,6 +39,13 @@ impl SegmentFileListing {
         self.logs.iter().map(segment).collect()
     }
 
+    /// Returns the offsets of the files with this suffix, in ascending order.
+    pub(super) fn offsets_of(&self, suffix: &str) -> Vec<Offset> {
+        let files = self.other_file_sizes.keys();
+        let matching = files.filter(|(_, found)| found == suffix);
+        matching.map(|(offset, _)| *offset).collect()
+    }
+
     /// Returns whether the files are those that [`super::Log::create`] leaves for a log that starts at offset 0.
     pub(super) fn is_never_written(&self) -> bool {
         self.logs.len() == 1
@@ -55,7 +63,24 @@ impl SegmentFileListing {
     }
 }
 
-pub(super) fn list_segment_files(
+/// Returns the offsets of the producer snapshots in a partition directory, in ascending order. Changes nothing.
+pub(super) fn list_snapshots(disk: &dyn Disk, dir: &Path) -> Result<Vec<Offset>, DiskError> {
+    let names = disk
+        .list_names(dir)
+        .map_err(DiskError::context("list", dir))?;
+
+    let snapshots = names
+        .iter()
+        .filter_map(|(name, _)| parse_file_name(name))
+        .filter(|(_, suffix)| *suffix == SNAPSHOT);
+    Ok(snapshots.map(|(offset, _)| offset).collect())
+}
+
+/// Completes or undoes the operations that a crash has interrupted, and lists the remaining files.
+///
+/// Call this only before the log is opened. The temporary files of an open log belong to the cleaner, a flush or a
+/// delayed deletion, which run on other threads.
+pub(super) fn clean_up_and_list_files(
     disk: &dyn Disk,
     dir: &Path,
 ) -> Result<SegmentFileListing, LogError> {

@@ -4,7 +4,7 @@
 //! index interval is scanned. After a crash, everything above the recovery point is scanned; see `recover`.
 //! A log that has never been written needs neither: its directory listing is enough, and no file is opened.
 
-use super::files::{SegmentFileListing, list_segment_files};
+use super::files::{SegmentFileListing, clean_up_and_list_files};
 use super::recover::{RecoveryListener, RecoveryStats, RecoveryTracker};
 use super::tombstone_removal::load_removal_offset;
 use super::{Log, LogOptions, corruption_error};
@@ -12,7 +12,7 @@ use crate::disk::{Disk, OpenMode};
 use crate::epochs::LeaderEpochs;
 use crate::error::{DiskError, LogError, ReadError};
 use crate::index::{OffsetEntry, SparseIndex};
-use crate::producers::ProducerStates;
+use crate::producers::{ProducerStates, SNAPSHOT};
 use crate::segment::{Segment, fits_relative_offset};
 use std::path::Path;
 use std::sync::Arc;
@@ -98,7 +98,7 @@ impl Log {
         options: LogOptions,
         watch: &dyn RecoveryListener,
     ) -> Result<(Log, RecoveryStats), LogError> {
-        let files = list_segment_files(disk.as_ref(), &options.partition_dir.path())?;
+        let files = clean_up_and_list_files(disk.as_ref(), &options.partition_dir.path())?;
         let checkpointed = [
             options.recovery_point,
             options.log_start,
@@ -190,7 +190,10 @@ impl Log {
             log.rebuild_epochs()?;
             tally.recovery.has_rebuilt_epochs = true;
         }
-        let replayed_from = log.load_producers(files, untrusted_from)?;
+        if let Some(untrusted) = untrusted_from {
+            log.remove_txn_indexes_from(untrusted, files)?;
+        }
+        let replayed_from = log.load_producers(&files.offsets_of(SNAPSHOT), untrusted_from)?;
         if untrusted_from.is_some()
             && replayed_from == log.log_end
             && options.recovery_point == log.log_end
@@ -249,8 +252,8 @@ impl Log {
         if options.recovery_point > options.log_start {
             let reason = format!(
                 "no segments found, but the log was synced up to offset {}: restore the files from a backup or \
-                 replica, or remove the partition's line from recovery-point-offset-checkpoint to continue without \
-                 them",
+                 replica, or, to give up all of its records for good, remove the partition's line from \
+                 recovery-point-offset-checkpoint",
                 options.recovery_point
             );
             return Err(corruption_error(

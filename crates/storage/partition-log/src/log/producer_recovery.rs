@@ -4,33 +4,43 @@ use super::Log;
 use super::files::SegmentFileListing;
 use super::open::read_error_to_log_error;
 use crate::error::{DiskError, LogError};
-use crate::producers::ProducerStates;
+use crate::producers::{ProducerStates, SNAPSHOT};
 use std::sync::Arc;
 use types::{Offset, Timestamp};
 
 impl Log {
-    /// Loads the latest valid producer snapshot and replays the batches after it. Returns the offset at which the
-    /// replay started.
+    /// Removes the transaction indexes of the segments that start at or after `untrusted`. After a crash,
+    /// [`Log::load_producers`] rebuilds them.
+    pub(super) fn remove_txn_indexes_from(
+        &self,
+        untrusted: Offset,
+        files: &SegmentFileListing,
+    ) -> Result<(), DiskError> {
+        for base in files.offsets_of("txnindex") {
+            if base >= untrusted {
+                self.remove_file_if_exists(
+                    &self.partition_dir.segment_file_path(base, "txnindex"),
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Loads the latest valid producer snapshot and replays the batches after it. `snapshots` are the offsets of the
+    /// snapshot files, in ascending order. Returns the offset at which the replay started.
     ///
     /// `untrusted_from` is set only after a crash. Producer snapshots above that offset are rebuilt, and so are aborted
     /// transaction index entries at or above it. Such snapshots and entries may not have reached the disk, or may refer
     /// to batches that were lost.
     pub(super) fn load_producers(
         &mut self,
-        files: &SegmentFileListing,
+        snapshots: &[Offset],
         untrusted_from: Option<Offset>,
     ) -> Result<Offset, LogError> {
         let mut from = self.segments[0].base;
         let mut is_found = false;
-        for (offset, suffix) in files.other_file_sizes.keys().rev() {
-            let file = self.partition_dir.segment_file_path(*offset, suffix);
-            if suffix == "txnindex" && untrusted_from.is_some_and(|untrusted| *offset >= untrusted)
-            {
-                self.remove_file_if_exists(&file)?;
-            }
-            if suffix != "snapshot" {
-                continue;
-            }
+        for offset in snapshots.iter().rev() {
+            let file = self.partition_dir.segment_file_path(*offset, SNAPSHOT);
             if *offset > self.log_end.min(untrusted_from.unwrap_or(self.log_end)) {
                 // Remove a snapshot whose offset is above the log end offset or above `untrusted_from`. It may describe
                 // truncated batches, whose offsets will be reused.

@@ -183,8 +183,8 @@ impl Log {
         let segment = &self.segments[next - 1];
         let reason = format!(
             "the segment ends at offset {end}, but the log was synced up to offset {}: restore the file from a \
-             backup or replica, or remove the partition's line from recovery-point-offset-checkpoint to continue \
-             without the missing records",
+             backup or replica. Removing the partition's line from recovery-point-offset-checkpoint instead gives up \
+             the missing records, and deletes all later segments",
             self.recovery_point
         );
         Err(corruption_error(
@@ -314,7 +314,7 @@ impl Log {
                 Ok(matches_entry.then_some(header))
             }
             Err(InvalidBatchReason::Disk(error)) => Err(error.into()),
-            Err(InvalidBatchReason::Bytes(_)) => Ok(None),
+            Err(InvalidBatchReason::Bytes(_) | InvalidBatchReason::LegacyFormat(_)) => Ok(None),
         }
     }
 
@@ -422,6 +422,12 @@ impl Log {
             let header = match window.read_batch(file.as_ref(), &log_path, position, size) {
                 Ok(header) => header,
                 Err(InvalidBatchReason::Disk(error)) => return Err(error.into()),
+                Err(InvalidBatchReason::LegacyFormat(version)) => {
+                    return Err(LogError::LegacyFormat {
+                        path: log_path,
+                        version,
+                    });
+                }
                 Err(InvalidBatchReason::Bytes(reason)) => {
                     let scan = SegmentScanState {
                         segment,

@@ -141,6 +141,10 @@ fn segment_end_offset(disk: &dyn Disk, log: &Path, base: Offset) -> Result<Offse
                 return Err(corruption_error(log.to_owned(), position, reason));
             }
             Err(InvalidBatchReason::Disk(error)) => return Err(error.into()),
+            Err(InvalidBatchReason::LegacyFormat(version)) => {
+                let path = log.to_owned();
+                return Err(LogError::LegacyFormat { path, version });
+            }
             Err(InvalidBatchReason::Bytes(reason)) => {
                 return Err(corruption_error(log.to_owned(), position, reason));
             }

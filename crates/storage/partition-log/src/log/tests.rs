@@ -561,3 +561,26 @@ fn commit_returns_error_when_sync_fails() {
     disk.fail_after_operations(Some(0));
     assert!(commit_pending_syncs(&disk, Path::new("/d"), None, &[ticket]).is_err());
 }
+
+#[test]
+fn recovery_never_truncates_messages_in_a_legacy_format() {
+    let old = test_util::legacy_message(2);
+    let new = build_batch(0, 2, 10);
+
+    for contents in [old.clone(), [new, old].concat()] {
+        let disk = FaultyMemDisk::new(1);
+        drop(new_log(&disk));
+        let file = Path::new(PARTITION_DIR).join("00000000000000000000.log");
+        disk.overwrite(&file, &contents);
+
+        let error = reopen_log(&disk, false, Offset::ZERO)
+            .map(drop)
+            .unwrap_err();
+
+        assert!(
+            matches!(error, LogError::LegacyFormat { version: 1, .. }),
+            "{error}"
+        );
+        assert_eq!(disk.read(&file).unwrap().unwrap(), contents);
+    }
+}

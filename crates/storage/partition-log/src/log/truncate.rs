@@ -1,6 +1,6 @@
 //! Log truncation, used when a follower diverges from its leader and during recovery.
 
-use super::files::list_segment_files;
+use super::files::list_snapshots;
 use super::open::read_error_to_log_error;
 use super::{Log, corruption_error};
 use crate::epochs::LeaderEpochs;
@@ -170,12 +170,9 @@ impl Log {
         }
         // Producer state is replayed from the last snapshot that remains.
         let (disk, dir) = (self.disk.as_ref(), &self.partition_dir);
-        let files = list_segment_files(disk, &dir.path())?;
-        let mut snapshots = files
-            .other_file_sizes
-            .keys()
-            .filter(|(at, suffix)| suffix == SNAPSHOT && *at < offset);
-        let from = snapshots.next_back().map_or(Offset::ZERO, |(at, _)| *at);
+        let snapshots = list_snapshots(disk, &dir.path())?;
+        let last_snapshot = snapshots.into_iter().rfind(|at| *at < offset);
+        let from = last_snapshot.unwrap_or(Offset::ZERO);
         let first = self
             .segments
             .partition_point(|segment| segment.base <= from)
@@ -270,8 +267,8 @@ impl Log {
         }
         self.truncate_txn_index(at, self.log_end)?;
         self.producers = ProducerStates::default();
-        let files = list_segment_files(self.disk.as_ref(), &self.partition_dir.path())?;
-        self.load_producers(&files, None).map(drop)
+        let snapshots = list_snapshots(self.disk.as_ref(), &self.partition_dir.path())?;
+        self.load_producers(&snapshots, None).map(drop)
     }
 
     /// Lowers the log end offset of an empty log to `first`. The log start offset does not change, so it ends up above
@@ -315,13 +312,8 @@ impl Log {
         self.set_unflushed(true);
         self.record_truncation_in_wal(Offset::ZERO, 0)?;
         self.drop_segments_from(0, &mut 0)?;
-        for (offset, suffix) in list_segment_files(self.disk.as_ref(), &self.partition_dir.path())?
-            .other_file_sizes
-            .keys()
-        {
-            if suffix == SNAPSHOT {
-                self.remove_file_if_exists(&self.partition_dir.segment_file_path(*offset, suffix))?;
-            }
+        for snapshot in list_snapshots(self.disk.as_ref(), &self.partition_dir.path())? {
+            self.remove_file_if_exists(&self.partition_dir.segment_file_path(snapshot, SNAPSHOT))?;
         }
         self.segments.push(Segment::create(
             self.disk.as_ref(),

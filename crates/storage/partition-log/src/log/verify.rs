@@ -9,7 +9,7 @@ use crate::TxnEntry;
 use crate::batch_scan::{InvalidBatchReason, ScanBuffer};
 use crate::disk::{DiskFile, OpenMode};
 use crate::epochs::LeaderEpochs;
-use crate::error::DiskError;
+use crate::error::{DiskError, LogError};
 use record::{BatchHeader, BatchView, Batches};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -149,6 +149,10 @@ impl SegmentScan {
         let header = read.map_err(|reason| match reason {
             InvalidBatchReason::Disk(error) => self.corruption(here, error.to_string()),
             InvalidBatchReason::Bytes(reason) => self.corruption(here, reason),
+            InvalidBatchReason::LegacyFormat(version) => {
+                let path = self.path.clone();
+                self.corruption(here, LogError::LegacyFormat { path, version }.to_string())
+            }
         })?;
         self.check_unprotected_fields(&header)?;
         self.check_txn_index(&header)?;

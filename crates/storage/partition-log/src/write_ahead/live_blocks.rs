@@ -176,8 +176,8 @@ fn check_prev_generation_complete(
 
 pub(super) fn corruption_error(file: &Path, at: usize, reason: &str) -> LogError {
     let reason = format!(
-        "{reason}: restore the file from a backup, or move it away to continue without the records that are not yet in \
-         the segments"
+        "{reason}: restore the file from a backup. Moving it away instead loses the acknowledged records that are not \
+         yet in the segments, unless other replicas have them"
     );
     LogError::Corrupt {
         path: file.to_owned(),

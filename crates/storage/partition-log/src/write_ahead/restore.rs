@@ -249,6 +249,10 @@ impl<'d> RestoreTarget<'d> {
                 Err(InvalidBatchReason::Disk(error)) => return Err(error.into()),
                 // The batch was only partially written, so no record after it can be read.
                 Err(InvalidBatchReason::Bytes(_)) => break,
+                Err(InvalidBatchReason::LegacyFormat(version)) => {
+                    let path = self.log.clone();
+                    return Err(LogError::LegacyFormat { path, version });
+                }
             };
             // A base offset that is too low also indicates a partial write, even if the CRC is valid. The CRC does not
             // cover the base offset, and a sector boundary can fall right after that field.

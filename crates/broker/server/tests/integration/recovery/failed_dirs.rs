@@ -382,10 +382,9 @@ fn startup_fails_if_a_log_dir_is_unformatted_locked_or_belongs_to_another_node()
     drop(lock);
     disk.remove_file(Path::new("/d2/meta.properties"))
         .expect("the file should be removed");
-    assert_eq!(
-        reason(&disk),
-        "the log dir /d2 is not formatted: run `thalweg storage format`"
-    );
+    let reason = reason(&disk);
+    let safe_step = "the log dir /d2 is not formatted: if it has held data, mount its disk";
+    assert!(reason.starts_with(safe_step), "{reason}");
 }
 
 #[test]

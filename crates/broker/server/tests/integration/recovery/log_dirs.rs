@@ -745,3 +745,25 @@ async fn metadata_only_log_dir_gets_no_partitions() {
         "as in Kafka, which looks for partitions in log.dirs only"
     );
 }
+
+#[tokio::test]
+async fn node_refuses_to_start_with_a_legacy_message_format() {
+    let disk = FaultyMemDisk::new(1);
+    format_storage(&disk, &["/d1"]);
+    let mut fixture = start_node(&disk, &["/d1"]);
+    fixture.create_topic("t", 1);
+    assert_eq!(fixture.produce("t", 1, -1), [0]);
+    fixture.node.stop().expect("the node should stop cleanly");
+
+    let segment = Path::new("/d1/t-0/00000000000000000000.log");
+    let contents = test_util::legacy_message(0);
+    disk.overwrite(segment, &contents);
+
+    let environment = test_environment(Arc::new(disk.clone()), &Arc::default());
+    let started = SteppedNode::start(node_config(&["/d1"], &[METADATA_DIR]), &environment);
+
+    let error = started.map(drop).expect_err("the node should not start");
+    assert!(error.to_string().contains("storage convert"), "{error}");
+    let found = disk.read(segment).expect("the segment should be readable");
+    assert_eq!(found, Some(contents));
+}

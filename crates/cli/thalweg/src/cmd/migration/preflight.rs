@@ -53,7 +53,7 @@ pub(super) fn run_checks(
             PreflightFailure::new(
                 format!("mirror {name}"),
                 "has not completed a cutover. Apache Kafka would stop copying its topics and make them writable",
-                format!("`thalweg mirror promote {name}`, or fail over or delete the mirror"),
+                format!("`thalweg mirror promote {name}`. A failover instead loses what is not copied yet"),
             )
         }));
     }

@@ -163,7 +163,8 @@ fn check_empty(dir: &Path) -> Result<(), Failure> {
     if partition_log::is_empty_dir(&RealDisk::new(), dir).map_err(Failure::msg)? {
         return Ok(());
     }
-    let fix = "specify another directory with --data, or format it with `thalweg storage format`";
+    let fix = "specify another directory with --data, or restore its meta.properties from a backup. If the files are \
+               not a node's data, you can format it with `thalweg storage format`";
     Err(Failure::msg(format!(
         "{} is neither empty nor formatted: {fix}",
         dir.display()

@@ -112,3 +112,26 @@ fn large_writes_are_split_into_aligned_chunks() {
     assert_eq!(split(100, 1_024), [156, 256, 256, 356]);
     assert_eq!(split(200, 1_024), [312, 256, 256, 200]);
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn lock_is_of_the_kind_that_apache_kafka_takes() {
+    use std::os::unix::fs::MetadataExt;
+
+    let dir = TempDir::new("lock");
+    let path = dir.join(".lock");
+
+    let _lock = RealDisk::new().lock(&path).unwrap().unwrap();
+
+    // The list of all locks can skip an entry while it changes, so read it for the lock's own descriptor.
+    let inode = format!(":{} ", path.metadata().unwrap().ino());
+    let descriptors = std::fs::read_dir("/proc/self/fdinfo").unwrap().flatten();
+    let locks: String = descriptors
+        .filter_map(|fd| std::fs::read_to_string(fd.path()).ok())
+        .collect();
+    assert!(
+        locks
+            .lines()
+            .any(|line| line.contains("POSIX") && line.contains(&inode))
+    );
+}

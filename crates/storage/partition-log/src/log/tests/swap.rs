@@ -250,3 +250,23 @@ fn corrupt_swap_segment_is_reported_and_nothing_is_removed() {
         before
     );
 }
+
+/// The cleaner and the delayed deletions use their files without the log's lock.
+#[test]
+fn truncation_leaves_the_temporary_files_of_other_threads() {
+    let disk = FaultyMemDisk::new(1);
+    create_multi_segment_log(&disk);
+    let (mut log, _) = Log::open(Arc::new(disk.clone()), log_options(false)).unwrap();
+    let suffixes = ["log.deleted", "log.cleaned", "snapshot.tmp"];
+    for suffix in suffixes {
+        write_segment_file(&disk, 0, suffix, b"in use");
+    }
+
+    log.find_corruption_before_truncation(Offset(50)).unwrap();
+    log.truncate_to(Offset(50)).unwrap();
+    log.truncate_fully(Offset(500)).unwrap();
+
+    for suffix in suffixes {
+        assert_eq!(read_segment_file(&disk, 0, suffix), b"in use");
+    }
+}

@@ -1,0 +1,65 @@
+//! The preflight check for records in message format v0 or v1, with which a Thalweg node refuses to start.
+
+use super::inventory::{ClusterInventory, NodeImplementation};
+use super::preflight::PreflightFailure;
+use cli_common::progress::Progress;
+use client::{Admin, Error, TopicMetadata};
+use std::collections::BTreeMap;
+use types::ErrorCode;
+
+/// Reads the oldest record of every replica on a Kafka node. Returns a failure for each node with a legacy format.
+pub(super) async fn check(
+    admin: &Admin,
+    inventory: &ClusterInventory,
+) -> Result<Vec<PreflightFailure>, Error> {
+    let _progress = Progress::spinner("checking message formats".to_owned());
+
+    let mut failures = BTreeMap::new();
+    for topic in admin.list_topics().await? {
+        match check_topic(admin, inventory, &topic, &mut failures).await {
+            Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => eprintln!(
+                "thalweg: cannot check the message format of topic {} without READ permission. Run `thalweg storage \
+                 convert --dry-run` on each log directory instead",
+                topic.name
+            ),
+            checked => checked?,
+        }
+    }
+
+    Ok(failures.into_values().collect())
+}
+
+async fn check_topic(
+    admin: &Admin,
+    inventory: &ClusterInventory,
+    topic: &TopicMetadata,
+    failures: &mut BTreeMap<i32, PreflightFailure>,
+) -> Result<(), Error> {
+    for partition in &topic.partitions {
+        let index = partition.partition;
+
+        for &node in &partition.replicas {
+            let runs_kafka = inventory.node_runs(node, NodeImplementation::Kafka);
+            if !runs_kafka || failures.contains_key(&node) {
+                continue;
+            }
+
+            if let Some(version @ 0..2) = admin.oldest_message_format(topic, index, node).await? {
+                let failure = PreflightFailure {
+                    subject: format!("node {node}"),
+                    reason: format!(
+                        "has records in message format v{version}, which Thalweg does not serve, for example in \
+                         {}-{index}",
+                        topic.name
+                    ),
+                    fix: "stop Kafka on that node, run `thalweg storage convert` on each of its log directories, and \
+                          start Kafka again. All records and offsets are kept"
+                        .to_owned(),
+                };
+                failures.insert(node, failure);
+            }
+        }
+    }
+
+    Ok(())
+}
