@@ -100,7 +100,7 @@ impl MetadataTopic {
                     partition,
                     value,
                     headers,
-                    timestamp_ms: now_ms,
+                    timestamp_ms: Some(now_ms),
                     ..ProducerRecord::default()
                 };
                 deliveries.push(producer.send(METADATA_TOPIC, &record).await?);

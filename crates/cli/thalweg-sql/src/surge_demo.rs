@@ -115,7 +115,7 @@ async fn produce_event(
     let record = ProducerRecord {
         key: Some(key.as_bytes()),
         value: Some(&value),
-        timestamp_ms,
+        timestamp_ms: Some(timestamp_ms),
         ..ProducerRecord::default()
     };
     producer.send(topic, &record).await?;

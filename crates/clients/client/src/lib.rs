@@ -15,14 +15,12 @@
 //! # Examples
 //!
 //! ```no_run
-//! use std::time::UNIX_EPOCH;
 //! use thalweg_client::{Client, ClientOptions, Producer, ProducerOptions, ProducerRecord};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! let client = Client::connect("localhost:9092", ClientOptions::default()).await?;
 //! let producer = Producer::new(client, ProducerOptions::default()).await?;
-//! let timestamp_ms = UNIX_EPOCH.elapsed()?.as_millis().try_into()?;
-//! let record = ProducerRecord { value: Some(b"hello"), timestamp_ms, ..Default::default() };
+//! let record = ProducerRecord { value: Some(b"hello"), ..Default::default() };
 //! producer.send("greetings", &record).await?.wait().await?;
 //! # Ok(())
 //! # }

@@ -29,6 +29,7 @@ use record::{Compression, Header, NewRecord};
 use sender::Sender;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::sync::Notify;
 use tokio::time::{Duration, Instant};
 use transaction::TransactionManager;
@@ -111,20 +112,30 @@ pub struct ProducerRecord<'a> {
     pub value: Option<&'a [u8]>,
     /// The record headers.
     pub headers: &'a [Header<'a>],
-    /// The record's create time in milliseconds since the Unix epoch. Always set this field. It defaults to 0 rather
-    /// than the current time, so time-based retention would treat the record as expired.
-    pub timestamp_ms: i64,
+    /// The record's create time in milliseconds since the Unix epoch. If `None`, it is the time of [`Producer::send`].
+    pub timestamp_ms: Option<i64>,
 }
 
 impl<'a> ProducerRecord<'a> {
     fn to_new_record(self) -> NewRecord<'a> {
         NewRecord {
-            timestamp: Timestamp(self.timestamp_ms),
+            timestamp: self.timestamp_ms.map_or_else(wall_time, Timestamp),
             key: self.key,
             value: self.value,
             headers: self.headers,
         }
     }
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "simulations give every record a timestamp"
+)]
+fn wall_time() -> Timestamp {
+    let since_epoch = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    Timestamp(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
 }
 
 /// Where a record was appended.
@@ -199,13 +210,11 @@ struct SharedProducerState {
 /// Send a record and wait for the acknowledgment:
 ///
 /// ```no_run
-/// use std::time::UNIX_EPOCH;
 /// use thalweg_client::{Producer, ProducerOptions, ProducerRecord};
 ///
 /// # async fn example(client: thalweg_client::Client) -> Result<(), Box<dyn std::error::Error>> {
 /// let producer = Producer::new(client, ProducerOptions::default()).await?;
-/// let timestamp_ms = UNIX_EPOCH.elapsed()?.as_millis().try_into()?;
-/// let record = ProducerRecord { key: Some(b"alice"), value: Some(b"book"), timestamp_ms, ..Default::default() };
+/// let record = ProducerRecord { key: Some(b"alice"), value: Some(b"book"), ..Default::default() };
 /// let metadata = producer.send("orders", &record).await?.wait().await?;
 /// println!("partition {}, offset {}", metadata.partition, metadata.offset);
 /// # Ok(())
@@ -215,14 +224,13 @@ struct SharedProducerState {
 /// Write to two topics in one transaction:
 ///
 /// ```no_run
-/// use std::time::{Duration, UNIX_EPOCH};
+/// use std::time::Duration;
 /// use thalweg_client::{Producer, ProducerOptions, ProducerRecord, TransactionOptions};
 ///
 /// # async fn example(client: thalweg_client::Client) -> Result<(), Box<dyn std::error::Error>> {
 /// let transactional = Some(TransactionOptions { id: "checkout-1".into(), timeout: Duration::from_secs(60) });
 /// let producer = Producer::new(client, ProducerOptions { transactional, ..Default::default() }).await?;
-/// let timestamp_ms = UNIX_EPOCH.elapsed()?.as_millis().try_into()?;
-/// let record = ProducerRecord { value: Some(b"book"), timestamp_ms, ..Default::default() };
+/// let record = ProducerRecord { value: Some(b"book"), ..Default::default() };
 ///
 /// producer.begin_transaction()?;
 /// let transaction = async {
@@ -297,12 +305,13 @@ impl Producer {
         if let Some(transactions) = &self.shared.transactions {
             transactions.mark_transaction_started()?;
         }
+        let new_record = record.to_new_record();
         loop {
             let progress = self.shared.caller_wakeup.notified();
             let mut unknown = false;
             {
                 let mut accumulator = self.shared.accumulator.lock();
-                match accumulator.append(topic, record.partition, &record.to_new_record())? {
+                match accumulator.append(topic, record.partition, &new_record)? {
                     accumulator::RecordAppendResult::Appended {
                         delivery,
                         should_wake_sender,

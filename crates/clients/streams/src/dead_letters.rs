@@ -131,7 +131,7 @@ impl DeadLetter {
             key,
             value,
             headers: &headers,
-            timestamp_ms: self.timestamp_ms.max(0),
+            timestamp_ms: Some(self.timestamp_ms.max(0)),
         };
         producer.send(topic, &dead_letter).await?;
         Ok(())

@@ -116,7 +116,7 @@ async fn send_record(
         key: record.key.as_deref(),
         value: record.value.as_deref(),
         headers: &headers,
-        timestamp_ms: record.timestamp,
+        timestamp_ms: Some(record.timestamp),
     };
     Ok(ctx
         .producer()

@@ -181,7 +181,7 @@ impl ProduceStream<'_> {
             key: key.as_deref(),
             value: value.as_deref(),
             headers: &headers,
-            timestamp_ms: time.seconds * 1000 + i64::from(time.nanos / 1_000_000),
+            timestamp_ms: Some(time.seconds * 1000 + i64::from(time.nanos / 1_000_000)),
         };
         let delivery = self.proxy.producer().await?.send(self.topic, &record).await;
         let exists = |partition| {

@@ -329,7 +329,7 @@ impl V2Request<'_> {
                 partition: *partition,
                 key: key.as_deref(),
                 value: value.as_deref(),
-                timestamp_ms: now.seconds * 1000 + i64::from(now.nanos / 1_000_000),
+                timestamp_ms: Some(now.seconds * 1000 + i64::from(now.nanos / 1_000_000)),
                 ..ProducerRecord::default()
             };
             sent.push(

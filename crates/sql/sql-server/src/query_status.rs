@@ -301,7 +301,7 @@ async fn write_updates(
             partition: Some(0),
             key: Some(key.as_bytes()),
             value: value.as_deref(),
-            timestamp_ms: now_millis(),
+            timestamp_ms: Some(now_millis()),
             ..ProducerRecord::default()
         };
         deliveries.push(producer.send(STATUS_TOPIC, &record).await?);

@@ -21,7 +21,6 @@ use crate::registry::{RemoteRegistry, SchemaRegistrar};
 use crate::settings::{self, Deadline, STATEMENT_MEMORY_LIMIT, STATEMENT_TIMEOUT};
 use crate::shared_state::{CommandResult, EngineRequest, SharedEngineState};
 use crate::stored_state::{StoredQuery, StoredState};
-use crate::time::now_millis;
 use crate::topics::TopicPreparer;
 use authorizer::{Operation, Resource};
 use client::{Admin, Client, Producer, ProducerOptions, ProducerRecord, TopicMetadata};
@@ -363,13 +362,13 @@ impl Session {
             ..ProducerOptions::default()
         };
         let producer = Producer::new(self.client.clone(), options).await?;
-        let (partition, timestamp_ms) = (None, timestamp.unwrap_or_else(now_millis));
+        let partition = None;
         let record = ProducerRecord {
             partition,
             key: key.as_deref(),
             value: value.as_deref(),
             headers: &[],
-            timestamp_ms,
+            timestamp_ms: timestamp,
         };
         let sent = producer.send(&topic, &record).await?;
         producer.flush().await?;

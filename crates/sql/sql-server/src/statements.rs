@@ -246,7 +246,7 @@ async fn write_in_transaction(
             partition: Some(0),
             key: Some(key.as_bytes()),
             value: value.as_deref().map(str::as_bytes),
-            timestamp_ms: now_millis(),
+            timestamp_ms: Some(now_millis()),
             ..ProducerRecord::default()
         };
         last = Some(producer.send(COMMAND_TOPIC, &record).await?);

@@ -108,7 +108,7 @@ impl RestorePlan {
                 let record = ProducerRecord {
                     partition,
                     value: Some(&value),
-                    timestamp_ms,
+                    timestamp_ms: Some(timestamp_ms),
                     ..ProducerRecord::default()
                 };
                 producer.send(METADATA_TOPIC, &record).await?;

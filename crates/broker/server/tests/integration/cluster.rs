@@ -127,6 +127,7 @@ async fn produce(producer: &Producer, topic: &str, values: std::ops::Range<u32>)
         let record = ProducerRecord {
             partition: Some(0),
             value: Some(value.as_bytes()),
+            timestamp_ms: Some(0),
             ..ProducerRecord::default()
         };
         let delivery = producer

@@ -327,7 +327,7 @@ impl LineSender<'_> {
                 key,
                 value,
                 headers: &self.headers,
-                timestamp_ms: now,
+                timestamp_ms: Some(now),
             };
             producer
                 .send(&self.command.topic, &record)
@@ -380,7 +380,7 @@ impl LineSender<'_> {
                 key: encoded[Field::Key as usize].as_deref(),
                 value: encoded[Field::Value as usize].as_deref(),
                 headers: &headers,
-                timestamp_ms: read.timestamp_ms.unwrap_or_else(now_ms),
+                timestamp_ms: read.timestamp_ms,
             };
             producer
                 .send(&self.command.topic, &record)

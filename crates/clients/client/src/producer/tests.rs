@@ -502,3 +502,15 @@ async fn retried_batch_rejected_as_out_of_order_is_not_appended_twice() {
     })
     .await;
 }
+
+#[test]
+fn record_without_a_timestamp_gets_the_current_time() {
+    let start_of_2026 = Timestamp(1_767_225_600_000);
+    let at_epoch = ProducerRecord {
+        timestamp_ms: Some(0),
+        ..ProducerRecord::default()
+    };
+
+    assert!(ProducerRecord::default().to_new_record().timestamp > start_of_2026);
+    assert_eq!(at_epoch.to_new_record().timestamp, Timestamp(0));
+}

@@ -119,7 +119,7 @@ pub(crate) async fn produce_records(
                 &ProducerRecord {
                     key,
                     value,
-                    timestamp_ms,
+                    timestamp_ms: Some(timestamp_ms),
                     ..ProducerRecord::default()
                 },
             )

@@ -100,7 +100,7 @@ impl Worker {
                 key: record.key,
                 value: record.value,
                 headers: &headers,
-                timestamp_ms: timestamp.0,
+                timestamp_ms: Some(timestamp.0),
             };
             let delivery = self.producer.send(&topics[record.topic], &to_send).await?;
             if self

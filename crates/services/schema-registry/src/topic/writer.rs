@@ -160,7 +160,7 @@ impl Writer {
                 partition: Some(0),
                 key: Some(record.key.as_bytes()),
                 value: record.value.as_deref().map(str::as_bytes),
-                timestamp_ms: now().0,
+                timestamp_ms: Some(now().0),
                 ..ProducerRecord::default()
             };
             last = Some(producer.send(SCHEMAS_TOPIC, &record).await?);

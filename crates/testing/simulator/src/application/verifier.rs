@@ -69,7 +69,7 @@ impl WordCountVerifier {
             let record = ProducerRecord {
                 partition,
                 value: Some(word),
-                timestamp_ms: 1,
+                timestamp_ms: Some(1),
                 ..ProducerRecord::default()
             };
             producer.send(WORDS_TOPIC, &record).await?;

@@ -298,7 +298,7 @@ async fn send_keyed(producer: &Producer, key: &[u8], value: Option<&[u8]>, times
     let record = ProducerRecord {
         key: Some(key),
         value,
-        timestamp_ms,
+        timestamp_ms: Some(timestamp_ms),
         ..ProducerRecord::default()
     };
     let delivery = producer

@@ -156,7 +156,7 @@ async fn produce_records(producer: &Producer, topic: &str, partition: i32, recor
             partition: Some(partition),
             key: Some(b"k"),
             value: Some(b"v"),
-            timestamp_ms: RECORD_TIMESTAMP_MS,
+            timestamp_ms: Some(RECORD_TIMESTAMP_MS),
             ..ProducerRecord::default()
         };
         producer
@@ -420,7 +420,7 @@ async fn lag_counts_only_readable_records() {
     let last = ProducerRecord {
         key: Some(b"k"),
         value: Some(b"v"),
-        timestamp_ms: RECORD_TIMESTAMP_MS + 60_000,
+        timestamp_ms: Some(RECORD_TIMESTAMP_MS + 60_000),
         ..ProducerRecord::default()
     };
     world

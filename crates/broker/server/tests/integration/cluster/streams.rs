@@ -129,7 +129,7 @@ async fn produce_words(client: &Client, topic: &str, times: i32) {
             let record = ProducerRecord {
                 partition,
                 value,
-                timestamp_ms: 1,
+                timestamp_ms: Some(1),
                 ..ProducerRecord::default()
             };
             producer
@@ -358,7 +358,7 @@ async fn application_supports_queries_pausing_and_skipping_bad_records() {
     let no_text = ProducerRecord {
         partition: Some(1),
         value: Some(&[0xff]),
-        timestamp_ms: 1,
+        timestamp_ms: Some(1),
         ..ProducerRecord::default()
     };
     producer
@@ -503,7 +503,7 @@ async fn global_table_is_restored_only_once() {
         let record = ProducerRecord {
             key,
             value: Some(&value),
-            timestamp_ms: 1,
+            timestamp_ms: Some(1),
             ..ProducerRecord::default()
         };
         producer
@@ -898,7 +898,7 @@ async fn failed_records_are_dead_lettered_without_side_effects() {
         let record = ProducerRecord {
             partition: Some(0),
             value: Some(word.as_bytes()),
-            timestamp_ms: 1,
+            timestamp_ms: Some(1),
             ..ProducerRecord::default()
         };
         producer
@@ -1068,7 +1068,7 @@ async fn watermark_closes_a_window_only_after_all_partitions_have_passed_it() {
             let record = ProducerRecord {
                 partition,
                 value,
-                timestamp_ms: 1,
+                timestamp_ms: Some(1),
                 ..ProducerRecord::default()
             };
             producer

@@ -92,7 +92,7 @@ pub(super) async fn produce_range(client: &Client, values: std::ops::Range<u32>)
         let record = ProducerRecord {
             partition: Some(0),
             value: Some(text.as_bytes()),
-            timestamp_ms,
+            timestamp_ms: Some(timestamp_ms),
             ..ProducerRecord::default()
         };
         producer
@@ -335,7 +335,7 @@ async fn read_committed_skips_aborted_records_in_tiered_storage() {
         let record = ProducerRecord {
             partition: Some(0),
             value: Some(text.as_bytes()),
-            timestamp_ms: FIRST_TIMESTAMP_MS,
+            timestamp_ms: Some(FIRST_TIMESTAMP_MS),
             ..ProducerRecord::default()
         };
         producer

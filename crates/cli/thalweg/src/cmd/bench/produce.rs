@@ -58,7 +58,7 @@ pub(super) async fn run(
         let value = Some(&text[from..from + load.size]);
         let record = ProducerRecord {
             value,
-            timestamp_ms: now_ms(),
+            timestamp_ms: Some(now_ms()),
             ..ProducerRecord::default()
         };
         let delivery = producer.send(load.topic, &record).await?;

@@ -39,7 +39,7 @@ pub(super) async fn run(
         let record = ProducerRecord {
             partition: Some(MEASURED_PARTITION),
             value,
-            timestamp_ms: now_ms(),
+            timestamp_ms: Some(now_ms()),
             ..ProducerRecord::default()
         };
         let delivery = producer.send(topic, &record).await?;

@@ -110,7 +110,7 @@ async fn send_balance_change(
         partition: Some(0),
         key: Some(account.as_bytes()),
         value: Some(amount.as_bytes()),
-        timestamp_ms: cli_common::time::now_ms(),
+        timestamp_ms: Some(cli_common::time::now_ms()),
         ..ProducerRecord::default()
     };
     producer.send(topic, &record).await?;

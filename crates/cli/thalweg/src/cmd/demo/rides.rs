@@ -278,7 +278,7 @@ async fn run_producer(plan: &DemoPlan, index: usize) -> Result<u64, Failure> {
             let record = ProducerRecord {
                 key: Some(name.as_bytes()),
                 value: Some(value.as_bytes()),
-                timestamp_ms: plan.event_ms(number) as i64,
+                timestamp_ms: Some(plan.event_ms(number) as i64),
                 ..ProducerRecord::default()
             };
             producer.send(&plan.topic, &record).await?;

@@ -178,7 +178,7 @@ async fn produce(client: &Client, sample: &SampleTopic) -> Result<(), Failure> {
         let record = ProducerRecord {
             key,
             value: Some(&value),
-            timestamp_ms,
+            timestamp_ms: Some(timestamp_ms),
             ..ProducerRecord::default()
         };
         deliveries.push(producer.send(sample.name, &record).await?);

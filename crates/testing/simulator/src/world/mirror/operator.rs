@@ -79,7 +79,7 @@ async fn write(admin: &Admin, topic: &str, partition: i32) -> Result<(), Error> 
     let record = ProducerRecord {
         partition: Some(partition),
         key: Some(&[0]),
-        timestamp_ms: 1,
+        timestamp_ms: Some(1),
         ..Default::default()
     };
     producer.send(topic, &record).await?.wait().await.map(drop)

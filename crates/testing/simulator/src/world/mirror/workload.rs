@@ -258,7 +258,7 @@ impl Worker {
                     key: NUMBER_HEADER,
                     value: Some(&number),
                 }],
-                timestamp_ms: crate::clock::START_TIME_MS,
+                timestamp_ms: Some(crate::clock::START_TIME_MS),
             };
             deliveries.push(producer.send(topic, &record).await?);
             if self.below(4) == 0 {

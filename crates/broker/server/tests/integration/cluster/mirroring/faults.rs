@@ -159,7 +159,7 @@ async fn overwrite_key(site: &Site, values: Range<u32>) {
         let record = ProducerRecord {
             key: Some(b"key"),
             value: Some(text.as_bytes()),
-            timestamp_ms,
+            timestamp_ms: Some(timestamp_ms),
             ..Default::default()
         };
         let delivery = producer
