@@ -15,6 +15,7 @@ controllers: 3
 
 # Node configs with Kafka's names, such as `log.retention.hours: 24`. A change restarts the nodes one at a time.
 # A value can refer to a variable from `env` as ${env:NAME}, or to a file in an extra volume as ${dir:DIRECTORY:FILE}.
+# So can the settings of a mirror, which any user with Alter on the cluster may create.
 config: {}
 env: []
 extraVolumes: []

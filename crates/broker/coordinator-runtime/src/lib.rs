@@ -88,7 +88,7 @@ impl Coordinators {
 
     /// Returns an unassigned producer ID from this broker's block, or `None` if it needs a new block.
     pub fn cached_producer_id(&self) -> Option<ProducerId> {
-        // A block from before a restore overlaps the IDs that the producers of the lost cluster may still be using.
+        // A block from before a restore or a mirror overlaps the IDs that the other cluster's producers may be using.
         let lowest =
             self.context.quorum.borrow_image().next_producer_id() - ProducerId::RESTORE_GAP / 2;
         self.producer_ids.next_cached().filter(|id| id.0 >= lowest)

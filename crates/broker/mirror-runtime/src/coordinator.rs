@@ -249,6 +249,12 @@ impl MirrorTask {
             .map(|(topic, _)| topic);
         self.core.set_topics(self.manager.now(), state, topics);
         if state != MirrorState::Stopping {
+            if let Err(error) = self.revoke_acls_of_local_topics(&image).await {
+                self.messages
+                    .problems
+                    .push(format!("cannot revoke copied ACLs: {error}"));
+            }
+
             let (manager, mirror) = (Arc::clone(&self.manager), self.mirror.clone());
             let sample = tokio::select! {
                 biased;

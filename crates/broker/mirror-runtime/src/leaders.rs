@@ -24,6 +24,10 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use types::{Offset, Uuid};
 
+/// What the operator can do about a partition that cannot continue.
+const COPY_AGAIN_ADVICE: &str = "Save the records that you need first, because this may be their only copy. Deleting \
+                                 the topic on this cluster then destroys them, and mirrors it again";
+
 /// The number of partitions in one request to raise leader epochs, whose records must fit in one metadata batch.
 const MAX_RAISED_PARTITIONS: usize = 5_000;
 

@@ -9,6 +9,7 @@
 mod cluster;
 mod coordinator;
 mod leaders;
+mod source_security;
 
 use client::{ChannelOptions, ClientSecurity};
 use cluster::{Cluster, MirrorError};
@@ -197,13 +198,9 @@ impl MirrorManager {
             ))
             .into());
         }
-        let resolved = network::resolve_placeholders(&properties)
-            .map_err(|error| on_broker(error.to_string()))?;
-        let security = ClientSecurity::read(&|name| resolved.get(name).map(str::to_owned));
-        Ok(self.channel_options(
-            security.map_err(|error| on_broker(error.to_string()))?,
-            config.request_timeout,
-        ))
+        let security =
+            source_security::read(&properties).map_err(|error| on_broker(error.to_string()))?;
+        Ok(self.channel_options(security, config.request_timeout))
     }
 
     fn channel_options(

@@ -79,12 +79,26 @@ named_enum! {
     CutoverKind {
         /// A planned cutover.
         Promotion = "promotion",
-        /// A failover that rolls transactions back to the recovery point.
+        /// The default failover. It rolls transactions back to the recovery point, but does not start unless that is
+        /// recent and proves that they are atomic.
+        RecentRecoveryPoint = "recent-recovery-point",
+        /// A failover that rolls transactions back to the recovery point, however old it is.
         RecoveryPoint = "recovery-point",
         /// A failover that removes no record, so a transaction may be visible in only some of its partitions.
         KeepAll = "keep-all",
         /// A failover that truncates each partition at its first committed transaction.
         DiscardAll = "discard-all",
+    }
+}
+
+impl CutoverKind {
+    /// Returns whether the cutover ends the partitions at the recovery point.
+    #[must_use]
+    pub fn uses_recovery_point(self) -> bool {
+        match self {
+            Self::Promotion | Self::RecentRecoveryPoint | Self::RecoveryPoint => true,
+            Self::KeepAll | Self::DiscardAll => false,
+        }
     }
 }
 

@@ -273,6 +273,10 @@ impl MirrorCoordinator {
             }
             self.has_new_transactional_records |=
                 partition.has_transactions && leader.mirrored_end_offset > partition.mirrored_end;
+            if leader.mirrored_end_offset > partition.mirrored_end {
+                partition.last_append_time =
+                    Some(leader.last_append_time).filter(|time| *time >= 0);
+            }
             partition.mirrored_end = leader.mirrored_end_offset;
             partition.has_transactions |= leader.has_transactions;
             partition.source_end = partition
@@ -328,10 +332,7 @@ impl MirrorCoordinator {
                 }),
             }
         }
-        let is_used = matches!(
-            mirror.cutover,
-            CutoverKind::Promotion | CutoverKind::RecoveryPoint
-        );
+        let is_used = mirror.cutover.uses_recovery_point();
         let point = self.stored.recovery_point.as_ref().filter(|_| is_used);
         let stale = self
             .stale_recovery_point_reason()
@@ -350,6 +351,11 @@ impl MirrorCoordinator {
                 .map(Into::into)
                 .collect(),
             topics,
+            failover_refusal: self
+                .failover_refusal(CutoverKind::RecentRecoveryPoint)
+                .filter(|_| mirror.state != MirrorState::Stopping && !mirror.state.is_finished())
+                .unwrap_or_default()
+                .into(),
             ..MirrorProgress::default()
         }
     }

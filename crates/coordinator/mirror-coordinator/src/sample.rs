@@ -30,6 +30,9 @@ pub struct SourceSample {
     pub has_stable_groups: bool,
     /// Whether every round is complete, all brokers agree on the cluster's members, and no partition has appeared.
     pub is_consistent: bool,
+    /// Whether the source mirrors one of the topics from a third cluster. The order of the requests then proves
+    /// nothing, because the source's partitions advance independently.
+    pub is_from_mirror: bool,
 }
 
 /// The offsets of one partition in a [`SourceSample`].

@@ -62,6 +62,9 @@ pub(crate) struct StoredPartition {
     pub(crate) source_start: Option<i64>,
     pub(crate) source_end: Option<i64>,
     pub(crate) mirrored_end: i64,
+    /// When the newest record below `mirrored_end` was appended on this cluster, at the latest. `None` if unknown.
+    #[serde(default)]
+    pub(crate) last_append_time: Option<i64>,
     /// Every record that the source had at this time has been mirrored.
     pub(crate) caught_up_time: Option<i64>,
     pub(crate) has_transactions: bool,
@@ -80,6 +83,9 @@ pub(crate) struct RecoveryPoint {
     pub(crate) groups: Groups,
     /// Whether `groups` also includes every transaction that the recovery point includes.
     pub(crate) has_exact_groups: bool,
+    /// Whether the source was itself a mirror, and so may have had only a part of a transaction.
+    #[serde(default)]
+    pub(crate) is_from_mirror: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -96,7 +96,8 @@ impl TopicPlanner<'_> {
             let source = sources.get(name);
             if !self.config.topics.matches(name) {
                 plan.notes.push(format!(
-                    "topic {name} is excluded, but is mirrored until you delete it on this cluster"
+                    "topic {name} is excluded, but is still mirrored. Only deleting it on this cluster ends that, and \
+                     destroys its records here"
                 ));
             }
             if link.is_reserved && (source.is_none() || (self.is_empty)(local) == Some(false)) {
@@ -116,7 +117,7 @@ impl TopicPlanner<'_> {
                     "deleted"
                 };
                 plan.problems.push(format!(
-                    "topic {name} was {event} at the source. Its records remain here until you delete it"
+                    "topic {name} was {event} at the source. Its records remain here, and may be the only copy"
                 ));
                 plan.orphans.insert(name.to_owned());
             }
@@ -208,7 +209,7 @@ impl TopicPlanner<'_> {
             .any(|(_, one)| one.leader_epoch.0 > source.leader_epoch);
         let reason = match (shares_history, (self.is_empty)(local)) {
             _ if local.partition_count() > source.partition_count => {
-                "it exists here with more partitions; delete or exclude it"
+                return Err(name_conflict(local.name(), "more partitions"));
             }
             (true, _) if is_newer && !self.config.discards_cutover => {
                 "this cluster has taken it over from the source. Exclude it, or create the mirror with --failback \
@@ -220,7 +221,7 @@ impl TopicPlanner<'_> {
                  records that only this cluster has"
             }
             (false, Some(true)) => return Ok(Some(MirrorTopicAction::Reserve)),
-            (false, Some(false)) => "it exists here with other records; delete or exclude it",
+            (false, Some(false)) => return Err(name_conflict(local.name(), "other records")),
             (false, None) => "it exists here, and its partitions are unavailable",
         };
         Err(reason.to_owned())
@@ -263,5 +264,38 @@ impl TopicPlanner<'_> {
             }
         }
         copied
+    }
+}
+
+/// Describes a local topic that has the name of a source topic, and how to proceed.
+fn name_conflict(topic: &str, difference: &str) -> String {
+    let consequence = match topic {
+        "_schemas" => {
+            ", but do not decode mirrored records with this cluster's schema IDs. Deleting it instead destroys all \
+             schemas here, without which the records of other topics cannot be decoded"
+        }
+        _ => ". Deleting it instead lets the mirror copy it, but destroys its records here",
+    };
+    format!("it exists here with {difference}. Exclude it to keep it{consequence}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::name_conflict;
+
+    #[test]
+    fn name_conflict_offers_the_safe_step_first_and_says_what_the_other_destroys() {
+        for (topic, loss) in [
+            ("t", "destroys its records"),
+            ("_schemas", "destroys all schemas"),
+        ] {
+            let message = name_conflict(topic, "other records");
+
+            let (safe, destructive) = message.split_once("Deleting").unwrap();
+            assert!(
+                safe.contains("Exclude it") && destructive.contains(loss),
+                "{message}"
+            );
+        }
     }
 }

@@ -3,6 +3,7 @@
 //! The leader epoch of a mirrored partition stays at least [`LeaderEpoch::CLUSTER_GAP`] above the epochs of its
 //! batches. It jumps by that much again whenever a topic becomes read-only or writable.
 
+use crate::restore::skip_producer_ids_record;
 use crate::{Controller, ControllerResult, VersionedRecord};
 use config::MirrorConfig;
 use metadata::{
@@ -21,7 +22,8 @@ use protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use protocol::mirror::{CutoverKind, MirrorOperation, MirrorState, MirrorTopicAction};
 use std::collections::{BTreeMap, BTreeSet};
-use types::{ApiError, ErrorCode, LeaderEpoch, Uuid};
+use std::ops::Range;
+use types::{ApiError, ErrorCode, LeaderEpoch, ProducerId, Uuid};
 
 const MAX_MIRRORS: usize = 100;
 /// The number of links above which new topics no longer keep the source's topic ID. This bounds the links that outlive
@@ -32,6 +34,9 @@ const EPOCH_HEADROOM: i32 = 1_000;
 /// The highest leader epoch that mirroring may set. It leaves room for a cutover and for ordinary elections.
 const MAX_MIRROR_EPOCH: i32 = 2_000_000_000;
 const TOPIC_RESOURCE_TYPE: i8 = 2;
+/// The ranges of producer IDs from which a cluster with a mirror draws one, in units of [`ProducerId::RESTORE_GAP`].
+/// All IDs are below 2^53, so they stay exact in JSON and JavaScript.
+const PRIVATE_PRODUCER_ID_RANGES: Range<i64> = 1 << 16..1 << 20;
 
 type Configs = BTreeMap<String, String>;
 
@@ -134,7 +139,24 @@ impl Controller {
             source_cluster_id: request.source_cluster_id.to_string(),
             settings: merged_mirror_settings(Configs::new(), request)?.0,
         };
-        Ok(self.mirror_records(mirror))
+        let mut records = self.mirror_records(mirror);
+        records.extend(self.private_producer_ids_record());
+        Ok(records)
+    }
+
+    /// Returns the record that moves this cluster's producer IDs to a random range, unless they are in one already.
+    ///
+    /// A producer of the source may reach this cluster after a cutover. If another producer had the same ID here, the
+    /// records of one of them would be acknowledged and dropped as duplicates. The range is random because the source
+    /// may have been the destination of a mirror too.
+    fn private_producer_ids_record(&mut self) -> Option<VersionedRecord> {
+        let Range { start, end } = PRIVATE_PRODUCER_ID_RANGES;
+        if self.image.next_producer_id() >= start * ProducerId::RESTORE_GAP {
+            return None;
+        }
+
+        let range = start + self.rng.below(end.abs_diff(start)).cast_signed();
+        Some(skip_producer_ids_record(range * ProducerId::RESTORE_GAP))
     }
 
     fn alter_mirror_settings(
@@ -163,7 +185,7 @@ impl Controller {
             true => CutoverKind::from_name(&request.transactions)
                 .filter(|kind| *kind != CutoverKind::Promotion)
                 .ok_or_else(|| {
-                    invalid("transactions must be recovery-point, keep-all or discard-all")
+                    invalid("transactions must be recent-recovery-point, recovery-point, keep-all or discard-all")
                 })?,
             false => CutoverKind::Promotion,
         };
@@ -337,7 +359,7 @@ impl Controller {
         Ok(result)
     }
 
-    fn advance_cutover(&self, mirror: Mirror) -> Result<Vec<VersionedRecord>, ApiError> {
+    fn advance_cutover(&mut self, mirror: Mirror) -> Result<Vec<VersionedRecord>, ApiError> {
         let is_writable = self.image.mirrored_topics(&mirror.name).next().is_none();
         let state = match (mirror.state, mirror.cutover) {
             (MirrorState::Promoting | MirrorState::FailingOver, _) => MirrorState::Stopping,
@@ -350,7 +372,10 @@ impl Controller {
                 )));
             }
         };
-        Ok(self.mirror_records(Mirror { state, ..mirror }))
+        let mut records = self.mirror_records(Mirror { state, ..mirror });
+        // An earlier version of Thalweg may have created the mirror without changing the producer IDs.
+        records.extend(self.private_producer_ids_record());
+        Ok(records)
     }
 
     fn change_mirror_topic(

@@ -16,6 +16,17 @@ const MAX_ITEMS_PER_REQUEST: usize = 1_000;
 /// The highest producer ID that a restore may skip to. It leaves enough IDs to allocate.
 const MAX_NEXT_PRODUCER_ID: i64 = i64::MAX / 2;
 
+/// Returns the record after which no producer ID below `next_producer_id` is allocated.
+pub(crate) fn skip_producer_ids_record(next_producer_id: i64) -> VersionedRecord {
+    let record = ProducerIdsRecord {
+        broker_id: -1,
+        broker_epoch: -1,
+        next_producer_id,
+        ..Default::default()
+    };
+    (record.into(), 0)
+}
+
 impl Controller {
     /// Raises the next producer ID, adds SCRAM credentials, and sets the authors of dead-letter configs.
     ///
@@ -45,13 +56,7 @@ impl Controller {
         }
         let (mut records, mut warnings) = (Vec::<VersionedRecord>::new(), Vec::new());
         if next_producer_id > self.image.next_producer_id() {
-            let record = ProducerIdsRecord {
-                broker_id: -1,
-                broker_epoch: -1,
-                next_producer_id,
-                ..Default::default()
-            };
-            records.push((record.into(), 0));
+            records.push(skip_producer_ids_record(next_producer_id));
         }
         for user in credentials {
             match self.restore_credential(user) {

@@ -61,7 +61,7 @@ pub fn parse_login_module(text: &str) -> Result<LoginModule, ConfigError> {
         .map(|word| word.text.to_ascii_lowercase())
         .unwrap_or_default();
     if !["required", "requisite", "sufficient", "optional"].contains(&flag.as_str()) {
-        return Err(format!("expected `required` after {class}").into());
+        return Err("expected `required` after the name of the login module".into());
     }
     let mut options = BTreeMap::new();
     loop {
@@ -73,8 +73,10 @@ pub fn parse_login_module(text: &str) -> Result<LoginModule, ConfigError> {
         let value = words
             .next()?
             .filter(|word| has_equals && !word.is_symbol(";") && !word.is_symbol("="));
+        // After an unescaped quote, the option's name may be the rest of a password.
+        let number = options.len() + 1;
         let value = value
-            .ok_or_else(|| format!("option {} has no value: expected NAME=\"VALUE\"", name.text))?;
+            .ok_or_else(|| format!("option {number} has no value: expected NAME=\"VALUE\""))?;
         options.insert(name.text, value.text);
     }
     if words.next()?.is_some() {
@@ -181,14 +183,12 @@ mod tests {
     fn syntax_errors_do_not_reveal_passwords() {
         for (text, reason) in [
             ("", "no login module"),
-            ("C", "`required`"),
+            ("s3cret", "`required`"),
+            ("C required password='a's3cret;", "option 2 has no value"),
             ("C required", "semicolon"),
             ("C required password=\"s3cret", "closing quote"),
-            (
-                "C required password \"s3cret\";",
-                "option password has no value",
-            ),
-            ("C required password=;", "option password has no value"),
+            ("C required password \"s3cret\";", "option 1 has no value"),
+            ("C required password=;", "option 1 has no value"),
             ("C required; D required;", "more than one"),
         ] {
             let error = parse_login_module(text).expect_err("the JAAS config should be rejected");

@@ -21,6 +21,13 @@
 {{- end -}}
 {{- $superUsers := concat (list $values.tls.subject $values.auth.admin) $values.auth.superUsers -}}
 
+{{/* A mirror can send whatever the providers resolve to its source, so they must not reach the nodes' private key or
+     the administrator's password. */}}
+{{- $variables := list "NODE_ID" -}}
+{{- range $values.env }}{{ $variables = append $variables (regexQuoteMeta .name) }}{{ end -}}
+{{- $directories := list "/run/thalweg" -}}
+{{- range $values.extraVolumeMounts }}{{ $directories = append $directories .mountPath }}{{ end -}}
+
 {{/* The nodes authenticate to each other with their certificate, so that the quorum can form before any SCRAM user
      exists. Only the metrics port, which the kubelet and Prometheus must reach, requires no authentication. */}}
 {{- $fixed := dict
@@ -71,6 +78,8 @@
   "transaction.state.log.min.isr" $minIsr
   "share.coordinator.state.topic.min.isr" $minIsr
   "sasl.enabled.mechanisms" "SCRAM-SHA-512,SCRAM-SHA-256"
+  "config.providers.env.param.allowlist.pattern" (join "|" $variables)
+  "config.providers.dir.param.allowed.paths" (join "," $directories)
 -}}
 {{- $reserved := list "broker.id" "log.dir" "metadata.log.dir" "controller.quorum.voters" "ssl.principal.mapping.rules" -}}
 {{- range $key, $value := $values.config -}}

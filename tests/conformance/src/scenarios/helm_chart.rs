@@ -88,6 +88,14 @@ pub(super) fn renders_valid_configs(ctx: &ScenarioContext<'_>) -> Result<(), Tes
         ensure(!text.contains("thalweg.insecure.listeners"), || {
             "the chart allows open listeners".to_owned()
         })?;
+        for restriction in [
+            "env.param.allowlist.pattern=NODE_ID",
+            "dir.param.allowed.paths=/",
+        ] {
+            ensure(text.contains(restriction), || {
+                format!("the chart's config providers lack {restriction}")
+            })?;
+        }
         let file = ctx.path(&format!("node-{node}.properties"));
         std::fs::write(&file, text).context(file.display())?;
         let mut format = Command::new(thalweg_binary(ctx)?);

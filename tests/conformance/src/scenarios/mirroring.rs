@@ -220,7 +220,9 @@ fn fail_over(
     source.kill()?;
     drop(load);
 
-    let report = mirror.run_for_progress("failover", &["--yes"])?;
+    // The default would refuse a lagging mirror, and any mirror on a machine that has just stalled.
+    let report =
+        mirror.run_for_progress("failover", &["--yes", "--transactions=recovery-point"])?;
     let is_exact = report["has_exact_group_offsets"] == true;
     for (before, after) in protected.iter().zip(read_all()?) {
         let lost = before.iter().find(|record| !after.contains(record));

@@ -3,14 +3,14 @@
 use super::MirrorTask;
 use crate::cluster::{Cluster, MirrorError, OffsetKind, check_code, send};
 use client::TopicMetadata;
-use metadata::{MetadataImage, TopicImage};
+use metadata::{MetadataImage, MirrorLink, TopicImage};
 use mirror_coordinator::{SourceConfig, SourceSample, SourceTopic, TopicPlan, TopicPlanner};
 use protocol::messages::describe_configs_request::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
 use protocol::mirror::MirrorTopicAction;
 use std::collections::{BTreeMap, BTreeSet};
-use types::ErrorCode;
+use types::{ErrorCode, LeaderEpoch};
 
 const TOPIC_RESOURCE_TYPE: i8 = 2;
 const TOPIC_CONFIG_SOURCE: i8 = 1;
@@ -27,6 +27,16 @@ pub(super) struct TopicSync {
     pub(super) has_changed: bool,
 }
 
+impl TopicSync {
+    /// Returns whether a mirror of the source keeps one of the topics read-only that this `mirror` copies.
+    fn is_source_a_mirror(&self, image: &MetadataImage, mirror: &str) -> bool {
+        image
+            .mirrored_topics(mirror)
+            .filter_map(|(local, _)| self.sources.get(&**local.name())?.configs.as_ref().ok())
+            .any(|configs| configs.contains_key(MirrorLink::MIRROR_CONFIG))
+    }
+}
+
 impl MirrorTask {
     /// Makes the local topics follow the source's. Marks `sample`, which was taken just before, as inconsistent if it
     /// may lack a partition.
@@ -37,10 +47,13 @@ impl MirrorTask {
         rereads_configs: bool,
         sample: &mut SourceSample,
     ) -> Result<(), MirrorError> {
+        // The source may have been promoted since the sample, so check both before and after reading its configs.
+        sample.is_from_mirror = self.topics.is_source_a_mirror(image, &self.mirror.name);
         let unavailable = self.read_source_topics(source, image).await?;
         self.core
             .set_source_topics(sample.time, source.client.metadata().topics.keys());
         self.read_source_configs(source, rereads_configs).await?;
+        sample.is_from_mirror |= self.topics.is_source_a_mirror(image, &self.mirror.name);
         let TopicPlan {
             changes,
             orphans,
@@ -283,16 +296,22 @@ fn source_topic(topic: &TopicMetadata, known: Option<SourceTopic>) -> SourceTopi
         .map(|partition| partition.replicas.len())
         .min()
         .unwrap_or(1);
+    let epochs = topic
+        .partitions
+        .iter()
+        .map(|partition| partition.leader_epoch);
+    let leader_epoch = epochs.max().unwrap_or(0);
+
+    // The epochs jump when a mirror of the source takes the topic over or releases it, which changes its configs.
+    let known = known.filter(|known| {
+        !LeaderEpoch(leader_epoch).is_past_cluster_gap(LeaderEpoch(known.leader_epoch))
+    });
+
     SourceTopic {
         id: topic.id,
         partition_count: topic.partitions.len(),
         replication_factor: i16::try_from(replicas).unwrap_or(i16::MAX),
-        leader_epoch: topic
-            .partitions
-            .iter()
-            .map(|partition| partition.leader_epoch)
-            .max()
-            .unwrap_or(0),
+        leader_epoch,
         configs: known.map_or_else(
             || Err("the source has not returned its configs".to_owned()),
             |known| known.configs,

@@ -4,6 +4,7 @@
 //! may be the only copy, so the batches around that point are compared before anything is truncated. The comparison
 //! also detects a recreated topic at a source that has no topic IDs.
 
+use super::COPY_AGAIN_ADVICE;
 use super::fetcher::{fetch_partition, fetch_topic, fetch_version, records_of};
 use super::leader::{Assignment, Incident, MAX_OFFSET, Problem, is_in_range};
 use crate::MirrorManager;
@@ -148,12 +149,13 @@ impl Alignment<'_> {
             if common_end < log.cleaner_offset && leader.partition.configs().0.is_compacted {
                 return Err(Problem::Failure(format!(
                     "the source has lost {range}, and compaction here may have removed the earlier values of their \
-                     keys. Delete the topic on this cluster to mirror it again"
+                     keys. {COPY_AGAIN_ADVICE}"
                 )));
             }
             if end.0 - common_end.0 > self.max_truncated_records {
                 return Err(Problem::Failure(format!(
-                    "the source has lost {range}. To remove them here too, raise the mirror's truncation.max.records"
+                    "the source has lost {range}, so this cluster may have their only copy. Save them first, or fail \
+                     over. Raising the mirror's truncation.max.records destroys them here too, and continues mirroring"
                 )));
             }
         }
@@ -403,6 +405,6 @@ fn first_batch_from(bytes: &[u8], offset: Offset) -> Option<BatchHeader> {
 fn mismatch(location: &str) -> Problem {
     Problem::Failure(format!(
         "the source's records differ from the mirrored ones {location}; the source has lost data or recreated the \
-         topic. Delete the topic on this cluster to mirror it again"
+         topic. {COPY_AGAIN_ADVICE}"
     ))
 }

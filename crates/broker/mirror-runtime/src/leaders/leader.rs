@@ -7,6 +7,7 @@
 //! - Any phase to `AwaitingEpoch`: the log was truncated, or the source's epochs have come too close to the local one.
 //!   The new epoch replaces this value, and makes followers and consumers check for truncation (KIP-320).
 
+use super::COPY_AGAIN_ADVICE;
 use crate::cluster::MirrorError;
 use metadata::MirrorLink;
 use mirror_coordinator::TransactionTracker;
@@ -93,6 +94,8 @@ pub(super) struct LeaderState {
     pub(super) last_epoch: LeaderEpoch,
     source_end: i64,
     last_timestamp: i64,
+    /// When this leader last appended records, by its own clock, or -1.
+    last_append_time: i64,
     /// The coordinator's last report of when the partition was caught up; -1 for never.
     caught_up_time: Option<i64>,
     /// The last time at which records were appended to an empty log.
@@ -156,6 +159,7 @@ impl MirrorLeader {
             last_epoch: LeaderEpoch(0),
             source_end: -1,
             last_timestamp: -1,
+            last_append_time: -1,
             caught_up_time: None,
             copy_start_time: 0,
             compacted_source_end: (!partition.configs().0.is_compacted).then_some(0),
@@ -310,6 +314,7 @@ impl MirrorLeader {
             mirrored_end_offset: log.mirrored_end.0,
             source_end_offset: state.source_end,
             last_timestamp: state.last_timestamp,
+            last_append_time: state.last_append_time,
             has_transactions: log.has_transactions,
             transactions_from: state
                 .transactions
@@ -354,6 +359,7 @@ impl MirrorLeader {
                 .partition
                 .append_mirrored(self.epoch, &checked.bytes, now);
             log_end = self.partition.log_end();
+            state.last_append_time = now.0;
             let batches = Batches::new(&checked.bytes).map_while(Result::ok);
             for batch in batches
                 .take_while(|batch| log_end > fetch_offset && batch.header.base_offset < log_end)
@@ -409,7 +415,7 @@ impl MirrorLeader {
         }
         Err(Problem::Failure(format!(
             "the mirror fell behind by more than delete.retention.ms ({} ms), and the source has compacted the missing \
-             records, so deleted keys could remain here. Delete the topic on this cluster to mirror it again",
+             records, so deleted keys could remain here. {COPY_AGAIN_ADVICE}",
             config.delete_retention_ms
         )))
     }

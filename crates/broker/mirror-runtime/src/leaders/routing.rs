@@ -1,5 +1,6 @@
 //! Finds the source broker of each partition, and hands the partition to alignment and then to a fetcher.
 
+use super::COPY_AGAIN_ADVICE;
 use super::alignment;
 use super::fetcher::Fetchers;
 use super::leader::{Assignment, Leaders, MirrorLeader, Problem, SourceLeader};
@@ -146,8 +147,9 @@ fn find_source(
             Some(code) => format!("Metadata failed with {}", code.name()),
         })?;
     if leader.link.is_other_topic(topic.id) {
-        let reason = "the topic was deleted and created again at the source. Delete it on this cluster to mirror the new one";
-        return Err(Problem::Failure(reason.to_owned()));
+        let reason =
+            format!("the topic was deleted and created again at the source. {COPY_AGAIN_ADVICE}");
+        return Err(Problem::Failure(reason));
     }
     let partition = metadata
         .partition(name, index)

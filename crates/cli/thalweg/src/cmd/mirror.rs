@@ -113,7 +113,7 @@ pub(crate) enum MirrorCommand {
         /// The mirror
         name: String,
         /// What to do with transactions that may have been mirrored only in part
-        #[arg(long, value_enum, default_value_t = TransactionPolicy::RecoveryPoint)]
+        #[arg(long, value_enum, default_value_t = TransactionPolicy::RecentRecoveryPoint)]
         transactions: TransactionPolicy,
         /// Show what would be missing, and change nothing
         #[arg(long)]

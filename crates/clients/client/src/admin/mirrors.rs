@@ -179,6 +179,7 @@ pub fn mirror_to_json(mirror: &DescribedMirror<'_>) -> Value {
             "has_transactions": one.has_transactions(), "recovery_point_time": known(one.recovery_point_time),
             "has_exact_group_offsets": one.has_exact_group_offsets, "groups": one.group_count, "acls": one.acl_count,
             "problems": one.problems, "notes": one.notes, "waiting_for": one.waiting_for,
+            "failover_refusal": (!one.failover_refusal.is_empty()).then_some(&one.failover_refusal),
             "topics": one.topics.iter().map(topic).collect::<Value>(),
         })
     };

@@ -2,7 +2,7 @@
 
 use super::MirrorCoordinator;
 use crate::sample::SourceSample;
-use crate::stored::PartitionName;
+use crate::stored::{PartitionName, RecoveryPoint};
 use metadata::TopicImage;
 use protocol::messages::alter_mirror_topics_request::{MirrorPartitionEpoch, MirrorTopicChange};
 use protocol::messages::sync_mirror_replicas_response::MirrorLeaderStatus;
@@ -10,6 +10,8 @@ use protocol::mirror::{CutoverKind, MirrorPartitionState, MirrorTopicAction};
 
 /// How long the source must have had no writes and no offset commits before a promotion.
 const REQUIRED_IDLE_MS: i64 = 2_000;
+/// The most that the recovery point of a default failover may be older than the newest mirrored record.
+const MAX_DEFAULT_ROLLBACK_MS: i64 = 5_000;
 
 /// Describes one difference between two consecutive samples.
 pub(super) fn find_change(
@@ -88,16 +90,75 @@ impl MirrorCoordinator {
         blockers
     }
 
-    /// Returns the reasons why a failover cannot start. It waits only if it has no recovery point to roll back to.
+    /// Returns why a failover of this kind needs another decision by the operator, if it does.
+    pub(super) fn failover_refusal(&self, kind: CutoverKind) -> Option<String> {
+        if !kind.uses_recovery_point() || !self.has_transactions() {
+            return None;
+        }
+
+        let Some(point) = &self.stored.recovery_point else {
+            return Some(
+                "the mirror has transactions but no recovery point. Choose --transactions keep-all, which removes \
+                 nothing but may leave transactions incomplete, or discard-all, which removes everything from the \
+                 first committed transaction on"
+                    .to_owned(),
+            );
+        };
+        if kind != CutoverKind::RecentRecoveryPoint {
+            return None;
+        }
+
+        let reason = match self.rollback_span_ms(point) {
+            _ if point.is_from_mirror => {
+                "the source is itself a mirror, so transactions may be incomplete even at the recovery point".to_owned()
+            }
+            Some(..=MAX_DEFAULT_ROLLBACK_MS) => return None,
+            Some(span_ms) => format!(
+                "the recovery point is {:.1} s older than the newest mirrored record",
+                span_ms as f64 / 1_000.0
+            ),
+            None => "a partition's leader is new or offline, so it is unknown how much a rollback would remove".to_owned(),
+        };
+        Some(format!(
+            "{reason}. Choose --transactions keep-all, which removes nothing but may leave transactions incomplete, or \
+             recovery-point, which removes the transactions that were mirrored after that point"
+        ))
+    }
+
+    /// Returns the time from the recovery point to the newest record that a rollback may remove, if it is known.
+    fn rollback_span_ms(&self, point: &RecoveryPoint) -> Option<i64> {
+        let mut span_ms = 0;
+        for (name, partition) in &self.stored.partitions {
+            if !partition.has_transactions {
+                continue;
+            }
+            // A leader that does not report may have continued to fetch.
+            if !self.leaders.contains_key(name) {
+                return None;
+            }
+
+            let rollback_offset = partition
+                .recovery
+                .as_ref()
+                .map_or(0, |recovery| recovery.offset);
+            if partition.mirrored_end > rollback_offset {
+                span_ms = span_ms.max(partition.last_append_time? - point.time);
+            }
+        }
+        Some(span_ms)
+    }
+
+    /// Returns the reasons why a failover cannot start.
     #[must_use]
     pub fn failover_blockers(&self, kind: CutoverKind) -> Vec<String> {
-        if kind != CutoverKind::RecoveryPoint || self.stored.recovery_point.is_some() {
+        if let Some(refusal) = self.failover_refusal(kind) {
+            return vec![refusal];
+        }
+        if !kind.uses_recovery_point() || self.stored.recovery_point.is_some() {
             return Vec::new();
         }
-        if self.has_transactions() {
-            let reason = "the mirror has transactions but no recovery point; fail over with --transactions keep-all or discard-all";
-            return vec![reason.to_owned()];
-        }
+
+        // Without a recovery point, every leader must confirm that it has no transactions.
         let partitions = self.stored.partitions.keys();
         partitions
             .filter_map(|name| {

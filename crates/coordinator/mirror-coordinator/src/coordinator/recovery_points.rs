@@ -15,8 +15,9 @@ const MAX_PENDING_SAMPLES: usize = 16;
 const EXPIRATION_MS: i64 = 3_600_000;
 /// The longest `sync.interval.ms`. A larger step of the wall clock does not age the recovery point any further.
 const MAX_SAMPLE_INTERVAL_MS: i64 = 300_000;
-/// How much older a recovery point with exact group offsets may be than one without, and still be preferred.
-const EXACTNESS_PREFERENCE_MS: i64 = 5_000;
+/// How much older a recovery point with exact group offsets may be than one without, and still be preferred. It
+/// leaves a margin below the limit of a default failover.
+const EXACTNESS_PREFERENCE_MS: i64 = 3_000;
 /// The age from which users are told why the recovery point does not advance.
 const STALE_AFTER_MS: i64 = 10_000;
 
@@ -314,12 +315,18 @@ impl MirrorCoordinator {
                 source_start,
             });
         }
-        let SourceSample { time, groups, .. } = pending.sample;
+        let SourceSample {
+            time,
+            groups,
+            is_from_mirror,
+            ..
+        } = pending.sample;
         self.stored.recovery_point = Some(RecoveryPoint {
             time,
             outdated_ms: 0,
             groups,
             has_exact_groups,
+            is_from_mirror,
         });
     }
 

@@ -238,7 +238,7 @@ fn recovery_point_expires_only_after_holding_back_new_records_for_an_hour() {
 }
 
 #[test]
-fn exact_group_offsets_are_preferred_for_five_seconds() {
+fn exact_group_offsets_are_preferred_for_three_seconds() {
     let coordinator = &mut new_coordinator();
     let inexact = |time| {
         Some(SourceSample {
@@ -248,12 +248,12 @@ fn exact_group_offsets_are_preferred_for_five_seconds() {
     };
     cycle(coordinator, Some(sample(0, 10)), leaders([10, 10]));
     assert_eq!(
-        cycle(coordinator, inexact(4_999), leaders([20, 20])),
+        cycle(coordinator, inexact(2_999), leaders([20, 20])),
         Some(0)
     );
     assert_eq!(
-        cycle(coordinator, inexact(5_000), leaders([20, 20])),
-        Some(5_000)
+        cycle(coordinator, inexact(3_000), leaders([20, 20])),
+        Some(3_000)
     );
 }
 
@@ -306,4 +306,41 @@ fn compaction_stays_below_a_transaction_that_a_rollback_would_abort() {
         ),
         (Some(1), 4)
     );
+}
+
+fn is_refused(coordinator: &MirrorCoordinator, kind: CutoverKind) -> bool {
+    !coordinator.failover_blockers(kind).is_empty()
+}
+
+#[test]
+fn default_failover_rolls_back_at_most_five_seconds() {
+    // The last case is a new leader, which does not know when its records were appended.
+    for (last_append_time, should_refuse) in [(6_000, false), (6_001, true), (-1, true)] {
+        let coordinator = &mut new_coordinator();
+        cycle(coordinator, Some(sample(1_000, 10)), leaders([10, 10]));
+
+        let mut reports = leaders([20, 20]);
+        reports[0].last_append_time = last_append_time;
+        // A partition without transactions is not rolled back.
+        reports[1].last_append_time = HOUR_MS;
+        cycle(coordinator, None, reports);
+
+        assert_eq!(
+            is_refused(coordinator, CutoverKind::RecentRecoveryPoint),
+            should_refuse
+        );
+        assert!(!is_refused(coordinator, CutoverKind::RecoveryPoint));
+        assert!(!is_refused(coordinator, CutoverKind::KeepAll));
+    }
+}
+
+#[test]
+fn default_failover_needs_a_report_from_each_partition_with_transactions() {
+    let coordinator = &mut new_coordinator();
+    cycle(coordinator, Some(sample(1, 10)), leaders([10, 10]));
+    assert!(!is_refused(coordinator, CutoverKind::RecentRecoveryPoint));
+
+    cycle(coordinator, None, leaders([10, 10]).split_off(1));
+
+    assert!(is_refused(coordinator, CutoverKind::RecentRecoveryPoint));
 }

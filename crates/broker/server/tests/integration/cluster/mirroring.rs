@@ -5,7 +5,7 @@ mod faults;
 
 use super::nodes::{Cluster, QuorumLayout, SINGLE_NODE_CONFIGS, wait_until};
 use crate::cluster::{WAIT_TIMEOUT, connect_client, consume_values, create, produce, set_config};
-use client::acl::{Acl, AclFilter};
+use client::acl::{Acl, AclFilter, PatternType};
 use client::{
     Admin, Client, CommittedOffset, ConfigResource, Isolation, MirrorChange, Producer,
     ProducerOptions, ProducerRecord,
@@ -22,6 +22,13 @@ const FIRST_SEGMENT: &str = "t-0/00000000000000000000.log";
 /// The records of these tests have timestamp 0, which would otherwise roll and expire their segments.
 const NO_ROLLING: (&str, &str) = ("log.roll.ms", "100000000000000");
 const NO_RETENTION: (&str, &str) = ("log.retention.ms", "-1");
+const AUTHORIZER: Configs<'_> = &[
+    (
+        "authorizer.class.name",
+        "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    ),
+    ("super.users", "User:ANONYMOUS"),
+];
 
 /// A cluster and its clients. Its mirror, if it has one, is named `m`.
 struct Site {
@@ -442,16 +449,9 @@ async fn group_offsets_follow_until_the_group_has_moved() {
 
 #[tokio::test]
 async fn acls_follow_and_local_ones_remain() {
-    let secured = [
-        (
-            "authorizer.class.name",
-            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-        ),
-        ("super.users", "User:ANONYMOUS"),
-    ];
     let (source, destination) = (
-        Site::source("mirror-acls", 1, &secured).await,
-        Site::destination("mirror-acls", 1, &secured).await,
+        Site::source("mirror-acls", 1, AUTHORIZER).await,
+        Site::destination("mirror-acls", 1, AUTHORIZER).await,
     );
     let allow_all = |resource_type, name| {
         Acl::from_codes([resource_type, 3, 2, 3], name, "User:alice", "*").unwrap()
@@ -532,6 +532,39 @@ async fn acls_follow_and_local_ones_remain() {
 }
 
 #[tokio::test]
+async fn copied_acls_do_not_open_topics_that_are_not_mirrored() {
+    let source = Site::source("mirror-local-acls", 1, AUTHORIZER).await;
+    let destination = Site::destination("mirror-local-acls", 1, AUTHORIZER).await;
+    source.create_with("taken", 0..1).await;
+    destination.create_with("taken", 5..6).await;
+
+    let allow_all = |pattern: PatternType, name| {
+        Acl::from_codes([2, pattern.code(), 2, 3], name, "User:alice", "*").unwrap()
+    };
+    let unused_name = allow_all(PatternType::Literal, "later");
+    let at_source = [
+        allow_all(PatternType::Literal, "taken"),
+        allow_all(PatternType::Prefixed, "tak"),
+        allow_all(PatternType::Literal, "*"),
+        unused_name.clone(),
+    ];
+    source.admin.create_acls(&at_source).await.unwrap();
+    let acls = async || destination.admin.acls(&AclFilter::MATCH_ALL).await.unwrap();
+
+    destination.mirror_from(&source, &[]).await;
+    destination
+        .wait_for_problem("would also open topic taken")
+        .await;
+    wait_until("one ACL is copied", async || {
+        acls().await.iter().eq([&unused_name])
+    })
+    .await;
+
+    destination.create_with("later", 0..1).await;
+    wait_until("the ACL is revoked", async || acls().await.is_empty()).await;
+}
+
+#[tokio::test]
 async fn existing_topic_is_taken_over_only_if_it_is_empty() {
     let (source, destination) = (
         Site::source("mirror-existing", 1, &[]).await,
@@ -550,8 +583,7 @@ async fn existing_topic_is_taken_over_only_if_it_is_empty() {
         .await;
     destination
         .wait_for(|progress| {
-            progress.waiting_for
-                == ["topic used: it exists here with other records; delete or exclude it"]
+            matches!(&progress.waiting_for[..], [only] if only.starts_with("topic used: it exists here with other records"))
         })
         .await;
     destination.produce("used", 101..102).await;

@@ -29,7 +29,11 @@ pub(crate) const SINGLE_NODE_CONFIGS: [(&str, &str); 8] = [
 ];
 
 /// The IDs of a test's first and second cluster.
-const CLUSTER_IDS: [&str; 2] = ["4L6g3nShT-eMCtK--X86sw", "c2Vjb25kLWNsdXN0ZXItaQ"];
+const CLUSTER_IDS: [&str; 3] = [
+    "4L6g3nShT-eMCtK--X86sw",
+    "c2Vjb25kLWNsdXN0ZXItaQ",
+    "dGhpcmQtY2x1c3Rlci1pZA",
+];
 /// Timeout for waits. Generous because the machine may be very busy.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -157,6 +161,17 @@ impl Cluster {
             cluster.replace_disk(id);
             cluster.start_node(id);
         }
+        cluster
+    }
+
+    /// Starts a single node with another cluster ID than those of [`Cluster::start`] and [`Cluster::start_second`].
+    pub(crate) fn start_third(name: &str, configs: &[(&'static str, &'static str)]) -> Cluster {
+        let features = features_at(MetadataVersion::LATEST);
+        let mut cluster = Self::format(name, 1, QuorumLayout::Static(1), configs, features);
+
+        cluster.node_mut(1).cluster = 2;
+        cluster.replace_disk(1);
+        cluster.start_node(1);
         cluster
     }
 

@@ -21,7 +21,9 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum TransactionPolicy {
-    /// Roll back to the last point at which every transaction was complete
+    /// Roll back to the recovery point if it is at most 5 s older than the newest record; otherwise change nothing
+    RecentRecoveryPoint,
+    /// Roll back to the last point at which every transaction was complete, however much that removes
     RecoveryPoint,
     /// Remove nothing; a transaction may be visible in only some of its partitions
     KeepAll,
@@ -124,15 +126,22 @@ fn apply_policy(
     progress: &mut MirrorProgress<'_>,
     policy: TransactionPolicy,
 ) -> Result<(CutoverKind, i64), Failure> {
-    let kind = match policy {
-        TransactionPolicy::RecoveryPoint
-            if progress.has_transactions() && progress.recovery_point_time < 0 =>
-        {
-            return Err(Failure::msg(
-                "the mirror has transactions but no recovery point, so some may have been mirrored only in part. \
-                 Choose --transactions keep-all or --transactions discard-all; --dry-run shows the effect",
-            ));
+    let is_refused = match policy {
+        TransactionPolicy::RecentRecoveryPoint => !progress.failover_refusal.is_empty(),
+        TransactionPolicy::RecoveryPoint => {
+            progress.has_transactions() && progress.recovery_point_time < 0
         }
+        TransactionPolicy::KeepAll | TransactionPolicy::DiscardAll => false,
+    };
+    if is_refused {
+        return Err(Failure::msg(format!(
+            "the failover has not started: {}. Add --dry-run to see the effect of either",
+            progress.failover_refusal
+        )));
+    }
+
+    let kind = match policy {
+        TransactionPolicy::RecentRecoveryPoint => CutoverKind::RecentRecoveryPoint,
         TransactionPolicy::RecoveryPoint => CutoverKind::RecoveryPoint,
         TransactionPolicy::KeepAll => return Ok((CutoverKind::KeepAll, 0)),
         TransactionPolicy::DiscardAll => CutoverKind::DiscardAll,

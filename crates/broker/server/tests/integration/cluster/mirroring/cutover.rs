@@ -1,7 +1,7 @@
 //! Promotion, failover and failback.
 
 use super::{FIRST_SEGMENT, Site, mirrored_pair};
-use crate::cluster::nodes::wait_until;
+use crate::cluster::nodes::{Cluster, SINGLE_NODE_CONFIGS, wait_until};
 use crate::cluster::tiered_storage::{create_tiered_topic, produce_range, tiered_storage_configs};
 use crate::cluster::transactions::{transactional_producer, write_in_transaction};
 use crate::cluster::{produce, read_partition_values};
@@ -14,7 +14,7 @@ use test_util::TempDir;
 const THROTTLE: &str = "mirror.replication.throttled.rate";
 
 #[tokio::test]
-async fn promotion_waits_for_open_transactions_and_then_accepts_colliding_producer_ids() {
+async fn promotion_waits_for_open_transactions_and_then_uses_other_producer_ids() {
     let (source, mut destination) = mirrored_pair("mirror-promote", 1).await;
     let producer = transactional_producer(&source.client).await;
     producer.begin_transaction().unwrap();
@@ -34,7 +34,6 @@ async fn promotion_waits_for_open_transactions_and_then_accepts_colliding_produc
         source.cluster.read_bytes(1, FIRST_SEGMENT)
     );
 
-    // Both clusters assign producer IDs from 0.
     assert_eq!(
         destination.admin.describe_producers("t", 0).await.unwrap(),
         []
@@ -43,15 +42,12 @@ async fn promotion_waits_for_open_transactions_and_then_accepts_colliding_produc
     destination.cluster.kill(1).await;
     destination.cluster.start_node(1);
     destination.assert_values("t", 0..20).await;
-    assert_eq!(
-        destination
-            .admin
-            .describe_producers("t", 0)
-            .await
-            .unwrap()
-            .len(),
-        1
-    );
+
+    // A producer of the source that reaches this cluster must not share its ID with another producer.
+    let producers = destination.admin.describe_producers("t", 0).await.unwrap();
+    assert_eq!(producers.len(), 1);
+    assert!(producers[0].producer_id >= types::ProducerId::RESTORE_GAP);
+
     destination
         .wait_for(|progress| progress.state == "promoted" && progress.partitions().count() == 1)
         .await;
@@ -265,6 +261,35 @@ async fn failover_without_a_recovery_point_waits_for_a_decision() {
         read_partition_values(&destination.client, Isolation::ReadCommitted, "t", 0, 2).await,
         [0, 100]
     );
+}
+
+#[tokio::test]
+async fn default_failover_waits_for_a_decision_in_a_chain_of_mirrors() {
+    let (source, middle) = mirrored_pair("mirror-chain", 1).await;
+    let producer = transactional_producer(&source.client).await;
+    producer.begin_transaction().unwrap();
+    produce(&producer, "t", 10..11).await;
+    producer.commit().await.unwrap();
+    middle.wait_for_offset("t", 12).await;
+
+    let configs = [&SINGLE_NODE_CONFIGS[..], &[super::NO_ROLLING]].concat();
+    let last = Site::connect(Cluster::start_third("mirror-chain-last", &configs)).await;
+    last.mirror_from(&middle, &[]).await;
+    last.wait_for_offset("t", 12).await;
+    last.wait_for(|progress| progress.recovery_point_time >= 0)
+        .await;
+
+    last.change(MirrorChange::Cutover(CutoverKind::RecentRecoveryPoint))
+        .await;
+    last.wait_for(|progress| {
+        progress
+            .waiting_for
+            .concat()
+            .contains("the source is itself a mirror")
+    })
+    .await;
+
+    last.cut_over(CutoverKind::KeepAll).await;
 }
 
 #[tokio::test]
