@@ -217,3 +217,27 @@ CREATE STREAM by_both AS SELECT cab + 1 AS c, COALESCE(zone, 'depot') AS z, km F
 > BY_ZONE null null
 > BY_BOTH {"C":8,"Z":"depot"} {"KM":3}
 > BY_BOTH {"C":8,"Z":null} null
+
+# joins on a JSON key of two columns
+CREATE TABLE prices (shop INT PRIMARY KEY, item INT PRIMARY KEY, price INT) WITH (KAFKA_TOPIC = 'prices', FORMAT = 'JSON');
+CREATE STREAM sales (id INT KEY, s INT, i INT) WITH (KAFKA_TOPIC = 'sales', FORMAT = 'JSON');
+CREATE TABLE carts (id INT PRIMARY KEY, s INT, i INT) WITH (KAFKA_TOPIC = 'carts', FORMAT = 'JSON');
+CREATE TABLE stock (s INT PRIMARY KEY, i INT PRIMARY KEY, n INT) WITH (KAFKA_TOPIC = 'stock', FORMAT = 'JSON');
+CREATE STREAM stream_table AS SELECT s, i, price FROM sales JOIN prices ON s = shop AND i = item;
+CREATE TABLE foreign_key AS SELECT id, price FROM carts JOIN prices ON s = shop AND i = item;
+CREATE TABLE table_table AS SELECT s, i, n, price FROM stock JOIN prices ON s = shop AND i = item;
+< prices {"SHOP":1,"ITEM":2} {"price":50}
+< sales 7 {"s":1,"i":2}
+< carts 8 {"s":1,"i":2}
+< stock {"S":1,"I":2} {"n":3}
+> STREAM_TABLE {"S":1,"I":2} {"PRICE":50}
+> FOREIGN_KEY 8 {"PRICE":50}
+> TABLE_TABLE {"S":1,"I":2} {"N":3,"PRICE":50}
+
+# join of windowed tables whose key columns have different names
+CREATE STREAM s (a INT, b INT, c INT, d INT) WITH (KAFKA_TOPIC = 's', FORMAT = 'JSON');
+CREATE TABLE x AS SELECT a, b, COUNT(*) AS n FROM s WINDOW TUMBLING (SIZE 10 SECONDS) GROUP BY a, b;
+CREATE TABLE y AS SELECT c, d, COUNT(*) AS m FROM s WINDOW TUMBLING (SIZE 10 SECONDS) GROUP BY c, d;
+SELECT n, m FROM x JOIN y ON a = c AND b = d EMIT CHANGES;
+< s null {"a":1,"b":2,"c":1,"d":2} @12000
+? 1 1

@@ -5,11 +5,15 @@ use crate::permissions::Permissions;
 use crate::registry::SchemaRegistrar;
 use authorizer::{Operation, Resource};
 use client::{
-    Admin, Client, ClusterMetadata, ConfigResource, Consumer, ConsumerOptions, Isolation, NewTopic,
-    Start, TopicMetadata,
+    Admin, Client, ClusterMetadata, ConfigEntry, ConfigResource, Consumer, ConsumerOptions,
+    Isolation, NewTopic, Start, TopicMetadata,
 };
 use sql_planner::{PersistentQuery, Source, TopicSettings};
 use std::ops::ControlFlow;
+use types::ErrorCode;
+
+/// Kafka's default retention. Results often summarize a source that is kept only briefly.
+const MIN_RESULT_RETENTION_MS: u64 = 7 * 24 * 3_600_000;
 
 /// Prepares topics for statements.
 pub(crate) struct TopicPreparer<'a> {
@@ -38,8 +42,7 @@ impl TopicPreparer<'_> {
         if is_owned {
             self.authorize_schemas(source)?;
         }
-        self.ensure_topic(&metadata, source, TopicSettings::default())
-            .await?;
+        self.ensure_topic(&metadata, source, None).await?;
         // Register schemas only if the statement specifies `PARTITIONS`. Without that option, the statement only
         // describes a topic that other applications write to.
         for schema in source.writer_schemas().filter(|_| is_owned) {
@@ -48,8 +51,8 @@ impl TopicPreparer<'_> {
         Ok(())
     }
 
-    /// Prepares the result topic of a query. It inherits the highest partition count and replication factor of the
-    /// sources, unless the statement sets them.
+    /// Prepares the result topic of a query. It inherits the highest partition count, replication factor and retention
+    /// of the sources, unless the statement sets them.
     pub(crate) async fn prepare_result_topic(&self, query: &PersistentQuery) -> Result<(), Error> {
         self.permissions
             .map_or(Ok(()), |permissions| permissions.require_to_run(query))?;
@@ -74,12 +77,8 @@ impl TopicPreparer<'_> {
         }
         let is_insert = query.kind == "INSERTQUERY";
         if !is_insert || !metadata.topics.contains_key(&query.into.topic) {
-            self.ensure_topic(
-                &metadata,
-                &query.into,
-                max_topic_settings(&metadata, &sources),
-            )
-            .await?;
+            self.ensure_topic(&metadata, &query.into, Some(query))
+                .await?;
         }
         for schema in query.into.writer_schemas() {
             match is_insert {
@@ -120,8 +119,8 @@ impl TopicPreparer<'_> {
             return Ok(());
         }
         Err(Error::other(format!(
-            "topic {name} already has records, and dropping the view would delete them; use another name, or delete \
-             the topic first"
+            "topic {name} already has records, and dropping the view would delete them; use another name. Deleting \
+             the topic instead destroys those records"
         )))
     }
 
@@ -135,12 +134,12 @@ impl TopicPreparer<'_> {
     }
 
     /// Creates the topic of `source`. If the topic already exists, checks that it has the settings specified in the
-    /// statement.
+    /// statement. `writer` is the query whose result topic it is.
     async fn ensure_topic(
         &self,
         metadata: &ClusterMetadata,
         source: &Source,
-        inherited: TopicSettings,
+        writer: Option<&PersistentQuery>,
     ) -> Result<(), Error> {
         let (name, requested) = (&source.topic, source.topic_settings);
         if metadata.topics.contains_key(name) {
@@ -151,22 +150,54 @@ impl TopicPreparer<'_> {
                 .map(|resource| (Operation::Create, resource));
             permissions.require_any(&create)?;
         }
+
         let is_compacted = source.is_table && source.windowing().is_none();
-        let policy = is_compacted.then(|| ("cleanup.policy".to_owned(), "compact".to_owned()));
-        let retention = requested
-            .retention_ms
-            .map(|millis| ("retention.ms".to_owned(), millis.to_string()));
+        let configs = match (requested.retention_ms, writer) {
+            _ if is_compacted => vec![("cleanup.policy".to_owned(), "compact".to_owned())],
+            (Some(millis), _) => vec![("retention.ms".to_owned(), millis.to_string())],
+            (None, Some(query)) => self.inherited_retention(query).await?.into_configs(),
+            (None, None) => Vec::new(),
+        };
+
+        let inherited = writer.map_or_else(TopicSettings::default, |query| {
+            max_topic_settings(metadata, &query.topics())
+        });
         let topic = NewTopic {
             name: name.clone(),
             partitions: requested.partitions.or(inherited.partitions),
             replication_factor: requested.replicas.or(inherited.replicas),
-            configs: policy.into_iter().chain(retention).collect(),
+            configs: configs.into_iter().collect(),
             ..NewTopic::default()
         };
         Admin::new(self.client.clone())
             .create_topic(&topic, false)
             .await?;
         Ok(())
+    }
+
+    /// Returns the retention with which a query's results last as long as the records that they came from.
+    async fn inherited_retention(&self, query: &PersistentQuery) -> Result<Retention, Error> {
+        let admin = Admin::new(self.client.clone());
+
+        let mut longest: Option<Retention> = None;
+        for topic in query.triggering_topics() {
+            let retention = match admin.describe_configs(&ConfigResource::Topic(topic)).await {
+                Ok(configs) => Retention::of_topic(&configs),
+                // Reading a topic does not require the permission to describe its configs.
+                Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
+                    Retention::FOREVER
+                }
+                Err(error) => return Err(error.into()),
+            };
+            longest = Some(longest.map_or(retention, |longest| longest.max(retention)));
+        }
+
+        let mut retention = longest.unwrap_or(Retention::FOREVER);
+        if query.takes_time_from_column() {
+            // Retention counts from the timestamps of the results, which can be much older than those of their inputs.
+            retention.millis = None;
+        }
+        Ok(retention)
     }
 
     async fn check_existing(
@@ -208,11 +239,66 @@ impl TopicPreparer<'_> {
             {
                 return Err(Error::other(format!(
                     "topic {name} already exists with {option} = {actual}, not {requested}; \
-                     remove {option} from the statement or change the topic"
+                     remove that setting from the statement or change the topic"
                 )));
             }
         }
         Ok(())
+    }
+}
+
+/// The limits from which a topic deletes its oldest records. `None` means no limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Retention {
+    millis: Option<u64>,
+    bytes: Option<u64>,
+}
+
+impl Retention {
+    const FOREVER: Retention = Retention {
+        millis: None,
+        bytes: None,
+    };
+
+    fn of_topic(configs: &[ConfigEntry]) -> Retention {
+        let value = |name: &str| {
+            configs
+                .iter()
+                .find(|config| config.name == name)?
+                .value
+                .as_deref()
+        };
+        if !value("cleanup.policy").is_some_and(|policy| policy.contains("delete")) {
+            return Retention::FOREVER;
+        }
+
+        let limit = |name: &str| value(name)?.parse().ok();
+        Retention {
+            millis: limit("retention.ms"),
+            bytes: limit("retention.bytes"),
+        }
+    }
+
+    fn max(self, other: Retention) -> Retention {
+        let higher = |own: Option<u64>, other: Option<u64>| Some(own?.max(other?));
+        Retention {
+            millis: higher(self.millis, other.millis),
+            bytes: higher(self.bytes, other.bytes),
+        }
+    }
+
+    /// Returns the configs of a result topic whose sources have this retention.
+    fn into_configs(self) -> Vec<(String, String)> {
+        let millis = self.millis.map_or("-1".to_owned(), |millis| {
+            millis.max(MIN_RESULT_RETENTION_MS).to_string()
+        });
+        let mut configs = vec![("retention.ms".to_owned(), millis)];
+
+        // A size limit is not copied, because results can be larger than their inputs.
+        if self.bytes.is_none() {
+            configs.push(("retention.bytes".to_owned(), "-1".to_owned()));
+        }
+        configs
     }
 }
 

@@ -299,7 +299,36 @@ pub(super) fn http_applies_settings_and_exports(
     }
     check_query_stream_warnings(&sql)?;
     check_push_query_with_full_buffer(&sql)?;
+    check_result_topics_inherit_retention(&sql)?;
     node.terminate(CLIENT_DEADLINE).map(drop)
+}
+
+fn check_result_topics_inherit_retention(sql: &str) -> Result<(), TestError> {
+    let execute = |statement: &str| {
+        expect_all(
+            statement,
+            &post(sql, &json!({ "sql": statement }))?,
+            &["\"end\":true"],
+        )
+    };
+    execute(
+        "CREATE STREAM kept (n BIGINT) WITH (KAFKA_TOPIC = 'kept', FORMAT = 'JSON', PARTITIONS = 1, RETENTION_MS = 9000000000)",
+    )?;
+
+    for (name, options, retention_ms) in [
+        ("COPIED", "", 9_000_000_000_i64),
+        ("BACKDATED", "WITH (TIMESTAMP = 'n')", -1),
+    ] {
+        execute(&format!(
+            "CREATE STREAM {name} {options} AS SELECT n FROM kept"
+        ))?;
+
+        // A declaration fails if its topic exists with another retention.
+        execute(&format!(
+            "CREATE STREAM {name}_check (n BIGINT) WITH (KAFKA_TOPIC = '{name}', FORMAT = 'JSON', RETENTION_MS = {retention_ms})"
+        ))?;
+    }
+    Ok(())
 }
 
 /// Checks that `/query-stream` has a line after its rows only if the result is too large to be held back.

@@ -178,6 +178,18 @@ impl SerdeLayout {
         }
     }
 
+    /// Returns whether both layouts serialize equal values to equal bytes.
+    pub(crate) fn has_same_encoding(&self, other: &SerdeLayout) -> bool {
+        let writes_names = self.format == Format::Json && self.columns.len() > 1;
+        let is_same_column = |(own, other): (&(String, Type), &(String, Type))| {
+            own.1 == other.1 && (own.0 == other.0 || !writes_names)
+        };
+
+        self.format == other.format
+            && self.columns.len() == other.columns.len()
+            && self.columns.iter().zip(&other.columns).all(is_same_column)
+    }
+
     /// If the format is schema-based, configures this layout to read and write with the schemas of `subject`.
     pub(crate) fn with_schemas(
         self,

@@ -389,10 +389,24 @@ impl PlanTopologyBuilder<'_> {
         if !join.needs_rekey[side] {
             return flow;
         }
-        let (key, by) = (join.key.clone(), join.join_key_exprs[side].clone());
+
+        // If the other side keeps its windowed keys, the new keys need their windows too.
+        let keeps_window = !join.needs_rekey[1 - side] && join.left.window == join.right.window;
+        let window = relation.window.filter(|_| keeps_window);
+        let layout = join.key.clone();
+        let by = join.join_key_exprs[side].clone();
+        let new_key = move |old: Option<&SerializedKey>, row: &[Value]| {
+            let mut key = eval_key(&layout, &by, row)?;
+            if window.is_some() {
+                let (bare, _) = split_window_suffix(old?, window)?;
+                key.extend_from_slice(&old?[bare.len()..]);
+            }
+            Some(key)
+        };
+
         match flow {
             StreamOrTable::Events(events) => StreamOrTable::Events(
-                events.select_key(move |_, row| eval_key(&key, &by, &row.as_ref()?.0)),
+                events.select_key(move |old, row| new_key(old, &row.as_ref()?.0)),
             ),
             StreamOrTable::Rows(rows) => {
                 // A tombstone has no row to evaluate, so its join key is computed from the columns decoded from its
@@ -401,8 +415,8 @@ impl PlanTopologyBuilder<'_> {
                 let moved = rows.to_stream().map(move |old, row: &Option<Row>| {
                     let of_key = || old.and_then(|old| keys.decode_row(old));
                     let new = match row {
-                        Some(row) => eval_key(&key, &by, &row.0),
-                        None => of_key().and_then(|row| eval_key(&key, &by, &row)),
+                        Some(row) => new_key(old, &row.0),
+                        None => of_key().and_then(|row| new_key(old, &row)),
                     };
                     (new, row.clone())
                 });

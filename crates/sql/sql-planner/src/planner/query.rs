@@ -93,6 +93,25 @@ impl PersistentQuery {
         self.plan.relation.topics()
     }
 
+    /// Returns the input topics whose records cause results, which excludes those that are only looked up.
+    #[must_use]
+    pub fn triggering_topics(&self) -> Vec<String> {
+        let mut topics = self.topics();
+        topics.retain(|topic| self.plan.relation.is_triggered_by_topic(topic));
+        topics
+    }
+
+    /// Returns whether the timestamps of the results can come from a `TIMESTAMP` column instead of the input records.
+    #[must_use]
+    pub fn takes_time_from_column(&self) -> bool {
+        let relation = &self.plan.relation;
+        let supplies_time = |source: &Arc<Source>| {
+            source.time.is_some() && relation.is_triggered_by_topic(&source.topic)
+        };
+
+        self.into.time.is_some() || self.sources().iter().any(supplies_time)
+    }
+
     /// Returns the input streams and tables.
     #[must_use]
     pub fn sources(&self) -> Vec<Arc<Source>> {

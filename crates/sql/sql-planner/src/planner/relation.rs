@@ -251,6 +251,12 @@ impl Relation {
             .map(|(at, one)| (format!("K{at}"), one.ty.clone()))
             .collect();
         key.wraps_single_value = key.columns.len() != 1;
+        if stays(lead) && key.wraps_single_value {
+            // The bytes of a JSON key contain the names of its columns, so the other side must use the same ones.
+            for (column, existing) in key.columns.iter_mut().zip(&sides[lead].key.columns) {
+                column.0.clone_from(&existing.0);
+            }
+        }
         if key.format == Format::None || key.check_columns_supported(join.pos, true).is_err() {
             if stays(lead) {
                 key.check_columns_supported(join.pos, true)?;
@@ -258,17 +264,7 @@ impl Relation {
             key.format = Format::Json;
             key.check_columns_supported(join.pos, true)?;
         }
-        let rekeys = [0, 1].map(|side| {
-            !stays(side)
-                || sides[side].key.format != key.format
-                || !matches!(strategy, JoinStrategy::ForeignKey)
-                    && sides[side]
-                        .key
-                        .columns
-                        .iter()
-                        .map(|(_, ty)| ty)
-                        .ne(key.columns.iter().map(|(_, ty)| ty))
-        });
+        let rekeys = [0, 1].map(|side| !stays(side) || !sides[side].key.has_same_encoding(&key));
         if let JoinStrategy::ForeignKey = strategy {
             return Ok(Relation::build_join(
                 left,

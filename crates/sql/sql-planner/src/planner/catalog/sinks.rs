@@ -2,7 +2,7 @@
 
 use super::views::ViewSources;
 use super::{Catalog, StatementOutcome};
-use crate::ast::{CreateHeader, DeclaredColumnRole, Select};
+use crate::ast::{CreateHeader, DeclaredColumnRole, Select, Window, WindowKind};
 use crate::cast::is_implicit_cast;
 use crate::compile::cast_to;
 use crate::error::{Result, error_at};
@@ -11,7 +11,7 @@ use crate::formats::{Format, KeyOrValue};
 use crate::names::Identifier;
 use crate::planner::plan::{Plan, key_format, plan_query};
 use crate::planner::query::{OutputKey, PersistentQuery, ResultWriter};
-use crate::planner::relation::RelationNode;
+use crate::planner::relation::{Relation, RelationNode};
 use crate::source::{DeclaredColumn, FormatDefaults, SchemaSubject, Source, WithClauseOptions};
 use crate::types::Type;
 use std::sync::Arc;
@@ -30,6 +30,12 @@ impl Catalog {
         } else {
             self.plan(select, true)?
         };
+        // Earlier versions ignored RETENTION, and their stored queries must keep running.
+        if let Some(window) = find_nested_retention(&plan.relation).filter(|_| !self.is_restoring) {
+            let message = "RETENTION sets the retention of a result topic, which a subquery does not have; remove it, or \
+                           set RETENTION_MS for the outer query";
+            return error_at(window.pos, message);
+        }
         if plan.relation.has_stream_table_union() {
             let fix = "the queries in a UNION must be all streams or all tables (GROUP BY turns a stream into a table)";
             return error_at(
@@ -171,11 +177,19 @@ impl Catalog {
                 .check_matches_schema(layout)?;
             }
         }
+        let is_compacted = create.is_table && window.is_none();
+        let mut topic_settings = options.topic_settings(is_compacted)?;
+        match result_retention_ms(&plan, is_compacted, topic_settings.retention_ms) {
+            Ok(retention_ms) => topic_settings.retention_ms = retention_ms,
+            Err(_) if self.is_restoring => {}
+            Err(error) => return Err(error),
+        }
+
         let source = Source {
             name: name.text.clone(),
             is_table: create.is_table,
             topic,
-            topic_settings: options.topic_settings(create.is_table && window.is_none())?,
+            topic_settings,
             is_read_only: false,
             is_view: create.is_view,
             time: options.parse_time_column(&columns)?,
@@ -261,6 +275,61 @@ impl Catalog {
             PersistentQuery::new("INSERTQUERY", text, plan, into, writer),
         )))
     }
+}
+
+/// Returns the retention that a query sets for its result topic, with its window's `RETENTION` or with `RETENTION_MS`.
+fn result_retention_ms(
+    plan: &Plan,
+    is_compacted: bool,
+    option_ms: Option<i64>,
+) -> Result<Option<i64>> {
+    let Some(window) = window_with_retention(plan) else {
+        return Ok(option_ms);
+    };
+    if is_compacted {
+        return error_at(
+            window.pos,
+            "RETENTION requires the GROUP BY columns in the result; select them",
+        );
+    }
+
+    let retention = window.retention.unwrap_or_default();
+    let (WindowKind::Tumbling(size) | WindowKind::Hopping(size, _) | WindowKind::Session(size)) =
+        window.window_kind;
+    if retention.is_zero() || retention < size.saturating_add(window.grace.unwrap_or_default()) {
+        return error_at(
+            window.pos,
+            "RETENTION must be at least the window's size plus its GRACE PERIOD",
+        );
+    }
+
+    let retention_ms = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
+    if option_ms.is_some_and(|option_ms| option_ms != retention_ms) {
+        return error_at(
+            window.pos,
+            "RETENTION_MS differs from the window's RETENTION; remove one of them",
+        );
+    }
+    Ok(Some(retention_ms))
+}
+
+fn window_with_retention(plan: &Plan) -> Option<&Window> {
+    let window = plan.group.as_ref()?.window.as_ref()?;
+    window.retention.is_some().then_some(window)
+}
+
+/// Returns a window with `RETENTION` in any subquery of `relation`.
+fn find_nested_retention(relation: &Relation) -> Option<&Window> {
+    if let RelationNode::Queries(plans) | RelationNode::KeyedUnion(plans) = &relation.node
+        && let Some(window) = plans.iter().find_map(window_with_retention)
+    {
+        return Some(window);
+    }
+
+    relation
+        .children()
+        .into_iter()
+        .find_map(find_nested_retention)
 }
 
 /// Returns the result columns that form the output's key. A view, or a table whose key is not in any column, does not
