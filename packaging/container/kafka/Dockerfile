@@ -6,7 +6,7 @@ ARG TARGETARCH=amd64
 COPY ${TARGETARCH} /
 # Like the images that it replaces, this image lets its user change the start scripts: Testcontainers edits them.
 RUN chown -R 1000:0 /etc/confluent /etc/kafka /home/appuser /mnt/shared /tmp/kafka-logs /tmp/kraft-combined-logs
-RUN chown -R 1000:0 /var/lib/kafka
+RUN chown -R 1000:0 /bitnami /var/lib/kafka
 USER 1000:1000
 WORKDIR /home/appuser
 ENV PATH=/usr/local/bin:/usr/bin:/bin:/opt/kafka/bin

@@ -157,6 +157,8 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("container_variables_configure_and_format_a_node", container_startup::variables_configure_and_format),
     ("container_open_listener_needs_opt_in_or_a_loopback_only_machine", container_startup::open_listener_needs_opt_in),
     ("container_open_sql_port_needs_opt_in", container_startup::open_postgres_port_needs_opt_in),
+    ("container_sql_port_needs_a_password_beside_sasl", container_startup::postgres_port_needs_password_beside_sasl),
+    ("container_scripts_use_bitnamis_volume", container_startup::image_scripts_use_bitnamis_volume),
     ("container_voter_with_an_empty_disk_rejoins", container_startup::emptied_voter_rejoins),
     ("container_scripts_run_kafka_tools", container_startup::image_scripts_run_kafka_tools),
     ("container_scripts_read_mounted_files", container_startup::image_scripts_read_mounted_files),

@@ -37,6 +37,7 @@ const KAFKA_TOOL_SCRIPT: &str = "/opt/kafka/libexec/kafka-tool";
 /// Adds the shell, the tools and the scripts to an image's root directory.
 pub(super) fn add_files(root: &Path, architecture: &str, tree: &Path) -> Result<(), String> {
     for dir in [
+        "bitnami/kafka/data",
         "opt/kafka/bin",
         "etc/kafka/secrets",
         "mnt/shared/config",

@@ -57,8 +57,8 @@ impl RestorePlan {
     /// slow step to `progress`.
     ///
     /// # Errors
-    /// Fails if the user lacks ClusterAction, the cluster has records, the backup is missing or ambiguous, or the
-    /// cluster to take over from is running.
+    /// Fails if the user lacks ClusterAction or Alter, the cluster has records, the backup is missing or ambiguous, or
+    /// the cluster to take over from is running.
     pub async fn new(
         admin: Admin,
         options: RestoreOptions,

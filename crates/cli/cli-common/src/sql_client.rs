@@ -147,13 +147,28 @@ impl SqlServer {
             .map_err(|error| self.error(invalid_response(error)))
     }
 
+    /// Returns whether the server has verified this client's credentials. A server that ignores them runs every
+    /// statement with its own permissions.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the server is unreachable or rejects the credentials.
+    pub async fn is_authenticated(&self) -> Result<bool, StatementError> {
+        let info = self.info().await?;
+        Ok(info["principal"]
+            .as_str()
+            .is_some_and(|principal| principal != "User:ANONYMOUS"))
+    }
+
+    async fn info(&self) -> Result<Value, StatementError> {
+        let body = self.send(Method::GET, "/info", String::new()).await?;
+        let mut response = parse_object(&self.read_all(body).await?).unwrap_or_default();
+        Ok(response["KsqlServerInfo"].take())
+    }
+
     /// Returns the ID of the Kafka cluster that the server belongs to. It is empty if the server does not know it yet.
     async fn cluster_id(&self) -> Result<String, StatementError> {
-        let info = self
-            .read_all(self.send(Method::GET, "/info", String::new()).await?)
-            .await?;
-        let info = parse_object(&info).unwrap_or_default();
-        let id = info["KsqlServerInfo"]["kafkaClusterId"]
+        let id = self.info().await?["kafkaClusterId"]
             .as_str()
             .map(str::to_owned);
         id.ok_or_else(|| StatementError::new(format!("{} is not a SQL server", self.url)))

@@ -55,7 +55,8 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     if let Some(listener) =
         child.take_listener(ServicePort::Postgres, postgres_limits(&child.limits()))?
     {
-        let accounts = (access.anonymous != AnonymousAccess::Trusted).then_some(node as _);
+        let requires_login = access.requires_postgres_login(listener.is_remotely_reachable());
+        let accounts = requires_login.then_some(node as _);
         services.push(start_postgres(
             &engine,
             listener,

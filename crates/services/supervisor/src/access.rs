@@ -90,6 +90,14 @@ impl ClusterAccess {
         })
     }
 
+    /// Returns whether the Postgres port requires a password. Like the HTTP services, it never trusts an anonymous
+    /// client from another machine if users can log in.
+    #[must_use]
+    pub fn requires_postgres_login(&self, is_remotely_reachable: bool) -> bool {
+        self.anonymous != AnonymousAccess::Trusted
+            || (is_remotely_reachable && self.logins.is_some())
+    }
+
     /// Returns how the service authenticates its users.
     ///
     /// # Errors

@@ -141,7 +141,7 @@ async fn handle_request(rest: Rc<SqlRestServer>, mut request: Request) -> Respon
     };
     let caller = (user, request.client_ip);
     let result = match (request.method.as_str(), request.path.trim_end_matches('/')) {
-        ("GET", "" | "/info") => Ok(json_response(200, &rest.server_info())),
+        ("GET", "" | "/info") => Ok(json_response(200, &rest.server_info(&caller))),
         ("GET", "/healthcheck") => Ok(rest.health().await),
         ("GET", "/metrics") => Ok(metrics::metrics_response(&rest.session(&caller)).await),
         ("POST", "/ksql") => rest.execute_statements(&caller, &body).await,
@@ -234,7 +234,7 @@ impl StatementRequestBody {
 }
 
 impl SqlRestServer {
-    fn server_info(&self) -> Json {
+    fn server_info(&self, (user, _): &RestCaller) -> Json {
         let cluster = self
             .client
             .metadata()
@@ -246,6 +246,7 @@ impl SqlRestServer {
             "kafkaClusterId": cluster,
             "ksqlServiceId": "thalweg",
             "serverStatus": "RUNNING",
+            "principal": user.to_string(),
         }})
     }
 

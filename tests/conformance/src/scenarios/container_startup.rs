@@ -185,6 +185,28 @@ pub(super) fn open_postgres_port_needs_opt_in(
     ensure_contains(&output.stdout_text(), &["\n42\n"])
 }
 
+/// The brokers use a plaintext listener and there is no authorizer, but clients must log in.
+pub(super) fn postgres_port_needs_password_beside_sasl(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
+    ensure_network_tools()?;
+    let script = "ip link set lo up; ip address add 10.0.0.1 dev lo
+        \"$0\" server --data \"$1\" --sql 10.0.0.1:8088 --postgres 10.0.0.1:5433 & trap 'kill $!; wait' EXIT
+        until curl --silent --output /dev/null 10.0.0.1:8088; do kill -0 $!; sleep 0.1; done
+        \"$2\" --no-password -h 10.0.0.1 -p 5433 -Atc 'SELECT 6 * 7'";
+    let variables = "KAFKA_LISTENERS=PLAINTEXT://127.0.0.1:9092,SASL_PLAINTEXT://10.0.0.1:9094 \
+                     KAFKA_SASL_ENABLED_MECHANISMS=SCRAM-SHA-256 KAFKA_THALWEG_INSECURE_LISTENERS=true";
+
+    let mut command = with_variables(Path::new("unshare"), variables);
+    command
+        .args(["--net", "bash", "-ec", script])
+        .arg(thalweg_binary(context)?)
+        .arg(context.path("data"))
+        .arg(conformance::external_tools::psql_binary()?);
+
+    expect_failure(&mut command, "no password supplied")
+}
+
 pub(super) fn emptied_voter_rejoins(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let address = || format!("127.0.0.1:{}", context.reserve_port());
     let (clients, controllers) = (
@@ -413,6 +435,28 @@ pub(super) fn image_scripts_run_kafka_tools(
         "is not supported",
     )?;
     expect_failure(&mut image.shell("kafka-acls $B --list"), "thalweg acl")
+}
+
+pub(super) fn image_scripts_use_bitnamis_volume(
+    context: &ScenarioContext<'_>,
+) -> Result<(), TestError> {
+    let variables =
+        "KAFKA_CFG_PROCESS_ROLES=controller,broker KAFKA_CFG_CONTROLLER_QUORUM_VOTERS=0@kafka:9093";
+    let image = ImageScripts::copy(context, variables.to_owned())?;
+    let configure = "mkdir -p bitnami
+        unshare --mount sh -ec 'mount -t tmpfs volume bitnami; etc/confluent/docker/configure'
+        cat etc/kafka/kafka.properties";
+
+    image.expect_output(configure, "/bitnami/kafka/data\n")?;
+    image.expect_output(configure, "offsets.topic.replication.factor=1\n")?;
+
+    let with_data_elsewhere = format!(
+        "mkdir -p var/lib/kafka/data; touch var/lib/kafka/data/meta.properties; {configure}"
+    );
+    expect_failure(
+        &mut image.shell(&with_data_elsewhere),
+        "is not on the volume",
+    )
 }
 
 /// Starts the node with the steps of Testcontainers for Go, a mounted config file, and the JAAS file of `KAFKA_OPTS`.

@@ -91,7 +91,7 @@ impl Admin {
     /// Restores metadata from a backup, and returns a message for each credential that was skipped.
     ///
     /// # Errors
-    /// Fails if the user lacks ClusterAction on the cluster.
+    /// Fails if the user lacks ClusterAction or Alter on the cluster.
     pub async fn restore_metadata(
         &self,
         request: &RestoreMetadataRequest<'_>,

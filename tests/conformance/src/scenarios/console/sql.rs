@@ -5,7 +5,7 @@ use super::browser::Browser;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::BrokerKind;
-use conformance::process::{CLIENT_DEADLINE, ChildProcess};
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, run};
 use serde_json::json;
 use std::process::Command;
 
@@ -110,6 +110,7 @@ pub(in super::super) fn sql_page_applies_acls(
         "binary": thalweg_binary(context)?, "cli": ["-b", bootstrap, "--command-config", config], "console": console,
     });
     Browser::start(context, "sql.mjs", &["acls", &settings.to_string()])?.finish()?;
+    check_standalone_server_is_refused(context, &bootstrap, &sql)?;
     node.terminate(CLIENT_DEADLINE)?;
     let audit =
         std::fs::read_to_string(context.path("audit.log")).context("reading the audit log")?;
@@ -144,4 +145,50 @@ pub(in super::super) fn sql_page_applies_acls(
             format!("the audit log has no entry with {words:?}: {audit}")
         })
     })
+}
+
+/// Checks that a standalone console with logins uses the node's SQL server, but not one that ignores credentials.
+fn check_standalone_server_is_refused(
+    context: &ScenarioContext<'_>,
+    bootstrap: &str,
+    node_sql: &str,
+) -> Result<(), TestError> {
+    let as_admin = [
+        "--listen",
+        "127.0.0.1:0",
+        "-b",
+        bootstrap,
+        "--command-config",
+        "admin.properties",
+    ];
+    let (_server, standalone_url) = start(
+        context,
+        "sql-server",
+        &[&["sql-server"], &as_admin[..]].concat(),
+    )?;
+
+    for (url, expected) in [
+        (format!("http://{node_sql}"), "\"42\""),
+        (standalone_url, "does not authenticate users"),
+    ] {
+        let args = [&["console", "--sql-server", &url], &as_admin[..]].concat();
+        let (_console, console_url) = start(context, "standalone-console", &args)?;
+
+        let mut curl = Command::new("curl");
+        curl.args([
+            "--silent",
+            "--user",
+            "admin:a:dmin",
+            "--header",
+            "X-Thalweg-Console: 1",
+        ])
+        .args(["--json", r#"{"statement": "SELECT 6 * 7"}"#])
+        .arg(format!("{}/api/sql", console_url.trim_end_matches('/')));
+        let response = run(&mut curl, CLIENT_DEADLINE)?.stdout_text();
+
+        ensure(response.contains(expected), || {
+            format!("with {url}, expected {expected}: {response}")
+        })?;
+    }
+    Ok(())
 }

@@ -61,6 +61,11 @@ pub(crate) fn restore_metadata(
     caller: &Caller,
     request: RestoreMetadataRequest<'_>,
 ) -> Reply {
+    // The request sets passwords and names the users that dead letters are written as, so ClusterAction is not enough.
+    if let Err(error) = caller.check(Operation::Alter, Resource::CLUSTER) {
+        return caller.reply_error(&request, &error);
+    }
+
     crate::api::reply_via_controller(context, caller, TIMEOUT_MS, request.into_owned())
 }
 

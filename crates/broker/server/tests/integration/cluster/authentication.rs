@@ -5,6 +5,7 @@
 use super::nodes::Cluster;
 use crate::cluster::{WAIT_TIMEOUT, consume_values, create_topic, produce};
 use auth::{Credentials, Mechanism, SaslClient, ScramHash, Secret};
+use client::acl::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
 use client::{Admin, Client, ClientOptions, ConfigResource, PoolId, Producer, ProducerOptions};
 use network::{Channel, ChannelError, ChannelOptions, ClientSecurity};
 use protocol::frame;
@@ -12,6 +13,7 @@ use protocol::messages::alter_user_scram_credentials_request::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
 use protocol::messages::metadata_request::MetadataRequest;
+use protocol::messages::restore_metadata_request::RestoreMetadataRequest;
 use protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
 use std::num::NonZeroU32;
@@ -493,4 +495,58 @@ async fn sasl_handshake_v0_uses_raw_tokens() {
             .expect("the authenticated client should be served")
             > 0
     );
+}
+
+#[tokio::test]
+async fn restoring_passwords_needs_alter_on_the_cluster() {
+    let authorizer = [
+        (
+            "authorizer.class.name",
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        ),
+        ("super.users", "User:node;User:ANONYMOUS"),
+    ];
+    let configs = [SASL_PLAINTEXT_CONFIGS, &authorizer].concat();
+    let cluster = Cluster::start_with("restore-password", 1, 1, &configs);
+    cluster.wait_ready().await;
+
+    let connect = async |user: &str| {
+        let security = client_security("SASL_PLAINTEXT", "PLAIN", user, &format!("{user}-secret"));
+        let client = Client::connect(&cluster.bootstrap_servers(), client_options(security)).await;
+        Admin::new(client.expect("the user should authenticate"))
+    };
+    let node = connect("node").await;
+    let alice = connect("alice").await;
+    let allow = async |operation: Operation| {
+        let codes = [
+            ResourceType::Cluster.code(),
+            PatternType::Literal.code(),
+            operation.code(),
+            Permission::Allow.code(),
+        ];
+        let acl = Acl::from_codes(codes, "kafka-cluster", "User:alice", "*")
+            .expect("the ACL should be valid");
+        node.create_acls(&[acl])
+            .await
+            .expect("the ACL should be created");
+    };
+    let request = RestoreMetadataRequest::default();
+
+    allow(Operation::ClusterAction).await;
+    allow(Operation::Describe).await;
+    super::nodes::wait_until("the ACLs apply", async || {
+        alice.acls(&AclFilter::MATCH_ALL).await.is_ok()
+    })
+    .await;
+    let refused = alice
+        .restore_metadata(&request)
+        .await
+        .map_err(|error| error.code());
+    assert_eq!(refused, Err(Some(ErrorCode::ClusterAuthorizationFailed)));
+
+    allow(Operation::Alter).await;
+    super::nodes::wait_until("alice may restore", async || {
+        alice.restore_metadata(&request).await.is_ok()
+    })
+    .await;
 }

@@ -10,6 +10,7 @@ use http_server::BodySender;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io;
+use std::time::Duration;
 use supervisor::ClusterAccess;
 
 /// The setting that holds the URL of the console's SQL server. Without it, the console asks the brokers.
@@ -18,6 +19,7 @@ pub(crate) const SQL_SERVER_SETTING: &str = "sql.server.url";
 pub(super) const ROW_BYTES_MAX: usize = 1 << 20;
 /// The start of the message for a query that cannot be parsed.
 const SYNTAX_ERROR: &str = "syntax error";
+const LOGIN_CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Selects the SQL server for a statement.
 pub(super) struct SqlServerLocator {
@@ -50,8 +52,31 @@ impl SqlServerLocator {
         }
     }
 
-    /// Returns `None` if the cluster has no SQL server.
+    /// Returns a SQL server that runs statements as the request's user, or `None` if the cluster has no SQL server.
     pub(super) async fn locate(&self, request: &SqlRequest) -> Result<Option<SqlServer>, Failure> {
+        let Some(server) = self.find(request).await? else {
+            return Ok(None);
+        };
+
+        let is_on_own_node = self.forwarding_secret.is_some();
+        if request.credentials.is_none() || is_on_own_node {
+            return Ok(Some(server));
+        }
+
+        let checked = tokio::time::timeout(LOGIN_CHECK_TIMEOUT, server.is_authenticated()).await;
+        let checked = checked
+            .map_err(|_| Failure::msg(format!("SQL server {} does not respond", server.url())))?;
+        if !checked.map_err(|error| Failure::msg(error.message))? {
+            return Err(Failure::msg(format!(
+                "SQL server {} does not authenticate users, so it would run your statements with its own permissions. \
+                 Use the SQL server of a node that was started with --sql",
+                server.url()
+            )));
+        }
+        Ok(Some(server))
+    }
+
+    async fn find(&self, request: &SqlRequest) -> Result<Option<SqlServer>, Failure> {
         let config = |name: &str| self.tls_configs.get(name).cloned();
         if let Some(url) = &self.url {
             let server = SqlServer::new(url, &config, request.credentials.as_ref())?;

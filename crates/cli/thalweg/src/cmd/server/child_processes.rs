@@ -320,9 +320,8 @@ impl ChildProcessKind {
         };
         // The Postgres listener gets its own options, because that protocol negotiates TLS itself and authenticates
         // with SCRAM.
-        let has_authentication = access.anonymous != AnonymousAccess::Trusted;
         let postgres = ListenerOptions {
-            has_authentication,
+            has_authentication: access.requires_postgres_login(true),
             protocol_protects_passwords: true,
             allow_unauthenticated_remote: http.allow_unauthenticated_remote,
             ..ListenerOptions::default()
