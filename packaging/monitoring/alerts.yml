@@ -48,7 +48,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} rejects produce requests: a disk is nearly full"
-          description: Reduce the retention of the largest topics, delete topics, or add disk space.
+          description: Add disk space. Reducing the retention of large topics, or deleting topics, also frees space, but destroys records.
       - alert: ThalwegDiskSpaceLow
         expr: thalweg_log_dir_free_bytes / thalweg_log_dir_capacity_bytes < 0.1
         for: 5m

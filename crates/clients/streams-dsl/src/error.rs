@@ -11,7 +11,8 @@ pub enum TaskError {
     Record(DeserializationError),
     /// A stored row cannot be decoded. The type's encoding has changed since it was written, or the store is corrupt.
     #[error(
-        "cannot decode a stored row: {0}; if its type changed, reset the application or rename the store"
+        "cannot decode a stored row: {0}; if its type changed, restore the old type. Resetting the application or \
+         renaming the store instead discards the stored rows"
     )]
     Row(DeserializationError),
     /// Something needed to decode the record, such as its schema, is temporarily unavailable. No state was changed, and

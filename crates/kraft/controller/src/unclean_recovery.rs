@@ -399,7 +399,7 @@ impl Controller {
             Some(node) => {
                 let reason = format!(
                     "Broker {node} has not reported its log yet, so the most complete log is unknown. Retry the \
-                     election, or stop that broker to elect one of the others."
+                     election. Stopping that broker elects one of the others, and destroys the records that only it has."
                 );
                 Err(ApiError::new(
                     ErrorCode::EligibleLeadersNotAvailable,

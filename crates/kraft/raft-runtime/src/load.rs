@@ -476,8 +476,8 @@ fn raft_settings(
     };
     let servers = bootstrap_servers(config).len();
     if voters.voters.is_empty() && servers == 0 {
-        let message =
-            "no quorum is configured: format with --standalone, or set controller.quorum.voters";
+        let message = "no quorum is configured: set controller.quorum.bootstrap.servers or controller.quorum.voters. Format \
+             with --standalone only to start a new cluster, which has none of the existing topics";
         return Err(LogError::malformed(dir, message));
     }
     let auto_join = config.value("controller.quorum.auto.join.enable") == Some("true");

@@ -52,8 +52,8 @@ impl From<streams::Error> for Error {
     fn from(error: streams::Error) -> Error {
         match error {
             streams::Error::Partitioning { problem, .. } => Error::Other(format!(
-                "{problem}; DROP the query's stream or table (or TERMINATE an INSERT INTO query) and create it again, \
-                 so that it repartitions its input"
+                "{problem}; create the query again under another name, so that it repartitions its input. You can then \
+                 DROP this one's stream or table (or TERMINATE an INSERT INTO query), which discards its state"
             )),
             error => Error::Streams(error),
         }

@@ -149,7 +149,7 @@ impl StoredQuery {
         if query.describe_state_layout().map_err(Error::other)? != self.layout {
             return Err(Error::other(format!(
                 "the state of {} is incompatible with this version; run it with the version that started it, or DROP \
-                 {} and create it again",
+                 {} and create it again, which discards the state",
                 self.id, self.into
             )));
         }

@@ -205,7 +205,7 @@ impl DiskSpaceBudget {
         }
         let reason = format!(
             "not enough disk space in the log dir to write {bytes} bytes while keeping {} bytes free \
-             (thalweg.disk.reserve.bytes); delete records or topics, or add disk space",
+             (thalweg.disk.reserve.bytes); add disk space, or delete records that are no longer needed",
             self.reserve_bytes / writer.reserve_divisor()
         );
         Err(ApiError::new(ErrorCode::KafkaStorageError, reason))

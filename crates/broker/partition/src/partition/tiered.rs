@@ -131,8 +131,8 @@ impl Partition {
         if !std::mem::replace(&mut state.has_remote_gap, has_gap) && has_gap {
             tracing::error!(
                 partition = %self.tp, %from, to = %readable,
-                "remote log metadata is missing for this offset range, so it cannot be read. Restore {}, or delete \
-                 the range with DeleteRecords",
+                "remote log metadata is missing for this offset range, so it cannot be read. Restore {}. Deleting \
+                 the range with DeleteRecords instead destroys its records and all earlier ones",
                 remote_log::METADATA_TOPIC
             );
         }

@@ -220,8 +220,8 @@ fn nearly_full_disk_finding(subject: String, free: u64, total: u64) -> Finding {
         format_bytes(free),
         format_bytes(total)
     );
-    let fix = "find large topics with `thalweg topic describe`, then run `thalweg topic trim`, lower their retention, or \
-         add a disk";
+    let fix = "add a disk. Otherwise find large topics with `thalweg topic describe`, and lower their retention or run \
+               `thalweg topic trim`; both destroy their oldest records";
     Finding::warning(subject, cause, fix)
 }
 

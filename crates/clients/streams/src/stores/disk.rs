@@ -238,7 +238,8 @@ fn keyspace_options() -> KeyspaceCreateOptions {
 fn disk_error(dir: &Path, error: &fjall::Error) -> Error {
     let dir = dir.display();
     Error::State(format!(
-        "cannot use the state in {dir}: {error}; delete the directory to restore the state from changelogs"
+        "cannot use the state in {dir}: {error}; check its disk and permissions. Deleting the directory instead \
+         restores the state from changelogs, and loses any store that has none"
     ))
 }
 

@@ -110,7 +110,9 @@ impl Worker {
             let unknown = || {
                 let group = &self.shared.application;
                 Error::Invalid(format!(
-                    "group {group} assigned a task of subtopology {name}, which does not exist in this application's topology; reset the group"
+                    "group {group} assigned a task of subtopology {name}, which does not exist in this application's \
+                     topology; run the earlier topology, or use a new application ID. Resetting the group instead \
+                     discards its offsets and state"
                 ))
             };
             Ok(TaskId {

@@ -82,7 +82,7 @@ impl HardLimit {
             }
             Self::MetadataSnapshot => {
                 "the leader's metadata snapshot is too large to fetch, so this node cannot catch up with the metadata \
-                 log. Delete unused topics"
+                 log. Deleting unused topics shrinks it, and destroys their records"
             }
             Self::QuorumEvents => {
                 "the metadata quorum's event queue is full; dropping events. Check this node's CPU load and the disk \

@@ -89,7 +89,8 @@ impl std::fmt::Display for RecoveryBlocker {
                 write!(
                     out,
                     "the Apache Kafka brokers {nodes} cannot report their logs, so the most complete log is unknown; \
-                     run `thalweg cluster elect --unclean` to elect a leader"
+                     copy their partition directories first: `thalweg cluster elect --unclean` elects a leader, and \
+                 destroys the records that only the other replicas have"
                 )
             }
             Self::UnreportedReplicas(nodes) => {

@@ -83,7 +83,7 @@ impl Group {
             Problem::Abandoned => (
                 "warning",
                 Some("has no members"),
-                "start its application, or delete the group",
+                "start its application; deleting the group instead discards its committed offsets",
             ),
         };
         let bound = if self.lag["is_upper_bound"] == true {

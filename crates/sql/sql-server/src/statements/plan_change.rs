@@ -196,7 +196,8 @@ impl CommandTopic {
             let name = &into.name;
             if !query.can_resume_from(&*old.plan(&self.shared.schemas())?) {
                 return Err(ApplyChangeError::Permanent(Error::other(format!(
-                    "the new query cannot reuse the state of {name}; DROP {name} first, or use another name"
+                    "the new query cannot reuse the state of {name}; use another name, or DROP {name} first, which \
+                     discards that state"
                 ))));
             }
             beginning = NewQueryIdentity {

@@ -73,7 +73,8 @@ fn log_dir(dir: &Path) -> Option<Finding> {
             ));
         }
         Err(error) => {
-            let fix = "mount the disk that holds this directory, or create the directory with `thalweg storage format`";
+            let fix = "mount the disk that holds this directory. Run `thalweg storage format` only for a new disk: the node \
+                       then starts without the records and votes that it had there";
             return Some(Finding::error(subject, error.to_string(), fix));
         }
     };

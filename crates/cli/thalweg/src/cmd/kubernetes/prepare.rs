@@ -180,8 +180,9 @@ impl ClusterIdRecord<'_> {
             return Ok(());
         }
         Err(Failure::msg(format!(
-            "the volume belongs to cluster {cluster_id}, but ConfigMap {} names cluster {recorded}: delete the one \
-             that is left over from another installation",
+            "the volume belongs to cluster {cluster_id}, but ConfigMap {} names cluster {recorded}. If the volume has \
+             the data that you want, put its cluster ID in the ConfigMap. Deleting the volume instead destroys its \
+             records",
             self.args.config_map
         )))
     }

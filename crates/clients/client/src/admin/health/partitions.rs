@@ -288,8 +288,8 @@ fn explain_state(state: ReplicaCondition, broker: i32, leader: i32) -> (String, 
         ReplicaCondition::CorruptLog => (
             "has a corrupt batch in its log".into(),
             format!(
-                "check the disk of broker {broker}; if no running replica has an intact copy, restore the segment or \
-                 delete the affected records"
+                "check the disk of broker {broker}; if no running replica has an intact copy, restore the segment from \
+                 a backup. `thalweg topic trim` past the batch instead destroys all earlier records of the partition"
             ),
         ),
         ReplicaCondition::UnreadableLog => (
