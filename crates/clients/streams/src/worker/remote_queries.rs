@@ -140,6 +140,8 @@ async fn serve_until_error(
                     &ProducerRecord {
                         key: Some(&id),
                         value: value.as_deref(),
+                        // The broker sets the time, and reading the clock would make simulations nondeterministic.
+                        timestamp_ms: Some(0),
                         ..ProducerRecord::default()
                     },
                 )
