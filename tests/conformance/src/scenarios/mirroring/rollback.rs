@@ -56,8 +56,8 @@ pub(super) fn run_kafka_and_return(
     Ok(())
 }
 
-/// Starts Kafka from a metadata snapshot, directly after a cutover. Kafka's first producer then gets the same ID and
-/// sequence number as the source's, so Kafka would drop its record as a duplicate if the log still tracked that ID.
+/// Starts Kafka from a metadata snapshot, directly after a cutover. Kafka must continue in the destination's own range
+/// of producer IDs, or its first producer would get the ID of the source's.
 pub(crate) fn directly_after_cutover(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let source = Cluster::kafka(context, KafkaRelease::V4_4, 1)?;
     source.cli.run_for_stdout(&["topic", "create", "orders"])?;
@@ -93,11 +93,11 @@ pub(crate) fn directly_after_cutover(context: &ScenarioContext<'_>) -> Result<()
         destination.await_values("orders", &["source"])?;
         run_kafka_and_return(&mut destination, &["orders"])?;
         let dump = destination.dump(&destination.configs[0], "orders-0")?;
-        let colliding = dump
+        let of_source_producer = dump
             .iter()
             .filter(|line| line.contains("lastSequence: 0 producerId: 0 producerEpoch: 0 "));
-        ensure(colliding.count() == 2, || {
-            format!("the producer IDs did not collide: {dump:?}")
+        ensure(of_source_producer.count() == 1, || {
+            format!("the source's producer ID was given out again: {dump:?}")
         })?;
     }
     Ok(())
