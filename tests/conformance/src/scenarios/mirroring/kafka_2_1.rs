@@ -126,7 +126,7 @@ fn check_recreated_topic(
         }
         ensure_contains(
             &mirror.await_partitions(topic, "failed")?,
-            &["recreated the topic", "Delete the topic"],
+            &["recreated the topic", "Save the records"],
         )?;
         destination.await_values(topic, &["old"; 2])?;
         destination
