@@ -13,8 +13,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The checks in `checks.sh`, and the guide's page.
-const CHECKS: [&str; 11] = [
+const CHECKS: [&str; 12] = [
     "no_variables",
+    "bitnami_volume",
     "tls_secrets",
     "minimal_image",
     "apache_one_node",

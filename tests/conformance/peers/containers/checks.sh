@@ -43,6 +43,24 @@ check_no_variables() {
   [[ $(podman wait kafka) == 0 ]]
 }
 
+# The settings and the volume of Bitnami's single-node Compose file. Topics must outlive the container.
+check_bitnami_volume() {
+  local run=(podman run --detach --name kafka --publish 9092:9092 --volume kafka_data:/bitnami
+    --env KAFKA_CFG_NODE_ID=0 --env KAFKA_CFG_PROCESS_ROLES=controller,broker
+    --env KAFKA_CFG_CONTROLLER_QUORUM_VOTERS=0@localhost:9093 --env KAFKA_CFG_CONTROLLER_LISTENER_NAMES=CONTROLLER
+    --env KAFKA_CFG_LISTENERS=PLAINTEXT://:9092,CONTROLLER://:9093
+    --env KAFKA_CFG_ADVERTISED_LISTENERS=PLAINTEXT://localhost:9092 "$image")
+
+  "${run[@]}"
+  eventually has_output 'Kafka Server started' podman logs kafka
+  client localhost:9092 events 1
+  podman rm --force --time 120 kafka
+
+  "${run[@]}"
+  eventually has_output 'Kafka Server started' podman logs kafka
+  has_output events podman exec kafka kafka-topics --list --bootstrap-server :9092
+}
+
 check_tls_secrets() {
   mkdir secrets
   keytool -genkeypair -keyalg RSA -dname CN=localhost -ext SAN=dns:localhost -storetype JKS -keystore secrets/node.jks \
