@@ -115,7 +115,7 @@ async fn build_lag_report(
         .unwrap_or_default();
     let mut history = Vec::new();
     if options.history_ms > 0 {
-        let mut chunks = recent.open_chunks().to_vec();
+        let mut chunks = coordinators.lag_histories.unstored_chunks(group);
         chunks.extend(read_stored_chunks(coordinators, group).await);
         history = consumer_lag::history::build_series(
             &chunks,
@@ -150,11 +150,7 @@ async fn read_stored_chunks(coordinators: &Coordinators, group: &str) -> Vec<Lag
     }
     let mut found = std::collections::BTreeMap::new();
     let mut see = |key: &[u8], value: Option<&[u8]>| {
-        // Check the end of the key before decoding the record, because most records belong to other groups.
-        if key.ends_with(group.as_bytes())
-            && let Some((_, chunk)) = LagHistoryChunk::decode_record(key, value)
-                .filter(|(chunk_group, _)| *chunk_group == group)
-        {
+        if let Some(chunk) = log::decode_if_of_group(group, key, value) {
             found.insert(key.to_vec(), chunk);
         }
     };

@@ -5,7 +5,7 @@
 use crate::Coordinators;
 use crate::coordinators::CoordinatorStateMachine;
 use crate::error::InternalTopicError;
-use consumer_lag::LagHistoryRecord;
+use consumer_lag::{LagHistoryChunk, LagHistoryRecord};
 use group_coordinator::GroupShardState;
 use metadata::MetadataImage;
 use node_context::YieldBudget;
@@ -186,7 +186,8 @@ async fn append(
         ..TopicProduceData::default()
     };
     let request = ProduceRequest {
-        acks: 1,
+        // A lag report reads as a consumer, so it sees only committed records.
+        acks: -1,
         timeout_ms: 5_000,
         topic_data: vec![topic],
         ..ProduceRequest::default()
@@ -208,6 +209,21 @@ async fn append(
         Some(0) => Ok(()),
         code => Err(format!("the partition leader returned error code {code:?}").into()),
     }
+}
+
+/// Decodes a record of the history topic if it belongs to `group`. The inner value is `None` for a tombstone.
+pub(super) fn decode_if_of_group(
+    group: &str,
+    key: &[u8],
+    value: Option<&[u8]>,
+) -> Option<Option<LagHistoryChunk>> {
+    // Most records belong to other groups, which the end of the key reveals without decoding the value.
+    if !key.ends_with(group.as_bytes()) {
+        return None;
+    }
+
+    let (owner, chunk) = LagHistoryChunk::decode_record(key, value)?;
+    (owner == group).then_some(chunk)
 }
 
 /// A callback that receives a record's key and value.

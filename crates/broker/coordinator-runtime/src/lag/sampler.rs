@@ -42,7 +42,8 @@ pub struct GroupLagHistories(Mutex<SamplerState>);
 struct SamplerState {
     /// The lag histories, keyed by the index of each `__consumer_offsets` partition that this node leads.
     shards: BTreeMap<i32, ShardLagHistories>,
-    /// The records waiting to be written, each with its partition.
+    /// The records that are not in the history topic yet, each with its partition. A record stays here while it is
+    /// being written, so that a lag report finds it in one of the two places, and a canceled write does not lose it.
     buffered_records: VecDeque<(i32, LagHistoryRecord)>,
 }
 
@@ -89,6 +90,29 @@ impl GroupLagHistories {
             .values()
             .find_map(|shard| shard.groups.get(group))
             .map(see)
+    }
+
+    /// Returns the chunks of a group's history that may be missing from the history topic. Call this before reading
+    /// the topic, because a chunk moves from here to there.
+    pub(super) fn unstored_chunks(&self, group: &str) -> Vec<LagHistoryChunk> {
+        let state = self.0.lock();
+        let mut chunks = Vec::new();
+
+        for shard in state.shards.values() {
+            if let Some(history) = shard.groups.get(group) {
+                chunks.extend_from_slice(history.open_chunks());
+            }
+        }
+
+        for (_, record) in &state.buffered_records {
+            if let Some(chunk) =
+                log::decode_if_of_group(group, &record.key, record.value.as_deref())
+            {
+                chunks.extend(chunk);
+            }
+        }
+
+        chunks
     }
 }
 
@@ -306,59 +330,78 @@ async fn load_history(coordinators: &Coordinators, index: i32, now: Timestamp) {
 /// Writes the buffered records to the lag history topic. Records that a partition rejects are retried in the next
 /// iteration.
 async fn write_buffered_records(coordinators: &Coordinators) {
-    let unwritten = std::mem::take(&mut coordinators.lag_histories.0.lock().buffered_records);
-    if unwritten.is_empty() {
-        return;
+    let histories = &coordinators.lag_histories.0;
+
+    let mut by_shard: BTreeMap<i32, Vec<LagHistoryRecord>> = BTreeMap::new();
+    for (shard, record) in &histories.lock().buffered_records {
+        by_shard.entry(*shard).or_default().push(record.clone());
     }
+
     if !log::topic_exists(&coordinators.context.image()) {
-        // The history topic does not exist yet. Do not create it just to write tombstones, because there is nothing to
-        // delete.
-        if unwritten.iter().all(|(_, record)| record.value.is_none()) {
+        let has_samples = by_shard
+            .values()
+            .flatten()
+            .any(|record| record.value.is_some());
+        if !has_samples {
+            // Tombstones have nothing to delete in a topic that does not exist.
+            histories.lock().buffered_records.clear();
             return;
         }
-        // The creation is expected to fail while the whole cluster shuts down.
-        if let Err(reason) = log::create_history_topic(coordinators).await
-            && !coordinators
-                .context
-                .image()
-                .brokers()
-                .all(|broker| broker.is_shutting_down())
-        {
-            tracing::warn!(%reason, "failed to create the group lag history topic");
+
+        create_history_topic(coordinators).await;
+    }
+
+    for (shard, records) in by_shard {
+        let written = log::write(coordinators, shard, &records).await;
+
+        // Only this task adds records, so the shard has no others than those in `records`.
+        let buffered = &mut histories.lock().buffered_records;
+        let Err(reason) = written else {
+            buffered.retain(|(index, _)| *index != shard);
+            continue;
+        };
+        tracing::debug!(shard, %reason, "failed to write group lag history");
+
+        let excess = buffered.len().saturating_sub(MAX_BUFFERED_RECORDS);
+        if excess > 0 {
+            buffered.drain(..excess);
+            tracing::warn!(shard, %reason, records = excess, "failed to write group lag history; dropped the oldest samples");
         }
     }
-    let mut by_shard: BTreeMap<i32, Vec<LagHistoryRecord>> = BTreeMap::new();
-    unwritten
-        .into_iter()
-        .for_each(|(shard, record)| by_shard.entry(shard).or_default().push(record));
-    for (shard, records) in by_shard {
-        if let Err(reason) = log::write(coordinators, shard, &records).await {
-            tracing::debug!(shard, %reason, "failed to write group lag history");
-            let mut state = coordinators.lag_histories.0.lock();
-            // Put the failed records back at the front of the queue. If they were written after newer samples with the
-            // same key, they would overwrite those samples.
-            records
-                .into_iter()
-                .rev()
-                .for_each(|record| state.buffered_records.push_front((shard, record)));
-            let excess = state
-                .buffered_records
-                .len()
-                .saturating_sub(MAX_BUFFERED_RECORDS);
-            state.buffered_records.drain(..excess);
-            if excess > 0 {
-                tracing::warn!(shard, %reason, records = excess, "failed to write group lag history; dropped the oldest samples");
-            }
-        }
+}
+
+async fn create_history_topic(coordinators: &Coordinators) {
+    let Err(reason) = log::create_history_topic(coordinators).await else {
+        return;
+    };
+
+    let image = coordinators.context.image();
+    let is_cluster_stopping = image.brokers().all(|broker| broker.is_shutting_down());
+    if !is_cluster_stopping {
+        tracing::warn!(%reason, "failed to create the group lag history topic");
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::STAGGER_WINDOW_MS;
-    use super::Timestamp;
-    use super::last_sample_time;
-    use std::collections::BTreeSet;
+    use super::{GroupLagHistories, STAGGER_WINDOW_MS, Timestamp, last_sample_time};
+    use consumer_lag::GroupLagHistory;
+    use std::collections::{BTreeMap, BTreeSet};
+
+    #[test]
+    fn chunk_that_awaits_its_write_is_part_of_the_history() {
+        let mut history = GroupLagHistory::default();
+        history.record_sample(Timestamp(0), &BTreeMap::new());
+        let closed = history.record_sample(Timestamp(11 * 60_000), &BTreeMap::new());
+        assert!(!closed.is_empty());
+
+        let histories = GroupLagHistories::default();
+        let records = closed.iter().map(|chunk| (0, chunk.to_record("orders")));
+        histories.0.lock().buffered_records.extend(records);
+
+        assert_eq!(histories.unstored_chunks("orders"), closed);
+        assert_eq!(histories.unstored_chunks("ders"), []);
+    }
 
     #[test]
     fn lag_sample_times_are_spread_over_the_minute_and_repeat_every_minute() {

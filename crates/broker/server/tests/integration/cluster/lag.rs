@@ -143,6 +143,20 @@ impl LagFixture {
         serde_json::from_str(&found.lag?).ok()
     }
 
+    /// Waits until the lag history topic has a committed record.
+    async fn wait_until_history_is_stored(&self) {
+        wait_until("the lag history is stored", async || {
+            let partitions = [("__thalweg_group_lag", 0)];
+            let latest = -1;
+            let ends =
+                self.client
+                    .list_offsets(&partitions, latest, client::Isolation::ReadUncommitted);
+            ends.await
+                .is_ok_and(|ends| ends.values().any(|end| *end > 0))
+        })
+        .await;
+    }
+
     async fn connect_channel(&self) -> Channel {
         Channel::connect(&self.cluster.bootstrap_servers(), ChannelOptions::default())
             .await
@@ -563,6 +577,7 @@ async fn lag_history_survives_coordinator_changes() {
         before.0 == 50 && (11..=12).contains(&(before.2 - before.1)),
         "{before:?}"
     );
+    world.wait_until_history_is_stored().await;
     world.commit("t", 60).await;
     for clean in [true, false] {
         let coordinator = world
