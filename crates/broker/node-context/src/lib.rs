@@ -14,7 +14,7 @@ mod yield_budget;
 pub use configs::{BROKER_CONFIGS, broker_config, quota_window};
 pub use dynamic_config::DynamicConfig;
 pub use endpoints::NodeEndpoint;
-pub use halt::{HaltOnPanic, HaltReason};
+pub use halt::{HaltOnPanic, HaltReason, count_panics, panic_count};
 pub use peers::PeerConnections;
 pub use sharded_lock::{ShardedRwLock, ShardedWriteGuard};
 pub use yield_budget::YieldBudget;

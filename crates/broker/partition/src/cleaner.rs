@@ -86,6 +86,10 @@ fn clean_and_report(
             metrics.written_bytes.add(tally.written_bytes);
             true
         }
+        Err(ReadError::Disk(error)) if error.is_not_found() && !partition.is_log_offline() => {
+            partition.on_file_missing(&error);
+            true
+        }
         Err(ReadError::Disk(error)) => {
             handle.report_failure(&error);
             false
@@ -132,7 +136,9 @@ fn clean_log(
 fn may_be_deleted_file_error(error: &ReadError) -> bool {
     match error {
         ReadError::Disk(error) => error.source.kind() == ErrorKind::NotFound,
-        ReadError::OutOfRange { .. } | ReadError::Corrupt(_) => true,
+        ReadError::OutOfRange { .. } | ReadError::Corrupt(_) | ReadError::MissingSegment { .. } => {
+            true
+        }
     }
 }
 

@@ -243,8 +243,12 @@ pub fn write_offset_checkpoint(
         .then(|| manager.context.quorum.recovery_point());
     let mut partitions = Vec::new();
     let checkpoint = handle.store_checkpoint(name, || {
+        // A log that is opened or closed meanwhile is in at least one of the three lists.
+        let mut unopened = manager.partitions.unopened_partitions_in(at);
         partitions = manager.partitions.in_dir(at);
-        let mut checkpoint = partitions_checkpoint(manager, at, name, &partitions);
+        unopened.extend(manager.partitions.unopened_partitions_in(at));
+
+        let mut checkpoint = partitions_checkpoint(name, &partitions, unopened);
         if let Some(offset) = metadata {
             checkpoint
                 .0
@@ -264,10 +268,9 @@ pub fn write_offset_checkpoint(
 }
 
 fn partitions_checkpoint(
-    manager: &ReplicaManager,
-    at: usize,
     name: &str,
     partitions: &[Arc<Partition>],
+    unopened: Vec<(TopicPartition, CheckpointOffsets)>,
 ) -> OffsetCheckpoint {
     let offset_in_file = |checkpoints: CheckpointOffsets| match name {
         checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE => Some(checkpoints.recovery_point),
@@ -279,7 +282,6 @@ fn partitions_checkpoint(
         }
         _ => Some(checkpoints.log_start).filter(|at| *at != Offset::ZERO),
     };
-    let unopened = manager.partitions.unopened_partitions_in(at);
     // Collecting is much faster than inserting the entries one by one.
     let mut offsets: BTreeMap<TopicPartition, Offset> = partitions
         .iter()
@@ -287,8 +289,9 @@ fn partitions_checkpoint(
             offset_in_file(partition.checkpoints()).map(|offset| (partition.tp.clone(), offset))
         })
         .collect();
-    // A partition whose log is being opened is listed as both unopened and open. The open log takes precedence.
-    for (tp, checkpoints) in unopened {
+    // A partition whose log is being opened is listed more than once. The open log takes precedence, and then the
+    // later entry.
+    for (tp, checkpoints) in unopened.into_iter().rev() {
         if let Some(offset) = offset_in_file(checkpoints) {
             offsets.entry(tp).or_insert(offset);
         }

@@ -3,9 +3,11 @@
 
 mod assignments;
 pub mod cleaner;
+mod damage_reports;
 mod deferred;
 pub mod flush;
 mod isr_check;
+mod lifecycle;
 mod log_dir_moves;
 mod log_reports;
 mod manager;
@@ -16,6 +18,7 @@ mod postponed;
 mod preload;
 mod rebuild;
 mod removal;
+mod reopen;
 mod scrub;
 mod strays;
 pub mod truncation;
@@ -23,6 +26,8 @@ pub mod truncation;
 use crate::partition::{CheckpointOffsets, LogDirContext, Partition, log_config};
 use assignments::PendingDirAssignments;
 use config::{Durability, NodeConfig, TopicConfig};
+use damage_reports::RepairQueue;
+use lifecycle::{Released, ReplicaEvent, ReplicaLifecycle, ReplicaState};
 use log_dir_moves::LogDirMoves;
 use log_dirs::LogDirHandle;
 use log_reports::PendingLogReports;
@@ -31,8 +36,7 @@ use node_context::ShardedRwLock;
 use parking_lot::Mutex;
 use partition_log::LogConfig;
 use placement::UnopenedPartition;
-use rebuild::DamagedReplicas;
-use removal::{DeletedDir, UnsyncedRenames};
+use removal::UnsyncedRenames;
 use replication::LeaderAndIsr;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -117,15 +121,13 @@ pub struct PartitionRegistry {
     /// Per-topic produce and fetch counters. They keep the traffic of partitions that have since left this node,
     /// because a counter that decreased would look like a restart to monitoring tools.
     traffic_stats_by_topic: Mutex<BTreeMap<Uuid, Arc<TopicTraffic>>>,
-    /// Partition directories that have not been opened yet.
-    found_dirs: Mutex<BTreeMap<TopicPartition, FoundPartitionDir>>,
-    /// Duplicate partition directories in other log directories, in addition to the one in `found_dirs`.
+    /// The state of every replica. No I/O other than reading topic IDs at startup happens under this lock.
+    lifecycle: Mutex<ReplicaLifecycle>,
+    /// Duplicate partition directories in other log directories, in addition to the one that `lifecycle` has.
     duplicate_dirs: Mutex<Vec<(TopicPartition, FoundPartitionDir)>>,
     /// Whether a log directory from the previous run is missing or has failed. Set only while partitions are being
     /// opened at startup.
     has_missing_dirs: AtomicBool,
-    /// The partitions in missing log directories, with their topic IDs.
-    partitions_in_missing_dirs: Mutex<BTreeMap<TopicPartition, Uuid>>,
     /// The partitions in missing log directories for which no error has been logged yet.
     unreported_offline: Mutex<Vec<(TopicPartition, placement::OfflineLogDirId)>>,
     /// The log directories that get no new replicas, according to the metadata.
@@ -138,22 +140,17 @@ pub struct PartitionRegistry {
     pub assignments: PendingDirAssignments,
     /// Descriptions of damaged and leaderless replicas that must be sent to the controller.
     pub log_reports: PendingLogReports,
-    damaged: DamagedReplicas,
+    repair_queue: RepairQueue,
     /// Whether schema validation has been enabled on any topic since startup. If not, the produce path skips schema
     /// checks entirely.
     may_need_schema_validation: AtomicBool,
     cleaner_queues: cleaner::CleanerQueues,
     /// Opens logs ahead of time at startup, and holds them until their partitions are brought online.
     preloader: Preloader,
-    /// Partition directories whose logs failed to open, with their topic ID and checkpointed offsets. They are not
-    /// touched again, unless the replica can be rebuilt from another one.
-    failed_to_open: Mutex<BTreeMap<TopicPartition, (Uuid, FoundPartitionDir)>>,
     log_dir_moves: LogDirMoves,
     paused_compactions: cleaner::PausedCompactions,
     postponed: postponed::PostponedPartitions,
     deferred: Mutex<deferred::DeferredReplicas>,
-    /// The directories of deleted topics that have not been renamed yet.
-    deleted_dirs: Mutex<BTreeMap<TopicPartition, DeletedDir>>,
     strays: strays::StrayReplicas,
     rng: Mutex<SeededRng>,
 }
@@ -192,24 +189,21 @@ impl PartitionRegistry {
             dirs,
             by_id: ShardedRwLock::new(BTreeMap::new()),
             traffic_stats_by_topic: Mutex::default(),
-            found_dirs: Mutex::new(found.primary_dirs),
+            lifecycle: Mutex::new(ReplicaLifecycle::new(found.primary_dirs, found.missing)),
             duplicate_dirs: Mutex::new(found.duplicates),
             has_missing_dirs: AtomicBool::new(false),
-            partitions_in_missing_dirs: Mutex::default(),
             unreported_offline: Mutex::default(),
             cordoned: Mutex::default(),
             assignments: PendingDirAssignments::default(),
             log_reports: PendingLogReports::default(),
-            damaged: DamagedReplicas::new(found.missing),
+            repair_queue: RepairQueue::default(),
             may_need_schema_validation: AtomicBool::new(false),
             cleaner_queues,
             preloader,
-            failed_to_open: Mutex::default(),
             log_dir_moves,
             paused_compactions: cleaner::PausedCompactions::default(),
             postponed: postponed::PostponedPartitions::default(),
             deferred: Mutex::default(),
-            deleted_dirs: Mutex::default(),
             strays: strays::StrayReplicas::new(found.strays),
             rng: Mutex::new(rng),
         }
@@ -317,70 +311,97 @@ impl PartitionRegistry {
         &self,
         dir: usize,
     ) -> Vec<(TopicPartition, CheckpointOffsets)> {
-        let to_checkpoints = |(tp, found): (&TopicPartition, &FoundPartitionDir)| {
-            let checkpoints = CheckpointOffsets {
-                recovery_point: found.recovery_point,
-                high_watermark: found.high_watermark,
-                log_start: found.log_start,
-                cleaner_offset: found.cleaner_offset,
-            };
-            (found.dir == dir).then(|| (tp.clone(), checkpoints))
-        };
-        let mut all: Vec<_> = self
-            .found_dirs
-            .lock()
-            .iter()
-            .filter_map(to_checkpoints)
-            .collect();
-        let arriving = self.log_dir_moves.incoming_partitions.lock();
-        all.extend(
-            arriving
-                .iter()
-                .filter(|(_, (to, _))| *to == dir)
-                .map(|(tp, (_, known))| (tp.clone(), *known)),
-        );
-        all.extend(
-            self.failed_to_open
-                .lock()
-                .iter()
-                .filter_map(|(tp, (_, found))| to_checkpoints((tp, found))),
-        );
+        let mut all = Vec::new();
+
+        for (tp, (to, known)) in self.log_dir_moves.incoming_partitions.lock().iter() {
+            if *to == dir {
+                all.push((tp.clone(), *known));
+            }
+        }
+
+        for (tp, state) in self.lifecycle.lock().unsettled() {
+            if let Some(found) = state.unopened_log().filter(|found| found.dir == dir) {
+                let checkpoints = CheckpointOffsets {
+                    recovery_point: found.recovery_point,
+                    high_watermark: found.high_watermark,
+                    log_start: found.log_start,
+                    cleaner_offset: found.cleaner_offset,
+                };
+                all.push((tp.clone(), checkpoints));
+            }
+        }
+
         all
     }
 
-    /// Returns whether a partition must stay offline because its log failed to open or is in a missing log directory.
-    /// Re-creating such a partition would lose its data.
-    fn must_stay_unopened(
+    /// Applies an event to a replica. If that abandons a rebuild, its quarantined files are kept as strays.
+    fn on_replica_event(&self, tp: &TopicPartition, event: ReplicaEvent) {
+        let released = self.lifecycle.lock().apply(tp, event);
+
+        match released {
+            Released::Nothing => {}
+            Released::Quarantines(all) => all
+                .into_iter()
+                .for_each(|one| self.keep_quarantine(tp, one)),
+            Released::DeletedDir(_) => {
+                unreachable!("only the deferred rename releases the directory of {tp}")
+            }
+        }
+    }
+
+    /// Returns whether a partition that is not open may be opened or created. It may not if its log is damaged or in a
+    /// missing log directory, because creating it again would lose its records.
+    fn prepare_to_open(
         &self,
         id: Uuid,
         tp: &TopicPartition,
         registration: &PartitionRegistration,
     ) -> bool {
-        let mut missing = self.partitions_in_missing_dirs.lock();
-        if missing.contains_key(tp) && self.can_recreate_replica(registration) {
-            missing.remove(tp);
+        let lifecycle = self.lifecycle.lock();
+        let state = lifecycle.state(tp);
+        let belongs_to_earlier_topic = state.topic_id().is_some_and(|known| known != id);
+        let is_damaged = matches!(state, ReplicaState::Unopenable(_));
+        let missing_log_dir = match state {
+            ReplicaState::LogDirMissing { assigned, .. } => Some(*assigned),
+            _ => None,
+        };
+        drop(lifecycle);
+
+        // That topic is removed before any log is opened.
+        if belongs_to_earlier_topic {
+            return true;
         }
-        // An entry with another ID belongs to a deleted topic of the same name.
-        missing.get(tp) == Some(&id)
-            || self
-                .failed_to_open
-                .lock()
-                .get(tp)
-                .is_some_and(|(known, _)| *known == id)
+        let Some(previously_assigned) = missing_log_dir else {
+            return !is_damaged;
+        };
+
+        if self.can_recreate_replica(registration)
+            || self.is_elected_without_log(previously_assigned, registration)
+        {
+            self.on_replica_event(tp, ReplicaEvent::RecreationAllowed);
+            return true;
+        }
+
+        self.on_log_dir_lost(id, tp, registration);
+        false
     }
 
-    /// Returns whether a log directory contains a log that has not been recovered since an unclean shutdown. A loss
-    /// of records that the controller does not know of counts too, because the next startup may not detect it again.
+    /// Returns whether a log directory contains a log that must be recovered at the next startup. A loss of records
+    /// that the controller does not know of counts too, because the next startup may not detect it again.
     pub fn has_unrecovered_log(&self, dir: usize) -> bool {
         let is_unrecovered =
             |found: &FoundPartitionDir| found.dir == dir && !found.is_clean_shutdown;
-        self.found_dirs.lock().values().any(is_unrecovered)
-            || self
-                .failed_to_open
-                .lock()
-                .values()
-                .any(|(_, found)| is_unrecovered(found))
-            || self.log_reports.has_unsent_loss(None)
+        let has_unopened = self
+            .lifecycle
+            .lock()
+            .unsettled()
+            .any(|(_, state)| state.unopened_log().is_some_and(is_unrecovered));
+        let has_suspended = self
+            .in_dir(dir)
+            .iter()
+            .any(|partition| partition.is_suspended());
+
+        has_unopened || has_suspended || self.log_reports.has_unsent_loss(None)
     }
 
     /// Returns the metadata changes that partitions and replica fetchers must apply.
@@ -438,7 +459,10 @@ impl PartitionRegistry {
         self.finish_removals(&renamed);
         let count = missing.len();
         self.open_all(missing);
-        self.open_all(self.review_unopened_logs(config, image, changes));
+        // The second pass replaces the logs whose remaining segments turn out to be damaged too.
+        for _ in 0..2 {
+            self.open_all(self.review_unopened_logs(config, image, changes));
+        }
         self.report_missing_dirs(Vec::new());
         if !changes.configs.is_empty() {
             self.reconfigure(config, image, changes);
@@ -497,7 +521,7 @@ impl PartitionRegistry {
             }
             let key = (topic.id(), index);
             if let Some(partition) =
-                open.filter(|open| !self.quarantine_if_approved(key, open, registration))
+                open.filter(|open| !self.close_if_rebuild_is_approved(key, open, registration))
             {
                 self.apply_partition_state(&partition, registration);
                 self.report_and_finish_rebuild(key, &partition, registration);
@@ -505,7 +529,7 @@ impl PartitionRegistry {
                 continue;
             }
             let tp = TopicPartition::new(Arc::clone(topic.name()), index);
-            if self.must_stay_unopened(topic.id(), &tp, registration) {
+            if !self.prepare_to_open(topic.id(), &tp, registration) {
                 continue;
             }
             let settings = settings
@@ -552,6 +576,11 @@ impl PartitionRegistry {
         if registration.leader == self.node && !is_known {
             return;
         }
+        if is_known && registration.leader != NodeId::NONE && registration.isr.contains(&self.node)
+        {
+            partition.mark_confirmed();
+        }
+
         let PartitionRegistration {
             leader,
             leader_epoch,

@@ -635,8 +635,12 @@ impl LogDirMoveStep<'_> {
         self.partitions.add_to_dir_count(to, 1);
         old.mark_partition_removed(tp);
         if let Some(path) = retired {
-            old.deletions
-                .add(DelayedDeletion::for_dir(path, files, delay_ms));
+            old.deletions.add(DelayedDeletion::for_dir(
+                path,
+                files,
+                delay_ms,
+                partition_log::RemovalReason::MovedToOtherLogDir,
+            ));
             if let Err(error) = partition_log::remove_move_marker(
                 handle.dir.disk().as_ref(),
                 &handle.dir.partition_dir(tp).path(),

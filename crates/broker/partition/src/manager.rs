@@ -135,6 +135,12 @@ impl ReplicaManager {
 
     /// Returns the reason the node is unhealthy, if it is.
     pub fn unhealthy_reason(&self) -> Option<String> {
+        if let Some(name) = self.context.halt.dead_thread() {
+            return Some(format!(
+                "thread {name} has died; see the panic in the log, and restart the node"
+            ));
+        }
+
         let offline: Vec<_> = self
             .log_dirs
             .iter()

@@ -5,6 +5,8 @@
 use super::PartitionRegistry;
 use super::partition::Partition;
 use super::placement::OfflineLogDirId;
+use crate::FoundPartitionDir;
+use crate::lifecycle::{KnownEnd, ReplicaEvent, ReplicaState, UnopenableLog};
 use crate::placement::UnopenedPartition;
 use log_dirs::{GroupCommitMember, LogDirHandle};
 use partition_log::{Log, LogConfig, LogError, LogOptions, PendingLogSync};
@@ -27,8 +29,8 @@ struct OpenedLog {
     log: Log,
     /// Whether the topic ID file still has its temporary name.
     is_new: bool,
-    /// The checkpointed high watermark.
-    high_watermark: Offset,
+    /// The checkpointed offsets of a log that existed.
+    found: Option<FoundPartitionDir>,
 }
 
 /// The newly created partitions in one log directory that are synced together.
@@ -98,20 +100,10 @@ impl PartitionRegistry {
             }
         }
         self.report_missing_dirs(offline);
-        let names: Vec<TopicPartition> = opened
-            .iter()
-            .map(|(missing, _)| missing.tp.clone())
-            .collect();
         self.sync_new_partitions(&mut opened, &mut dirs);
         opened
             .into_iter()
             .for_each(|(missing, log)| self.bring_online(missing, log));
-        // Remove the partitions from `found_dirs` only after they are online. A checkpoint written while they were
-        // being opened must still list them.
-        let mut found_dirs = self.found_dirs.lock();
-        for tp in &names {
-            found_dirs.remove(tp);
-        }
     }
 
     /// Makes the new partitions durable with two syncs per log directory: first the topic IDs, then all directory
@@ -198,42 +190,22 @@ impl PartitionRegistry {
         dirs: &mut [NewPartitionsInDir],
     ) -> Result<Result<OpenedLog, OfflineLogDirId>, LogError> {
         let (tp, id, config) = (&missing.tp, missing.id, &missing.settings.1);
-        let found = self.found_dirs.lock().get(tp).cloned();
-        let known = found.as_ref().map_or(Ok(None), |found| {
-            self.take_or_open_log(tp, id, found, config)
-        });
-        if !matches!(known, Ok(Some(_))) {
-            self.found_dirs.lock().remove(tp);
-        }
-        let known = known.inspect_err(|error| {
-            self.damaged.on_open_failure(tp, error);
-            self.failed_to_open
-                .lock()
-                .extend(found.clone().map(|found| (tp.clone(), (id, found))));
-        })?;
-        let (at, mut log, is_new) =
-            match known.zip(found.as_ref()) {
-                Some(((log, has_id), found)) => (found.dir, log, !has_id),
-                None => {
-                    if let Some(found) = &found {
-                        self.retire_namesake(tp, found.dir)?;
-                    }
-                    match self.choose_dir(missing, counts) {
-                        Ok(at) => {
-                            dirs[at].missing_dir_error.clone().map_or(Ok(()), Err)?;
-                            let created = self.dirs[at].mark_offline_on_disk_error(
-                                self.create_log(tp, at, Arc::clone(config)),
-                            );
-                            (
-                                at,
-                                created.inspect_err(|_| self.pin_to_attempted_dir(missing, at))?,
-                                true,
-                            )
-                        }
-                        Err(offline_dir) => return Ok(Err(offline_dir)),
-                    }
-                }
-            };
+        let (at, mut log, is_new, found) = match self.open_existing_log(missing)? {
+            Some((log, has_id, found)) => (found.dir, log, !has_id, Some(found)),
+            None => {
+                let at = match self.choose_dir(missing, counts) {
+                    Ok(at) => at,
+                    Err(offline_dir) => return Ok(Err(offline_dir)),
+                };
+                dirs[at].missing_dir_error.clone().map_or(Ok(()), Err)?;
+
+                let created = self.create_log(tp, at, Arc::clone(config));
+                let created = self.dirs[at].mark_offline_on_disk_error(created);
+                let log = created.inspect_err(|_| self.pin_to_attempted_dir(missing, at))?;
+                (at, log, true, None)
+            }
+        };
+
         counts[at] += 1;
         if is_new {
             let temp_path =
@@ -243,13 +215,56 @@ impl PartitionRegistry {
                 .push(temp_path.inspect_err(|_| self.pin_to_attempted_dir(missing, at))?);
         }
         log.release_files();
-        let high_watermark = found.map_or(Offset::ZERO, |found| found.high_watermark);
         Ok(Ok(OpenedLog {
             dir: at,
             log,
             is_new,
-            high_watermark,
+            found,
         }))
+    }
+
+    /// Opens the log that is on disk for a partition. Returns the log, whether its directory records the topic ID, and
+    /// its checkpointed offsets. Returns `None` if there is none, or if it belongs to an earlier topic of that name.
+    fn open_existing_log(
+        &self,
+        missing: &UnopenedPartition<'_>,
+    ) -> Result<Option<(Log, bool, FoundPartitionDir)>, LogError> {
+        let tp = &missing.tp;
+        let lifecycle = self.lifecycle.lock();
+        let is_shortened = matches!(lifecycle.state(tp), ReplicaState::Replacing { .. });
+        let Some(found) = lifecycle.state(tp).log_to_open().cloned() else {
+            return Ok(None);
+        };
+        drop(lifecycle);
+
+        if is_shortened {
+            self.lower_checkpoints(tp, &found)?;
+        }
+
+        match self.take_or_open_log(tp, missing.id, &found, &missing.settings.1) {
+            Ok(Some((log, has_id))) => Ok(Some((log, has_id, found))),
+            Ok(None) => {
+                let event = if is_shortened {
+                    ReplicaEvent::Removed
+                } else {
+                    ReplicaEvent::Retired
+                };
+                self.on_replica_event(tp, event);
+                self.retire_namesake(tp, found.dir)?;
+                Ok(None)
+            }
+            Err(error) => {
+                let log = UnopenableLog {
+                    topic_id: missing.id,
+                    found,
+                    error: error.clone(),
+                    known_end: KnownEnd::Checkpointed,
+                    rebuild: None,
+                };
+                self.on_replica_event(tp, ReplicaEvent::OpenFailed(Box::new(log)));
+                Err(error)
+            }
+        }
     }
 
     /// Returns the number of partitions in each log directory.
@@ -296,8 +311,12 @@ impl PartitionRegistry {
             dir: at,
             mut log,
             is_new,
-            high_watermark,
+            found,
         } = opened;
+        let high_watermark = found
+            .as_ref()
+            .map_or(Offset::ZERO, |found| found.high_watermark);
+        let has_crashed = found.is_none_or(|found| !found.is_clean_shutdown);
         self.report_dir_assignment(&missing, at);
         let UnopenedPartition {
             tp,
@@ -326,6 +345,9 @@ impl PartitionRegistry {
             traffic,
         ));
         self.index_if_tiered(id, &partition);
+        if has_crashed {
+            partition.mark_unconfirmed();
+        }
         // Block the partition until its remote segments are known. This is needed even for a log created before this
         // startup, because the node may have crashed before it learned which segments are in tiered storage.
         if self.is_tiering_enabled && partition.is_tiered() && registration.leader_epoch.0 > 0 {
@@ -343,7 +365,8 @@ impl PartitionRegistry {
                 .enqueue(Arc::clone(&partition) as Arc<dyn GroupCommitMember>);
         }
         self.apply_partition_state(&partition, registration);
-        self.check_for_lost_records((id, index), &partition, registration, checkpointed);
+        self.report_missing_segments((id, index), &partition);
+        self.on_log_opened((id, index), &partition, registration, checkpointed);
         self.report_and_finish_rebuild((id, index), &partition, registration);
     }
 }

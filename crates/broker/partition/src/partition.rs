@@ -18,6 +18,7 @@ mod isr_check_requests;
 mod mirror;
 mod read;
 mod retention;
+mod suspension;
 mod tiered;
 mod waiters;
 
@@ -25,7 +26,7 @@ use arc_swap::ArcSwap;
 use config::{Durability, TopicConfig};
 use log_dirs::{Committer, DiskSpaceBudget, Flusher, GroupCommitMember, LogDirHandle};
 use metadata::MetadataImage;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use partition_log::{DiskError, Log, LogConfig, PendingLogFlush, PendingLogSync, ReleasedFiles};
 use protocol::messages::describe_producers_response::ProducerState;
 use replication::{CommitBatchingPolicy, FollowerIdentity, IsrProposal, LeaderAndIsr, Replica};
@@ -48,6 +49,7 @@ pub use mirror::MirroredLog;
 pub use read::PartitionView;
 pub use read::{FollowerFetch, FoundOffset, ReadOutcome, ReadRequest, ReadWatch};
 pub use replication::Isolation;
+use suspension::PartitionGuard;
 use waiters::EventWaiter;
 pub use waiters::{CommitGroup, WakeupSignal};
 
@@ -84,6 +86,8 @@ pub struct LogDirContext {
     pub disk_space: Arc<DiskSpaceBudget>,
     /// The partitions that the next ISR check must include. Each is listed at most once.
     pub(crate) isr_check_requests: Mutex<Vec<Weak<Partition>>>,
+    /// Whether a log may be waiting to be reopened from disk.
+    pub(crate) has_suspended_logs: AtomicBool,
 }
 
 impl LogDirContext {
@@ -101,6 +105,7 @@ impl LogDirContext {
             verification_requests: VerificationRequests::default(),
             disk_space: Arc::clone(space_budget),
             isr_check_requests: Mutex::default(),
+            has_suspended_logs: AtomicBool::new(false),
         }
     }
 }
@@ -150,6 +155,16 @@ pub enum PartitionEvent {
     Deleted,
 }
 
+/// Whether a partition's log may be used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LogStatus {
+    Open,
+    /// The log waits to be reopened from disk. See the `suspension` module.
+    Suspended,
+    /// The replica was deleted, reassigned or found to be damaged. This status is final.
+    Closed,
+}
+
 struct LockedPartitionState {
     log: Log,
     replica: Replica,
@@ -173,7 +188,9 @@ struct LockedPartitionState {
     /// Whether a mirror keeps the partition read-only.
     is_mirrored: bool,
     commit_queue_status: CommitQueueStatus,
-    deleted: bool,
+    status: LogStatus,
+    /// Whether the log was recovered after a crash, and the replica has not been in the ISR since.
+    is_unconfirmed: bool,
     /// Requests that wait for records to be committed.
     commit_waiters: Vec<(AwaitedOffset, Arc<WakeupSignal>)>,
     /// Decides whether to delay a disk sync so that it covers more requests. Created once several requests have waited
@@ -224,16 +241,24 @@ impl LockedPartitionState {
         self.rare.as_ref()?.listener.clone()
     }
 
-    /// Fails if the topic was deleted. A request may still hold a reference to a deleted partition. The partition's
-    /// directory has then been renamed, and a re-created topic may be using the old path.
+    fn is_open(&self) -> bool {
+        self.status == LogStatus::Open
+    }
+
+    /// Fails if the log is suspended or closed. A request may still hold a reference to a deleted partition. The
+    /// partition's directory has then been renamed, and a re-created topic may be using the old path.
     fn check_exists(&self) -> Result<(), ApiError> {
-        if self.deleted {
-            return Err(ApiError::new(
+        match self.status {
+            LogStatus::Open => Ok(()),
+            LogStatus::Suspended => Err(ApiError::new(
+                ErrorCode::NotLeaderOrFollower,
+                "the partition's log is being reopened from disk",
+            )),
+            LogStatus::Closed => Err(ApiError::new(
                 ErrorCode::UnknownTopicOrPartition,
                 "the topic was deleted",
-            ));
+            )),
         }
-        Ok(())
     }
 
     /// Fails if a flush has raised the recovery point since [`Partition::prepare_truncation`] lowered it for a
@@ -265,7 +290,13 @@ impl LockedPartitionState {
     /// Passes the new high watermark to the log and returns the waiters to wake.
     fn take_ready_waiters(&mut self) -> Vec<Arc<WakeupSignal>> {
         let reached = self.replica.high_watermark();
+        assert!(
+            reached <= self.log.log_end(),
+            "high watermark {reached} passes the log end offset {}",
+            self.log.log_end()
+        );
         self.log.on_high_watermark(reached);
+
         let mut woken = self.take_waiters(PartitionEvent::RecordsVisible);
         let readers = woken.len();
         self.commit_waiters.retain(|(awaited, signal)| {
@@ -388,7 +419,8 @@ impl Partition {
             is_isr_check_requested: false,
             is_mirrored: config.mirror.is_some(),
             commit_queue_status: CommitQueueStatus::NotQueued,
-            deleted: false,
+            status: LogStatus::Open,
+            is_unconfirmed: false,
             commit_waiters: Vec::new(),
             commit_batching: None,
             event_waiters: Vec::new(),
@@ -411,10 +443,10 @@ impl Partition {
         self.dir_context.load().dir
     }
 
-    fn lock(&self) -> MutexGuard<'_, LockedPartitionState> {
+    fn lock(&self) -> PartitionGuard<'_> {
         #[cfg(any(test, feature = "test-support"))]
         testing::count_lock();
-        self.state.lock()
+        PartitionGuard::lock(self)
     }
 
     fn enqueue_commit(self: &Arc<Self>, status: CommitQueueStatus) {
@@ -590,6 +622,7 @@ impl Partition {
         // Write out any buffered records when switching to `pagecache` durability, because that mode treats appended
         // records as committed without waiting for a sync.
         if config.durability != Durability::Fsync
+            && state.is_open()
             && let Err(error) = state.log.write_buffered()
         {
             drop(state);
@@ -634,7 +667,7 @@ impl Partition {
     /// milliseconds to keep those files before releasing them.
     pub fn mark_deleted(&self) -> (ReleasedFiles, i64) {
         let mut state = self.lock();
-        state.deleted = true;
+        state.status = LogStatus::Closed;
         let (files, delay_ms) = (
             state.log.release_for_deletion(),
             state.log.config().file_delete_delay_ms,
@@ -689,7 +722,7 @@ impl Partition {
     /// Returns `None` if the partition is no longer in that directory.
     pub(crate) fn take_high_watermark(&self, dir: usize) -> Option<Offset> {
         let mut state = self.lock();
-        if state.deleted || self.log_dir_index() != dir {
+        if !state.is_open() || self.log_dir_index() != dir {
             return None;
         }
         state.log.on_high_watermark_checkpoint();
@@ -710,7 +743,7 @@ impl Partition {
         closes: bool,
     ) -> Result<Option<PendingLogFlush>, DiskError> {
         let mut state = self.lock();
-        if state.deleted || self.log_dir_index() != dir {
+        if !state.is_open() || self.log_dir_index() != dir {
             return Ok(None);
         }
         if closes {
@@ -723,7 +756,7 @@ impl Partition {
     /// Gives the files written by the flush `ticket` their final names. Call this after those files have been synced.
     pub(crate) fn rename_flushed_files(&self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
         let mut state = self.lock();
-        if state.deleted {
+        if !state.is_open() {
             Ok(())
         } else {
             state.log.rename_flushed_files(ticket)
@@ -733,7 +766,7 @@ impl Partition {
     /// Records that the flush described by `ticket` has completed, so all of its data is on disk.
     pub(crate) fn on_flushed(&self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
         let mut state = self.lock();
-        if state.deleted {
+        if !state.is_open() {
             Ok(())
         } else {
             state.log.on_flushed(ticket)
@@ -806,7 +839,7 @@ impl GroupCommitMember for Partition {
             return Ok(None);
         }
         state.commit_queue_status = CommitQueueStatus::NotQueued;
-        if state.deleted {
+        if !state.is_open() {
             return Ok(None);
         }
         let is_low_priority = state.replica.is_catching_up();

@@ -22,6 +22,7 @@
 
 use super::{FoundPartitionDir, LeftoverFutureLog, PartitionRegistry};
 use crate::TopicAndLogConfig;
+use crate::lifecycle::{ReplicaEvent, ReplicaState};
 use crate::partition::Partition;
 use controller::VersionedRecord;
 use log_dirs::LogDirHandle;
@@ -67,9 +68,12 @@ impl PartitionRegistry {
     /// Resolves duplicate partition directories in favor of the one whose topic ID is in the metadata. Call this before
     /// applying the first metadata change.
     pub fn resolve_duplicate_dirs(&self, image: &MetadataImage) {
-        let mut found = self.found_dirs.lock();
+        let mut lifecycle = self.lifecycle.lock();
         for (tp, other) in self.duplicate_dirs.lock().iter_mut() {
-            let Some((topic, first)) = image.topics().by_name(&tp.topic).zip(found.get_mut(tp))
+            let Some((topic, first)) = image
+                .topics()
+                .by_name(&tp.topic)
+                .zip(lifecycle.found_mut(tp))
             else {
                 continue;
             };
@@ -167,12 +171,40 @@ impl PartitionRegistry {
                 .disabled_checks
                 .allow_unsafe_replica_recreate
                 .is_active();
-        is_spare && self.is_metadata_current() && !self.dirs.iter().any(LogDirHandle::is_offline)
+        is_spare && self.is_metadata_current() && !self.has_offline_dir()
+    }
+
+    /// Returns whether an operator has accepted the loss of this replica's log directory with an unclean election. The
+    /// controller then makes this replica the leader and clears its assignment, which was `previously_assigned`.
+    pub(super) fn is_elected_without_log(
+        &self,
+        previously_assigned: Uuid,
+        partition: &PartitionRegistration,
+    ) -> bool {
+        let is_assignment_cleared = partition.directory_of(self.node) == Uuid::UNASSIGNED_DIR
+            && previously_assigned != Uuid::UNASSIGNED_DIR;
+        partition.leader == self.node && is_assignment_cleared && self.is_metadata_current()
+    }
+
+    pub(super) fn has_offline_dir(&self) -> bool {
+        self.dirs.iter().any(LogDirHandle::is_offline)
+    }
+
+    /// Records that the log of a partition may be in a missing or offline log directory.
+    pub(super) fn on_log_dir_lost(
+        &self,
+        topic_id: Uuid,
+        tp: &TopicPartition,
+        partition: &PartitionRegistration,
+    ) {
+        let assigned = partition.directory_of(self.node);
+        self.on_replica_event(tp, ReplicaEvent::LogDirLost { topic_id, assigned });
+        self.report_absent_log((topic_id, tp.partition.0), partition);
     }
 
     /// Returns whether the metadata includes this process's registration. The metadata of a quorum's only voter is
     /// never out of date.
-    fn is_metadata_current(&self) -> bool {
+    pub(super) fn is_metadata_current(&self) -> bool {
         self.incarnation.get().is_none() || self.is_broker_registered.load(Ordering::Acquire)
     }
 
@@ -180,8 +212,7 @@ impl PartitionRegistry {
     /// re-create the replicas of a replaced disk.
     pub(super) fn report_missing_dirs(&self, offline: Vec<(TopicPartition, OfflineLogDirId)>) {
         let mut unreported = self.unreported_offline.lock();
-        let may_be_recreated =
-            !self.is_metadata_current() && !self.dirs.iter().any(LogDirHandle::is_offline);
+        let may_be_recreated = !self.is_metadata_current() && !self.has_offline_dir();
         if may_be_recreated && unreported.is_empty() && !offline.is_empty() {
             tracing::info!(
                 "some replicas are in no log directory; waiting for registration to re-create them"
@@ -190,8 +221,10 @@ impl PartitionRegistry {
         unreported.extend(offline);
         if !may_be_recreated && !unreported.is_empty() {
             let mut offline = std::mem::take(&mut *unreported);
-            let missing = self.partitions_in_missing_dirs.lock();
-            offline.retain(|(tp, _)| missing.contains_key(tp));
+            let lifecycle = self.lifecycle.lock();
+            offline.retain(|(tp, _)| {
+                matches!(lifecycle.state(tp), ReplicaState::LogDirMissing { .. })
+            });
             log_missing_dirs(&offline);
         }
     }
@@ -274,9 +307,7 @@ impl PartitionRegistry {
         missing: &UnopenedPartition<'_>,
         offline_dir: OfflineLogDirId,
     ) {
-        self.partitions_in_missing_dirs
-            .lock()
-            .insert(missing.tp.clone(), missing.id);
+        self.on_log_dir_lost(missing.id, &missing.tp, missing.registration);
         if offline_dir.0 == Uuid::LOST_DIR
             && missing.registration.directory_of(self.node) != Uuid::LOST_DIR
         {
@@ -289,9 +320,7 @@ impl PartitionRegistry {
     pub(super) fn pin_to_attempted_dir(&self, missing: &UnopenedPartition<'_>, dir: usize) {
         self.report_dir_assignment(missing, dir);
         if self.dirs[dir].is_offline() {
-            self.partitions_in_missing_dirs
-                .lock()
-                .insert(missing.tp.clone(), missing.id);
+            self.on_log_dir_lost(missing.id, &missing.tp, missing.registration);
         }
     }
 
@@ -374,7 +403,8 @@ fn log_missing_dirs(offline: &[(TopicPartition, OfflineLogDirId)]) {
             partitions = partitions.len(),
             first_partition = %partitions[0],
             "partitions are offline because their log directory is missing; they stay offline until the directory is \
-             restored to log.dirs, a new leader is available to replicate from, or their topics are deleted"
+             restored to log.dirs, a new leader is available to replicate from, or you accept the loss with `thalweg \
+             cluster elect --unclean`"
         );
     }
 }

@@ -4,6 +4,7 @@
 //! Requests for it fail with `KAFKA_STORAGE_ERROR`. Once there is space, its topic's metadata is applied again.
 
 use crate::PartitionRegistry;
+use crate::lifecycle::ReplicaState;
 use crate::partition::may_use_reserve;
 use crate::placement::UnopenedPartition;
 use log_dirs::DiskWriter;
@@ -15,9 +16,10 @@ use types::Uuid;
 /// The disk space of an empty partition, in bytes: one block each for its directory and its small files.
 const NEW_PARTITION_BYTES: u64 = 16 << 10;
 
-/// The topics with postponed partitions, each with the log directory and the writer that lack space.
+/// The topics with postponed partitions, each with the log directory and the writer that lack space, and the number
+/// of bytes that it needs.
 #[derive(Default)]
-pub(crate) struct PostponedPartitions(Mutex<BTreeSet<(Uuid, usize, DiskWriter)>>);
+pub(crate) struct PostponedPartitions(Mutex<BTreeSet<(Uuid, usize, DiskWriter, u64)>>);
 
 impl PartitionRegistry {
     /// Claims disk space for a partition that must be created. Returns true if its creation is postponed instead.
@@ -28,15 +30,18 @@ impl PartitionRegistry {
     ) -> bool {
         // While a log directory is missing at startup, the partition may be in it. That must be decided now, because a
         // later attempt would create the partition empty.
-        if self.has_missing_dirs.load(Ordering::Relaxed)
-            || self.found_dirs.lock().contains_key(&missing.tp)
-        {
+        if self.has_missing_dirs.load(Ordering::Relaxed) {
             return false;
         }
+
+        let lifecycle = self.lifecycle.lock();
+        let state = lifecycle.state(&missing.tp);
         // The loss of a directory is reported when its replacement is created, which must precede unfencing.
-        if self.damaged.has_lost_dir(&missing.tp) {
+        if state.log_to_open().is_some() || matches!(state, ReplicaState::DirectoryMissing { .. }) {
             return false;
         }
+        drop(lifecycle);
+
         let dir = match missing.registration.directory_of(self.node) {
             Uuid::LOST_DIR => None,
             id if id.is_reserved_dir() => self.least_loaded_dir(counts),
@@ -54,16 +59,27 @@ impl PartitionRegistry {
             .space_budget
             .try_claim(writer, NEW_PARTITION_BYTES);
         if !fits {
-            self.postponed.0.lock().insert((missing.id, dir, writer));
+            self.postpone_until_space(missing.id, dir, writer, NEW_PARTITION_BYTES);
         }
         !fits
     }
 
+    /// Applies the metadata of `topic` again once `writer` has `bytes` of space in log directory `dir`.
+    pub(crate) fn postpone_until_space(
+        &self,
+        topic: Uuid,
+        dir: usize,
+        writer: DiskWriter,
+        bytes: u64,
+    ) {
+        self.postponed.0.lock().insert((topic, dir, writer, bytes));
+    }
+
     /// Removes and returns the topics whose postponed partitions can be created now.
     pub fn take_creatable_topics(&self) -> Vec<Uuid> {
-        let has_space = |(_, dir, writer): &(Uuid, usize, DiskWriter)| {
+        let has_space = |(_, dir, writer, bytes): &(Uuid, usize, DiskWriter, u64)| {
             let budget = &self.dirs[*dir].space_budget;
-            budget.can_resume(*writer) && budget.has_space(*writer, NEW_PARTITION_BYTES)
+            budget.can_resume(*writer) && budget.has_space(*writer, *bytes)
         };
         self.postponed
             .0

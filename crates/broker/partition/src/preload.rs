@@ -107,7 +107,7 @@ impl PartitionRegistry {
     fn logs_to_preload(&self, config: &NodeConfig, image: &MetadataImage) -> Vec<Vec<LogToOpen>> {
         let mut queues: Vec<Vec<LogToOpen>> = self.dirs.iter().map(|_| Vec::new()).collect();
         let mut settings: BTreeMap<Uuid, Arc<LogConfig>> = BTreeMap::new();
-        for (tp, found) in self.found_dirs.lock().iter() {
+        for (tp, found) in self.lifecycle.lock().found() {
             let Some(topic) = image.topics().by_name(&tp.topic) else {
                 continue;
             };

@@ -5,12 +5,13 @@
 //! directories later.
 
 use super::PartitionRegistry;
+use crate::lifecycle::{Released, ReplicaEvent, ReplicaState};
 use crate::partition::Partition;
 use config::NodeConfig;
 use log_dirs::LogDirHandle;
 use metadata::MetadataImage;
-use partition_log::{DelayedDeletion, LogError, ReleasedFiles};
-use std::collections::{BTreeMap, BTreeSet};
+use partition_log::{DelayedDeletion, LogError, ReleasedFiles, RemovalReason};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use types::{TopicPartition, Uuid};
 
@@ -27,6 +28,7 @@ pub(super) struct UnsyncedRenames {
 }
 
 /// The directory of a partition that has been closed for deletion.
+#[derive(Debug)]
 pub(super) struct DeletedDir {
     /// The index of the log directory.
     dir: usize,
@@ -47,6 +49,8 @@ impl PartitionRegistry {
         allowance: &mut usize,
         renamed: &mut UnsyncedRenames,
     ) {
+        self.settle_replicas_of(id, config, image, renamed);
+
         let removed: Vec<_> = self
             .by_id
             .write()
@@ -56,40 +60,53 @@ impl PartitionRegistry {
             .into_iter()
             .map(|(_, partition)| (partition.tp.clone(), self.close_partition(&partition)))
             .collect();
-        if closed.len() <= *allowance {
+
+        let is_deferred = closed.len() > *allowance;
+        if !is_deferred {
             *allowance -= closed.len();
-            closed
-                .into_iter()
-                .for_each(|(tp, deleted)| self.rename_for_deletion(&tp, deleted, renamed));
-        } else {
-            self.deleted_dirs.lock().extend(closed);
         }
-        let unopened: Vec<_> = self
-            .failed_to_open
-            .lock()
-            .extract_if(.., |_, (topic_id, _)| *topic_id == id)
-            .collect();
-        for (tp, (_, found)) in unopened {
-            let delay_ms = self
-                .resolve_config(config, image, &tp.topic)
-                .1
-                .file_delete_delay_ms;
-            let deleted = DeletedDir {
-                dir: found.dir,
-                files: ReleasedFiles::default(),
-                delay_ms,
-            };
-            self.rename_for_deletion(&tp, deleted, renamed);
+        for (tp, deleted) in closed {
+            if is_deferred {
+                self.on_replica_event(&tp, ReplicaEvent::RenameDeferred(deleted));
+            } else {
+                self.rename_for_deletion(&tp, deleted, RemovalReason::TopicDeleted, renamed);
+            }
         }
+
         self.traffic_stats_by_topic.lock().remove(&id);
         self.tiered_topics.lock().remove(&id);
         self.cleaner_queues.topics.lock().remove(&id);
-        self.forget_damage(id, None);
-        // Stop tracking any of the topic's partitions that are in missing log directories. If such a log directory
-        // returns, the partition directories in it are handled as strays.
-        self.partitions_in_missing_dirs
-            .lock()
-            .retain(|_, topic_id| *topic_id != id);
+        self.log_reports.remove_topic(id);
+    }
+
+    /// Ends the repairs of a deleted topic's replicas, and deletes its logs that are not open. If a missing log
+    /// directory returns later, the topic's directories in it are handled as strays.
+    fn settle_replicas_of(
+        &self,
+        id: Uuid,
+        config: &NodeConfig,
+        image: &MetadataImage,
+        renamed: &mut UnsyncedRenames,
+    ) {
+        let mut replicas = Vec::new();
+        for (tp, state) in self.lifecycle.lock().unsettled() {
+            if state.topic_id() == Some(id) {
+                replicas.push((tp.clone(), state.unopened_log().map(|found| found.dir)));
+            }
+        }
+
+        for (tp, unopened_in) in replicas {
+            self.on_replica_event(&tp, ReplicaEvent::Removed);
+
+            let Some(dir) = unopened_in else { continue };
+            let (_, log_config) = self.resolve_config(config, image, &tp.topic);
+            let deleted = DeletedDir {
+                dir,
+                files: ReleasedFiles::default(),
+                delay_ms: log_config.file_delete_delay_ms,
+            };
+            self.rename_for_deletion(&tp, deleted, RemovalReason::TopicDeleted, renamed);
+        }
     }
 
     /// Removes a partition that was reassigned to other nodes and renames its directory for deletion.
@@ -98,8 +115,11 @@ impl PartitionRegistry {
             return;
         };
         tracing::info!(partition = %partition.tp, "removing the partition from this node after reassignment");
-        self.forget_damage(id, Some(index));
-        self.rename_for_deletion(&partition.tp, self.close_partition(&partition), renamed);
+        self.on_replica_event(&partition.tp, ReplicaEvent::Removed);
+        self.log_reports.clear_leaderless((id, index));
+
+        let deleted = self.close_partition(&partition);
+        self.rename_for_deletion(&partition.tp, deleted, RemovalReason::Reassigned, renamed);
         let handle = &self.dirs[partition.log_dir_index()];
         if let Err(error) = handle.invalidate_wal(&partition.tp, id) {
             handle.report_failure(&error);
@@ -121,29 +141,36 @@ impl PartitionRegistry {
 
     /// Returns whether any rename is deferred.
     pub(super) fn has_deleted_dirs(&self) -> bool {
-        !self.deleted_dirs.lock().is_empty()
+        !self.next_deleted_dirs(1).is_empty()
+    }
+
+    fn next_deleted_dirs(&self, count: usize) -> Vec<TopicPartition> {
+        let lifecycle = self.lifecycle.lock();
+        let deleted = lifecycle
+            .unsettled()
+            .filter(|(_, state)| matches!(state, ReplicaState::Deleted(_)));
+        deleted.take(count).map(|(tp, _)| tp.clone()).collect()
     }
 
     /// Performs up to `count` deferred renames.
     pub(super) fn rename_next_deleted_dirs(&self, count: usize, renamed: &mut UnsyncedRenames) {
-        for _ in 0..count {
-            let Some((tp, deleted)) = self.deleted_dirs.lock().pop_first() else {
-                break;
-            };
-            self.rename_for_deletion(&tp, deleted, renamed);
-        }
-        if !self.has_deleted_dirs() {
-            // An emptied map would retain its last node.
-            *self.deleted_dirs.lock() = BTreeMap::new();
+        for tp in self.next_deleted_dirs(count) {
+            self.rename_deleted_dir(&tp, renamed);
         }
     }
 
     /// Performs the deferred rename of the directory with the name of `tp`, if there is one.
     pub(super) fn rename_deleted_dir(&self, tp: &TopicPartition, renamed: &mut UnsyncedRenames) {
-        let Some(deleted) = self.deleted_dirs.lock().remove(tp) else {
+        let mut lifecycle = self.lifecycle.lock();
+        if !matches!(lifecycle.state(tp), ReplicaState::Deleted(_)) {
             return;
+        }
+        let Released::DeletedDir(deleted) = lifecycle.apply(tp, ReplicaEvent::Renamed) else {
+            unreachable!("the rename releases the directory of {tp}");
         };
-        self.rename_for_deletion(tp, deleted, renamed);
+        drop(lifecycle);
+
+        self.rename_for_deletion(tp, deleted, RemovalReason::TopicDeleted, renamed);
     }
 
     /// Renames a deleted partition's directory for deletion. A failure takes the log directory offline, because a
@@ -152,6 +179,7 @@ impl PartitionRegistry {
         &self,
         tp: &TopicPartition,
         deleted: DeletedDir,
+        reason: RemovalReason,
         renamed: &mut UnsyncedRenames,
     ) {
         let DeletedDir {
@@ -167,7 +195,7 @@ impl PartitionRegistry {
         match self.rename_with_suffix(tp, dir, "delete", renamed) {
             Ok(path) => self.dirs[dir]
                 .deletions
-                .add(DelayedDeletion::for_dir(path, files, delay_ms)),
+                .add(DelayedDeletion::for_dir(path, files, delay_ms, reason)),
             Err(error) => {
                 tracing::error!(partition = %tp, %error, "failed to rename the directory of a deleted partition");
             }

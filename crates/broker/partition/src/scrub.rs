@@ -64,6 +64,9 @@ impl Job {
             self.scan = partition.start_verification(self.next).unwrap_or_else(|error| {
                 tracing::warn!(partition = %partition.tp, %error, "failed to scrub the log; skipping it in this pass");
                 manager.context.metrics.replicas.scrub_errors.add(1);
+                if error.is_not_found() {
+                    partition.on_file_missing(&error);
+                }
                 None
             });
         }

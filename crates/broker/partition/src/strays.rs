@@ -14,12 +14,14 @@
 //! Only a directory that was marked in the last case ever expires. Any other stray directory may be the only copy of
 //! its records, such as a quarantined log or a directory that Apache Kafka renamed.
 
+use crate::lifecycle::{ReplicaEvent, ReplicaState};
 use crate::removal::{UnsyncedRenames, sync_names};
 use crate::{LeftoverFutureLog, PartitionRegistry};
 use metadata::{MetadataChanges, MetadataImage};
 use parking_lot::Mutex;
 use partition_log::{
     DelayedDeletion, Disk, DiskError, LeaderEpochs, LogError, OpenMode, ReleasedFiles,
+    RemovalReason,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -106,7 +108,7 @@ impl StrayReplicas {
 /// The action for a stray directory, with the reason to log.
 #[derive(Clone, Copy)]
 enum StrayAction {
-    Delete(&'static str),
+    Delete(RemovalReason),
     DeleteAfterRetention,
     Keep(&'static str),
 }
@@ -141,11 +143,11 @@ impl PartitionRegistry {
                 .extend(local.map(|((_, id, index), epoch)| ((*id, *index), *epoch)));
         }
         self.strays.is_metadata_familiar.get_or_init(|| {
-            let found = self.found_dirs.lock();
+            let lifecycle = self.lifecycle.lock();
             let is_known =
                 |id: Uuid| image.topics().by_id(id).is_some() || self.strays.is_deleted(id);
-            found.is_empty()
-                || found.iter().any(|(tp, found)| {
+            lifecycle.found().next().is_none()
+                || lifecycle.found().any(|(tp, found)| {
                     self.topic_id_in(found.dir, &self.live_path(tp, found.dir))
                         .is_some_and(is_known)
                 })
@@ -157,9 +159,8 @@ impl PartitionRegistry {
     pub fn retire_stray_dirs(&self, image: &MetadataImage) {
         let _not_applying = self.strays.metadata_lock.lock();
         self.has_missing_dirs.store(false, Ordering::Relaxed);
-        self.damaged.on_startup_finished();
         let twins = std::mem::take(&mut *self.duplicate_dirs.lock());
-        let unopened = std::mem::take(&mut *self.found_dirs.lock());
+        let unopened = self.retire_startup_states();
         let is_unassigned = |left: &mut LeftoverFutureLog| {
             let partition = image
                 .topics()
@@ -194,6 +195,28 @@ impl PartitionRegistry {
         *self.strays.removals.lock() = None;
     }
 
+    /// Settles the replicas that startup found or missed and that no partition has claimed. Returns their directories.
+    fn retire_startup_states(&self) -> Vec<(TopicPartition, crate::FoundPartitionDir)> {
+        let mut names = Vec::new();
+        let mut dirs = Vec::new();
+        for (tp, state) in self.lifecycle.lock().unsettled() {
+            if let ReplicaState::Found(found) = state {
+                dirs.push((tp.clone(), found.clone()));
+            }
+            if matches!(
+                state,
+                ReplicaState::Found(_) | ReplicaState::DirectoryMissing { .. }
+            ) {
+                names.push(tp.clone());
+            }
+        }
+
+        for tp in &names {
+            self.on_replica_event(tp, ReplicaEvent::Retired);
+        }
+        dirs
+    }
+
     /// Retires a directory that has the name of partition `tp` but belongs to an earlier topic.
     pub(crate) fn retire_namesake(&self, tp: &TopicPartition, dir: usize) -> Result<(), LogError> {
         let renamed = self.rename_stray(None, tp, dir, &mut UnsyncedRenames::default())?;
@@ -222,7 +245,7 @@ impl PartitionRegistry {
     ) -> StrayAction {
         let id = self.topic_id_in(dir, path);
         if id.is_some_and(|id| self.strays.is_deleted(id)) {
-            return StrayAction::Delete("its topic was deleted");
+            return StrayAction::Delete(RemovalReason::TopicDeleted);
         }
         if self.strays.is_metadata_familiar.get() != Some(&true) {
             return StrayAction::Keep("the metadata knows none of the topics on this node");
@@ -241,7 +264,7 @@ impl PartitionRegistry {
                 StrayAction::Keep("it is newer than the metadata")
             }
             Ok(last) if last_assigned.is_some() && last <= last_assigned => {
-                StrayAction::Delete("it was reassigned")
+                StrayAction::Delete(RemovalReason::Reassigned)
             }
             Ok(_) | Err(_) => StrayAction::DeleteAfterRetention,
         }
@@ -294,11 +317,12 @@ impl PartitionRegistry {
     fn track_stray(&self, RenamedStray { dir, path, action }: RenamedStray) {
         match action {
             StrayAction::Delete(reason) => {
-                tracing::info!(dir = %path.display(), reason, "deleting a stray replica");
+                tracing::info!(dir = %path.display(), "deleting a stray replica");
                 return self.dirs[dir].deletions.add(DelayedDeletion::for_dir(
                     path,
                     ReleasedFiles::default(),
                     0,
+                    reason,
                 ));
             }
             StrayAction::DeleteAfterRetention => {
@@ -342,6 +366,7 @@ impl PartitionRegistry {
                         path,
                         ReleasedFiles::default(),
                         0,
+                        RemovalReason::StrayExpired,
                     ));
                 }
                 Ok((bytes, _)) => (count, total_bytes) = (count + 1, total_bytes + bytes),

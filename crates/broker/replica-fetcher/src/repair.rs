@@ -4,9 +4,11 @@
 //! Apache Kafka broker, and because such a fetch acknowledges nothing. A leader can therefore repair itself from a
 //! follower, and two replicas that are corrupt in different places can repair each other.
 //!
-//! If an in-sync replica responds but its copy cannot be used, the whole replica is rebuilt instead.
+//! If an in-sync replica responds but its copy cannot be used, the replica is rebuilt from the damaged segment
+//! onward instead. That is also how a missing segment is repaired.
 
 use crate::{PartitionKey, ReplicationContext};
+use metadata::PartitionRegistration;
 use partition::partition::Partition;
 use partition_log::{Corruption, PatchOutcome};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
@@ -38,18 +40,39 @@ pub(super) async fn run(deps: Arc<ReplicationContext>) {
             continue;
         }
         for (key, partition) in corrupt {
+            let image = deps.context.image();
+            let topic = image.topics().by_id(key.0);
+            let Some(registration) = topic.and_then(|topic| topic.partition(key.1)) else {
+                continue;
+            };
+
+            let mut has_source = false;
             for corruption in partition.corruptions() {
-                if !needs_rebuild_after_patching(&deps, key, &partition, &corruption).await {
+                let attempt = try_to_patch(&deps, key, &partition, registration, &corruption).await;
+                has_source |= attempt != RepairAttempt::NoSource;
+                if attempt != RepairAttempt::NeedsRebuild {
                     continue;
                 }
+
                 // Rebuild only after a second mismatch, because a follower does not serve a committed batch until it
                 // has learned the high watermark, and because this replica may be about to delete the segment.
                 mismatched.insert((key, corruption.offset));
                 if mismatched_before.contains(&(key, corruption.offset)) {
-                    partitions.request_rebuild(key.0, &partition);
+                    partitions.request_rebuild(key.0, &partition, registration);
                 }
             }
+
+            if has_source {
+                partition.on_repair_source_found();
+            } else {
+                let timeout_ms = deps
+                    .context
+                    .config
+                    .get_i64("thalweg.unclean.recovery.timeout.ms");
+                partition.on_repair_source_unavailable(deps.context.clock.monotonic(), timeout_ms);
+            }
         }
+
         let is_new = tokio::time::timeout(backoff, partitions.wait_for_corruption())
             .await
             .is_ok();
@@ -65,22 +88,25 @@ pub(super) async fn run(deps: Arc<ReplicationContext>) {
     }
 }
 
-/// Tries to patch a corrupt batch from each other replica. Returns true if that failed although an in-sync replica
-/// responded, and no in-sync replica has the same corruption.
-async fn needs_rebuild_after_patching(
+/// The result of asking all other replicas for a corrupt batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum RepairAttempt {
+    Patched,
+    /// An in-sync replica responded, but its copy does not fit. No in-sync replica has the same damage.
+    NeedsRebuild,
+    /// No in-sync replica responded, or one of them has the same damage.
+    NoSource,
+}
+
+/// Tries to patch a corrupt batch from each other replica.
+async fn try_to_patch(
     deps: &ReplicationContext,
     key: PartitionKey,
     partition: &Arc<Partition>,
+    registration: &PartitionRegistration,
     corruption: &Corruption,
-) -> bool {
+) -> RepairAttempt {
     let image = deps.context.image();
-    let Some(registration) = image
-        .topics()
-        .by_id(key.0)
-        .and_then(|topic| topic.partition(key.1))
-    else {
-        return false;
-    };
     let mut sources = registration.replicas.clone();
     sources.retain(|node| *node != deps.context.node_id && image.is_alive(*node));
     sources.sort_by_key(|node| !registration.isr.contains(node));
@@ -90,12 +116,19 @@ async fn needs_rebuild_after_patching(
             Some(PatchOutcome::Patched(bytes)) => {
                 tracing::info!(partition = %partition.tp, offset = %corruption.offset, bytes, %source, "repaired a corrupt batch from another replica");
                 deps.replica_manager.partitions.on_patched(partition);
-                return false;
+                return RepairAttempt::Patched;
             }
             outcome => outcomes.extend(outcome.filter(|_| registration.isr.contains(&source))),
         }
     }
-    outcomes.contains(&PatchOutcome::Mismatch) && !outcomes.contains(&PatchOutcome::SourceCorrupt)
+
+    if outcomes.contains(&PatchOutcome::Mismatch)
+        && !outcomes.contains(&PatchOutcome::SourceCorrupt)
+    {
+        RepairAttempt::NeedsRebuild
+    } else {
+        RepairAttempt::NoSource
+    }
 }
 
 /// Fetches the corrupt batch from `source` and applies it. Returns `None` if the attempt failed for a reason that may

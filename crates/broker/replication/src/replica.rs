@@ -304,6 +304,12 @@ impl Replica {
         self.leader == self.node
     }
 
+    /// Returns whether the partition has no replica on another node.
+    #[must_use]
+    pub fn is_only_replica(&self) -> bool {
+        self.peers.is_none()
+    }
+
     /// Returns whether `node` is another replica of the partition and so may fetch from this one.
     #[must_use]
     pub fn has_follower(&self, node: NodeId) -> bool {
@@ -479,6 +485,8 @@ impl Replica {
     /// Records an append. Returns true if the high watermark advanced.
     pub fn on_appended(&mut self, log_end: Offset) -> bool {
         self.log_end = log_end;
+        // An empty follower rewinds to the start of the leader's first batch, which may then turn out to be invalid.
+        self.durable_end_offset = self.durable_end_offset.min(log_end);
         self.advance_high_watermark()
     }
 
@@ -731,6 +739,12 @@ impl Replica {
             return None;
         }
         let followers = new_isr.iter().map(follower).collect();
+        assert!(
+            isr.iter()
+                .all(|member| *member == node || others.replicas.contains(member)),
+            "the proposed ISR {isr:?} is not a subset of the replicas {:?}",
+            others.replicas
+        );
         others.pending_isr = Some(isr);
         Some(IsrProposal {
             followers,
@@ -839,6 +853,12 @@ impl Replica {
                 end = end.min(known.map_or(Offset::ZERO, |progress| progress.end));
             }
         }
+        assert!(
+            end <= self.log_end,
+            "high watermark {end} passes the log end offset {}",
+            self.log_end
+        );
+
         let moves = end > self.high_watermark;
         // The high watermark never decreases: visible records stay visible.
         self.high_watermark = self.high_watermark.max(end);

@@ -132,6 +132,8 @@ impl Node {
     /// # Errors
     /// See [`StartError`]. Anything already started is stopped again.
     pub fn start(config: NodeConfig, environment: NodeEnvironment) -> Result<Node, StartError> {
+        node_context::count_panics();
+
         let started = environment.clock.monotonic();
         let progress = Arc::new(RecoveryProgress::new(
             Arc::clone(&environment.clock),

@@ -35,7 +35,7 @@ pub use groups::{
 };
 pub use health::{ClusterHealth, HealthFinding, HealthProblem, HealthSeverity};
 pub use mirrors::{MirrorChange, mirror_to_json};
-pub use reassignment::{PartitionFailure, Reassignment};
+pub use reassignment::{ElectionOutcome, PartitionFailure, Reassignment};
 pub use replicas::ReplicaComparison;
 pub use tokens::DelegationToken;
 pub use topics::{CreatedTopic, NewTopic};

@@ -45,12 +45,12 @@ pub use admin::streams_reset::{INTERNAL_TOPIC_SUFFIXES, STORE_QUERIES_SUFFIX};
 pub use admin::{
     ACL_ROLES, AclRole, Admin, AuthorizedOperations, BrokerStatus, ClusterDescription,
     ClusterHealth, CommittedOffset, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym,
-    ControllerEndpoint, CreatedTopic, DelegationToken, DescribeGroupOptions, FeatureLevel,
-    GroupDescription, GroupLag, GroupMember, HangingTransaction, HealthFinding, HealthProblem,
-    HealthSeverity, ListedGroup, ListedTransaction, LogDirDescription, LogDirReplica, MirrorChange,
-    NewTopic, NextRecord, PartitionFailure, ProducerDescription, QuorumDescription, QuorumReplica,
-    QuotaEntity, Reassignment, ReplicaComparison, ShareOffset, SupportedApi, TopicPartition,
-    TransactionDescription, mirror_to_json,
+    ControllerEndpoint, CreatedTopic, DelegationToken, DescribeGroupOptions, ElectionOutcome,
+    FeatureLevel, GroupDescription, GroupLag, GroupMember, HangingTransaction, HealthFinding,
+    HealthProblem, HealthSeverity, ListedGroup, ListedTransaction, LogDirDescription,
+    LogDirReplica, MirrorChange, NewTopic, NextRecord, PartitionFailure, ProducerDescription,
+    QuorumDescription, QuorumReplica, QuotaEntity, Reassignment, ReplicaComparison, ShareOffset,
+    SupportedApi, TopicPartition, TransactionDescription, mirror_to_json,
 };
 pub use client::{Client, ClientOptions, PoolId};
 pub use consumer::{

@@ -92,3 +92,19 @@ pub const NODE_VERSION_TAG: u32 = 10_071;
 /// request, the value is the length of the period in ms, as an `int64`. The value in the response is a
 /// [`BrokerHistory`](crate::broker_history::BrokerHistory), or is empty if the caller may not describe the cluster.
 pub const BROKER_HISTORY_TAG: u32 = 10_080;
+
+/// The tag of an AssignReplicasToDirs request that holds the log reports whose condition an earlier Thalweg controller
+/// would reject. They have the encoding of [`LOG_REPORTS_TAG`], and take precedence over the reports in that field.
+pub const EXTENDED_LOG_REPORTS_TAG: u32 = 10_090;
+
+/// The tag with which a Thalweg broker states its `log.durability` in a BrokerRegistration request. The value is a
+/// `bool` that is true for `fsync`.
+pub const FSYNC_DURABILITY_TAG: u32 = 10_091;
+
+/// The tag that marks a BrokerRegistration request that the broker repeats until it succeeds, so that the controller
+/// may delay it. The value is empty.
+pub const RETRIED_REGISTRATION_TAG: u32 = 10_092;
+
+/// The election type of an ElectLeaders request that only describes an unclean election, in each partition's error
+/// message. It is not a tagged field, because Kafka would ignore that and run the election. Kafka rejects this type.
+pub const UNCLEAN_DRY_RUN_ELECTION: i8 = 101;

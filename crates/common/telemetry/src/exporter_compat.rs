@@ -94,6 +94,7 @@ exported! {
     "thalweg_sql_skipped_records_total" Counter &["query", "reason"], "Records that a persistent query has skipped on all nodes, and its failed expressions. Served by the SQL service's HTTP port.";
     "process_open_fds" Gauge &[], "Open file descriptors.";
     "thalweg_build_info" Gauge &["version"], "Always 1. The label gives the node's version.";
+    "thalweg_panics_total" Counter &[], "Panics in the node's process. Each one is a bug; the log has its message.";
     "thalweg_log_dir_free_bytes" Gauge &["path"], "Free space on the disk of an online log directory, including the disk reserve.";
     "thalweg_log_dir_capacity_bytes" Gauge &["path"], "Size of the disk of an online log directory.";
     "thalweg_certificate_expiry_timestamp_seconds" Gauge &["listener", "store"], "When the certificates that a TLS listener has loaded expire, in seconds since the Unix epoch: the first certificate to expire in the keystore's chain, and the last in the truststore.";

@@ -156,6 +156,28 @@ pub struct TransactionShardState {
     timed_out: Vec<TimedOutTransaction>,
 }
 
+/// Checks the invariants of this crate for a change that this coordinator has decided. Replayed records are not checked.
+fn assert_valid_change(
+    id: &TransactionalId,
+    previous: &TransactionMetadata,
+    next: &TransactionMetadata,
+) {
+    let (previous_producer_id, previous_epoch) = previous.producer;
+    let (producer_id, epoch) = next.producer;
+    assert!(
+        producer_id != previous_producer_id || epoch >= previous_epoch,
+        "the producer epoch of {id} falls from {previous_epoch:?} to {epoch:?}"
+    );
+
+    let is_writing_markers = matches!(previous.state, State::PrepareCommit | State::PrepareAbort);
+    assert!(
+        !is_writing_markers || next.state.outcome() == previous.state.outcome(),
+        "the transaction of {id} changes from {:?} to {:?} before its markers are written",
+        previous.state,
+        next.state
+    );
+}
+
 impl TransactionShardState {
     /// Creates an empty coordinator state for a cluster at the given `transaction.version`.
     #[must_use]
@@ -196,6 +218,10 @@ impl TransactionShardState {
         entry: TransactionMetadata,
         effects: &mut Effects<TransactionShardState>,
     ) -> ProducerIdAndEpoch {
+        if let Some(previous) = self.entries.get(id) {
+            assert_valid_change(id, previous, &entry);
+        }
+
         let producer = entry.producer;
         // Use record version 1 for a transaction that uses the KIP-890 protocol, even if `transaction.version` has
         // since been downgraded. Record version 0 cannot store the next producer ID, and cannot indicate that the epoch

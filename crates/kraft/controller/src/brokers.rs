@@ -15,15 +15,17 @@
 //! - A broker's epoch is the offset of its registration record. A heartbeat with any other epoch is rejected.
 //! - A new incarnation cannot register while the previous one is unfenced and has a live session.
 //! - A registration record follows all changes that remove the previous incarnation's replicas from the ISRs and, after
-//!   an unclean shutdown, from the eligible leader replicas.
+//!   an unclean shutdown that may have lost committed records, from the eligible leader replicas.
 
+use crate::incarnation::is_thalweg_incarnation;
 use crate::partition_change::PartitionChangeSpec;
 use crate::unclean_recovery::RecoveryState;
 use crate::{Controller, ControllerResult, VersionedRecord};
 use metadata::{
     BrokerRegistration, MetadataImage, MetadataVersion, PartitionCondition, PartitionRegistration,
-    is_online_dir,
+    TopicImage, is_online_dir,
 };
+use protocol::custom_tagged_fields::{FSYNC_DURABILITY_TAG, RETRIED_REGISTRATION_TAG};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use protocol::messages::broker_registration_change_record::BrokerRegistrationChangeRecord;
@@ -36,7 +38,6 @@ use protocol::messages::unregister_broker_record::UnregisterBrokerRecord;
 use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use protocol::messages::unregister_broker_response::UnregisterBrokerResponse;
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use types::{ApiError, BrokerEpoch, ErrorCode, MonotonicTime, NodeId, Offset, Uuid};
 
 /// A broker's session always lasts long enough for the broker to miss this many consecutive heartbeats. Apache Kafka
@@ -133,6 +134,18 @@ impl Controller {
             _ => {}
         }
         self.check_features(request)?;
+
+        let is_retried = request.unknown_tags.get(RETRIED_REGISTRATION_TAG).is_some();
+        if is_retried && self.must_delay_registration(node, now) {
+            let reason = format!(
+                "broker {node} can register once the sessions of the other silent brokers have ended"
+            );
+            return Err(ApiError::new(
+                ErrorCode::DuplicateBrokerRegistration,
+                reason,
+            ));
+        }
+
         let mut records = self.fence_old_incarnation(request);
         if records.len() >= self.settings.partition_changes_per_batch {
             return Ok(ControllerResult {
@@ -162,8 +175,8 @@ impl Controller {
     /// partition changes.
     ///
     /// After an unclean shutdown, the broker may have lost the tail of its logs, so it is also removed from the
-    /// eligible leader replicas (KIP-966). If the broker is the only one in the cluster, no records are returned,
-    /// because no other broker could take over its partitions.
+    /// eligible leader replicas (KIP-966), unless it acknowledged only records that were on disk. If the broker is the
+    /// only one in the cluster, no records are returned, because no other broker could take over its partitions.
     fn fence_old_incarnation(
         &self,
         request: &BrokerRegistrationRequest<'_>,
@@ -189,13 +202,21 @@ impl Controller {
         }
         let changes = topics
             .partitions_on(&nodes)
-            .filter(|(_, _, partition)| {
-                partition.isr.contains(&node) || (is_unclean && partition.elr.contains(&node))
-            })
             .filter_map(|(topic, index, partition)| {
+                let may_have_lost_records =
+                    is_unclean && !self.survives_crash(request, topic, partition);
+                let must_leave_elr = may_have_lost_records && partition.elr.contains(&node);
+                if !partition.isr.contains(&node) && !must_leave_elr {
+                    return None;
+                }
+
                 let spec = PartitionChangeSpec {
                     offline: vec![node],
-                    unclean_shutdown_replicas: if is_unclean { vec![node] } else { Vec::new() },
+                    unclean_shutdown_replicas: if may_have_lost_records {
+                        vec![node]
+                    } else {
+                        Vec::new()
+                    },
                     elect: self.election_type_for(topic),
                     ..PartitionChangeSpec::default()
                 };
@@ -205,6 +226,42 @@ impl Controller {
             });
         records.extend(changes.take(self.settings.partition_changes_per_batch));
         records
+    }
+
+    /// Returns whether the replica of a crashed broker still has all records that it acknowledged, unless it is
+    /// damaged. The broker reports damage before it is unfenced, and unclean recovery compares the logs.
+    fn survives_crash(
+        &self,
+        request: &BrokerRegistrationRequest<'_>,
+        topic: &TopicImage,
+        partition: &PartitionRegistration,
+    ) -> bool {
+        let Some(previous) = self.image.broker(NodeId(request.broker_id)) else {
+            return false;
+        };
+        let Some(default_durability) = request.unknown_tags.get(FSYNC_DURABILITY_TAG) else {
+            return false;
+        };
+        if partition.replicas.len() == 1 || !is_thalweg_incarnation(previous.record.incarnation_id)
+        {
+            return false;
+        }
+
+        let old_dirs = &previous.record.log_dirs;
+        let has_same_disks = !old_dirs.is_empty()
+            && old_dirs.iter().all(|dir| request.log_dirs.contains(dir))
+            && is_online_dir(partition.directory_of(previous.node()), &request.log_dirs);
+
+        let mut configs = self
+            .image
+            .configs(crate::elections::TOPIC_CONFIGS, topic.name());
+        let uses_fsync = match configs.find(|(name, _)| *name == "durability") {
+            _ if metadata::is_internal_topic(topic.name()) => true,
+            Some((_, durability)) => durability.trim() == "fsync",
+            None => default_durability == [1],
+        };
+
+        has_same_disks && uses_fsync
     }
 
     /// Rejects a broker that does not support the cluster's finalized feature levels. The error lists all unsupported
@@ -489,29 +546,7 @@ impl Controller {
         self.brokers_without_dirs.clear();
         self.start_sweep();
         self.recovery = RecoveryState::new(now);
-    }
-
-    /// Returns the records that fence brokers whose session has expired or whose process has exited. `exited` maps each
-    /// exited broker to the broker epoch that it had. `local_node` is the broker in this controller's process, whose
-    /// session never expires.
-    #[must_use]
-    pub fn fence_expired_brokers(
-        &self,
-        now: MonotonicTime,
-        local_node: NodeId,
-        exited: &BTreeMap<NodeId, BrokerEpoch>,
-    ) -> Vec<VersionedRecord> {
-        let is_expired = |node| {
-            node != local_node && self.sessions.get(&node).is_some_and(|until| *until <= now)
-        };
-        let serving = self.image.brokers().filter(|broker| {
-            !broker.is_fenced()
-                && (is_expired(broker.node())
-                    || exited.get(&broker.node()) == Some(&broker.epoch()))
-        });
-        serving
-            .map(|broker| self.fencing_record(broker.node(), broker.epoch(), 1))
-            .collect()
+        self.recovery.is_cold_start = predecessor.is_none();
     }
 
     /// Returns when this controller received the last heartbeat of a broker, or `None` if it has received none since it

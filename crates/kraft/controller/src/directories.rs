@@ -4,7 +4,7 @@ use crate::load_report::LoadReport;
 use crate::log_report::LogReport;
 use crate::partition_change::PartitionChangeSpec;
 use crate::{Controller, ControllerResult, VersionedRecord};
-use protocol::custom_tagged_fields::{LOAD_REPORT_TAG, LOG_REPORTS_TAG};
+use protocol::custom_tagged_fields::{EXTENDED_LOG_REPORTS_TAG, LOAD_REPORT_TAG, LOG_REPORTS_TAG};
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
 use protocol::messages::assign_replicas_to_dirs_response::{
     self as answer, AssignReplicasToDirsResponse,
@@ -60,7 +60,10 @@ impl Controller {
             .get(LOG_REPORTS_TAG)
             .filter(|_| request.directories.is_empty())
         {
-            let reports = LogReport::decode_all(bytes)?;
+            let mut reports = LogReport::decode_all(bytes)?;
+            let extended = request.unknown_tags.get(EXTENDED_LOG_REPORTS_TAG);
+            reports.extend(LogReport::decode_all(extended.unwrap_or_default())?);
+
             let records =
                 self.handle_log_reports((node, BrokerEpoch(request.broker_epoch)), reports);
             return Ok(ControllerResult {

@@ -6,6 +6,7 @@ use crate::partition_change::{
 use crate::sweep::first_partition;
 use crate::{Controller, ControllerResult, ResponseProgress, VersionedRecord};
 use metadata::{ELIGIBLE_REPLICAS, PartitionCondition, PartitionRegistration, TopicImage};
+use protocol::custom_tagged_fields::UNCLEAN_DRY_RUN_ELECTION;
 use protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
 use protocol::messages::elect_leaders_response::{
     ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
@@ -16,12 +17,22 @@ use std::sync::Arc;
 use types::{ApiError, ErrorCode, NodeId};
 
 /// The config resource types, as stored in the cluster metadata.
-const TOPIC_CONFIGS: i8 = 2;
+pub(crate) const TOPIC_CONFIGS: i8 = 2;
 const BROKER_CONFIGS: i8 = 4;
 const PREFERRED_ELECTION: i8 = 0;
 const UNCLEAN_ELECTION: i8 = 1;
 /// Maximum number of leaders that one periodic run of automatic leader elections may elect.
 pub const MAX_ELECTIONS_PER_PASS: usize = 1_000;
+
+/// The election that an ElectLeaders request asks for.
+#[derive(Clone, Copy, Debug)]
+struct RequestedElection {
+    elect: LeaderElectionType,
+    /// Whether to describe the result instead of electing.
+    is_dry_run: bool,
+    /// Whether the request lists its partitions. Only then may a partition restart with an empty log.
+    names_partitions: bool,
+}
 
 impl Controller {
     /// Handles ElectLeaders: elects preferred leaders, or runs unclean elections where no in-sync replica can lead.
@@ -35,7 +46,7 @@ impl Controller {
     ) -> ControllerResult<ResponseProgress<ElectLeadersResponse<'static>>> {
         let elect = match request.election_type {
             PREFERRED_ELECTION => LeaderElectionType::Preferred,
-            UNCLEAN_ELECTION => LeaderElectionType::Unclean,
+            UNCLEAN_ELECTION | UNCLEAN_DRY_RUN_ELECTION => LeaderElectionType::Unclean,
             _ => {
                 let response = unknown_type(request);
                 return ControllerResult::response_only(ResponseProgress {
@@ -44,12 +55,19 @@ impl Controller {
                 });
             }
         };
-        let (mut records, results) = (Vec::new(), &mut response.replica_election_results);
+        let election = RequestedElection {
+            elect,
+            is_dry_run: request.election_type == UNCLEAN_DRY_RUN_ELECTION,
+            names_partitions: request.topic_partitions.is_some(),
+        };
+
+        let mut records = Vec::new();
+        let results = &mut response.replica_election_results;
         let is_complete = match &request.topic_partitions {
             Some(requested) => {
-                self.elect_listed_partitions(requested, elect, results, &mut records)
+                self.elect_listed_partitions(requested, election, results, &mut records)
             }
-            None => self.elect_all_partitions(elect, results, &mut records),
+            None => self.elect_all_partitions(election, results, &mut records),
         };
         ControllerResult {
             records,
@@ -64,7 +82,7 @@ impl Controller {
     fn elect_listed_partitions(
         &self,
         requested: &[TopicPartitions<'_>],
-        elect: LeaderElectionType,
+        election: RequestedElection,
         results: &mut Vec<ReplicaElectionResult<'static>>,
         records: &mut Vec<VersionedRecord>,
     ) -> bool {
@@ -83,10 +101,7 @@ impl Controller {
             );
             let remaining = &one.partitions[of_topic.len()..];
             for index in remaining.iter().copied().take(left) {
-                of_topic.push(partition_result(
-                    index,
-                    self.elect_partition(topic, index, elect, records),
-                ));
+                of_topic.push(self.run_requested_election(topic, index, election, records));
             }
             if remaining.len() > left {
                 return false;
@@ -100,7 +115,7 @@ impl Controller {
     /// Returns whether the batch was the last.
     fn elect_all_partitions(
         &self,
-        elect: LeaderElectionType,
+        election: RequestedElection,
         results: &mut Vec<ReplicaElectionResult<'static>>,
         records: &mut Vec<VersionedRecord>,
     ) -> bool {
@@ -114,20 +129,57 @@ impl Controller {
         let mut needed = self
             .image
             .topics()
-            .partitions_in_from(election_condition(elect), first);
+            .partitions_in_from(election_condition(election.elect), first);
         for (topic, index, _) in needed
             .by_ref()
             .take(self.settings.partition_changes_per_batch)
         {
             let same_topic = results.pop_if(|last| *last.topic == **topic.name());
             let mut of_topic = same_topic.unwrap_or_else(|| topic_result(topic.name()));
-            let outcome = self.elect_partition(Some(topic), index, elect, records);
-            of_topic
-                .partition_result
-                .push(partition_result(index, outcome));
+            let result = self.run_requested_election(Some(topic), index, election, records);
+            of_topic.partition_result.push(result);
             results.push(of_topic);
         }
         needed.next().is_none()
+    }
+
+    /// Runs or describes the election of one partition.
+    fn run_requested_election(
+        &self,
+        topic: Option<&TopicImage>,
+        index: i32,
+        election: RequestedElection,
+        records: &mut Vec<VersionedRecord>,
+    ) -> PartitionResult<'static> {
+        let (topic, partition) = match find_partition_to_elect(topic, index, election.elect) {
+            Ok(found) => found,
+            Err(error) => return partition_result(index, Err(error)),
+        };
+        let key = (topic.id(), index);
+
+        let may_restart_empty =
+            election.elect == LeaderElectionType::Unclean && election.names_partitions;
+        let restart = if may_restart_empty {
+            self.restart_without_log(topic, index, partition)
+        } else {
+            None
+        };
+        let record = match restart.map_or_else(
+            || self.election_record(topic, index, partition, election.elect),
+            Ok,
+        ) {
+            Ok(record) => record,
+            Err(error) => return partition_result(index, Err(error)),
+        };
+
+        let mut result = partition_result(index, Ok(()));
+        if election.is_dry_run {
+            let plan = self.describe_unclean_election(key, partition, NodeId(record.leader));
+            result.error_message = Some(plan.into());
+        } else {
+            records.push(self.partition_record(key, record));
+        }
+        result
     }
 
     pub(crate) fn elect_partition(
@@ -137,20 +189,21 @@ impl Controller {
         elect: LeaderElectionType,
         records: &mut Vec<VersionedRecord>,
     ) -> Result<(), ApiError> {
-        let reject = |code, reason: &'static str| Err(ApiError::new(code, reason));
-        let found = topic.and_then(|topic| Some((topic, topic.partition(index)?)));
-        let Some((topic, partition)) = found else {
-            return reject(
-                ErrorCode::UnknownTopicOrPartition,
-                "This server does not host this topic-partition.",
-            );
-        };
-        if !election_condition(elect).applies_to(partition) {
-            return reject(
-                ErrorCode::ElectionNotNeeded,
-                "Leader election not needed for topic partition.",
-            );
-        }
+        let (topic, partition) = find_partition_to_elect(topic, index, elect)?;
+        let record = self.election_record(topic, index, partition, elect)?;
+
+        records.push(self.partition_record((topic.id(), index), record));
+        Ok(())
+    }
+
+    /// Returns the change that gives a partition a new leader, without its topic ID and index.
+    fn election_record(
+        &self,
+        topic: &TopicImage,
+        index: i32,
+        partition: &PartitionRegistration,
+        elect: LeaderElectionType,
+    ) -> Result<PartitionChangeRecord, ApiError> {
         let last_resort = match elect {
             LeaderElectionType::Unclean => {
                 self.choose_unclean_leader((topic.id(), index), partition)?
@@ -162,27 +215,22 @@ impl Controller {
             last_resort,
             ..PartitionChangeSpec::default()
         };
-        let changed = self.build_partition_change(topic, partition, spec, |node| {
+
+        let change = self.build_partition_change(topic, partition, spec, |node| {
             self.can_lead(partition, node)
         });
-        match changed {
-            Some((_, record)) => {
-                let record = PartitionChangeRecord {
-                    partition_id: index,
-                    topic_id: topic.id(),
-                    ..record
-                };
-                records.push((record.into(), self.metadata_version().partition_version()));
-                Ok(())
+        match change {
+            Some((_, record)) if elect == LeaderElectionType::Preferred || record.leader >= 0 => {
+                Ok(record)
             }
-            None if elect == LeaderElectionType::Preferred => reject(
+            _ if elect == LeaderElectionType::Preferred => Err(ApiError::new(
                 ErrorCode::PreferredLeaderNotAvailable,
                 "The preferred leader was not available.",
-            ),
-            None => reject(
+            )),
+            _ => Err(ApiError::new(
                 ErrorCode::EligibleLeadersNotAvailable,
                 "No eligible leaders are available.",
-            ),
+            )),
         }
     }
 
@@ -224,9 +272,21 @@ impl Controller {
             LastResort::ByMetadata if self.compares_logs(partition) => LastResort::Deferred,
             other => other,
         };
+
+        let mut reporting_replicas = Vec::new();
+        let has_isr_leader = partition
+            .isr
+            .iter()
+            .any(|node| Some(*node) != spec.damaged && can_lead(*node));
+        if !has_isr_leader && partition.replicas.len() > 1 {
+            reporting_replicas.clone_from(&partition.replicas);
+            reporting_replicas.retain(|node| self.sends_reports(*node));
+        }
+
         let spec = PartitionChangeSpec {
             min_isr: self.min_isr(topic),
             last_resort,
+            reporting_replicas,
             ..spec
         };
         compute_partition_change(partition, spec, can_lead)
@@ -271,6 +331,29 @@ impl Controller {
         }
         records
     }
+}
+
+/// Returns a partition that needs an election of the given type.
+fn find_partition_to_elect(
+    topic: Option<&TopicImage>,
+    index: i32,
+    elect: LeaderElectionType,
+) -> Result<(&TopicImage, &PartitionRegistration), ApiError> {
+    let Some((topic, partition)) = topic.and_then(|topic| Some((topic, topic.partition(index)?)))
+    else {
+        return Err(ApiError::new(
+            ErrorCode::UnknownTopicOrPartition,
+            "This server does not host this topic-partition.",
+        ));
+    };
+
+    if !election_condition(elect).applies_to(partition) {
+        return Err(ApiError::new(
+            ErrorCode::ElectionNotNeeded,
+            "Leader election not needed for topic partition.",
+        ));
+    }
+    Ok((topic, partition))
 }
 
 fn topic_result(name: &str) -> ReplicaElectionResult<'static> {

@@ -22,6 +22,7 @@ mod elections;
 mod features;
 mod incarnation;
 mod internal_topics;
+mod joint_failures;
 mod load_report;
 mod log_report;
 mod mirrors;

@@ -4,7 +4,7 @@
 //! send their reports in a tagged field of an otherwise empty AssignReplicasToDirs request, which an Apache Kafka
 //! controller accepts and ignores. See `docs/rfcs/0003-damaged-replicas.md`.
 
-use protocol::custom_tagged_fields::LOG_REPORTS_TAG;
+use protocol::custom_tagged_fields::{EXTENDED_LOG_REPORTS_TAG, LOG_REPORTS_TAG};
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
 use protocol::wire::UnknownTags;
 use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
@@ -28,6 +28,11 @@ pub enum LogCondition {
     Incomplete = 3,
     /// The log is too damaged to open.
     Unreadable = 4,
+    /// No damage is known, but the log was recovered after a crash and has not been in the ISR since. The loss of its
+    /// latest records may have gone unnoticed.
+    Recovered = 5,
+    /// The broker has no log, because the replica's log directory is gone. All its other log directories are online.
+    Absent = 6,
 }
 
 /// A broker's description of its replica of one partition.
@@ -51,6 +56,24 @@ pub struct LogReport {
 }
 
 impl LogReport {
+    /// Creates the report of a replica whose log is not open.
+    #[must_use]
+    pub fn without_log(
+        partition: (Uuid, i32),
+        leader_epoch: LeaderEpoch,
+        condition: LogCondition,
+    ) -> LogReport {
+        LogReport {
+            partition,
+            leader_epoch,
+            condition,
+            log_start: Offset::ZERO,
+            log_end: Offset::ZERO,
+            high_watermark: Offset::ZERO,
+            epochs: Vec::new(),
+        }
+    }
+
     /// Builds the request that delivers `reports`, of which there may be at most [`MAX_REPORTS_PER_REQUEST`].
     #[must_use]
     pub fn build_request(
@@ -58,12 +81,28 @@ impl LogReport {
         epoch: BrokerEpoch,
         reports: &[LogReport],
     ) -> AssignReplicasToDirsRequest {
-        let mut bytes = Vec::new();
-        reports.iter().for_each(|report| report.encode(&mut bytes));
+        let mut basic = Vec::new();
+        let mut extended = Vec::new();
+        for report in reports {
+            match report.condition {
+                LogCondition::Absent => report.encode(report.condition, &mut extended),
+                LogCondition::Recovered => {
+                    // An earlier controller compares all logs after a crash anyway.
+                    report.encode(LogCondition::Intact, &mut basic);
+                    report.encode(report.condition, &mut extended);
+                }
+                _ => report.encode(report.condition, &mut basic),
+            }
+        }
+
+        let mut unknown_tags = UnknownTags::single(LOG_REPORTS_TAG, basic);
+        if !extended.is_empty() {
+            unknown_tags.push(EXTENDED_LOG_REPORTS_TAG, extended);
+        }
         AssignReplicasToDirsRequest {
             broker_id: node.0,
             broker_epoch: epoch.0,
-            unknown_tags: UnknownTags::single(LOG_REPORTS_TAG, bytes),
+            unknown_tags,
             ..AssignReplicasToDirsRequest::default()
         }
     }
@@ -85,11 +124,11 @@ impl LogReport {
         Ok(reports)
     }
 
-    fn encode(&self, out: &mut Vec<u8>) {
+    fn encode(&self, condition: LogCondition, out: &mut Vec<u8>) {
         out.extend(self.partition.0.0.to_be_bytes());
         out.extend(self.partition.1.to_be_bytes());
         out.extend(self.leader_epoch.0.to_be_bytes());
-        out.push(self.condition as u8);
+        out.push(condition as u8);
         for offset in [self.log_start, self.log_end, self.high_watermark] {
             out.extend(offset.0.to_be_bytes());
         }
@@ -104,7 +143,9 @@ impl LogReport {
     }
 
     fn decode(bytes: &mut &[u8]) -> Option<LogReport> {
-        use LogCondition::{Corrupt, Incomplete, Intact, NeedsRebuild, Unreadable};
+        use LogCondition::{
+            Absent, Corrupt, Incomplete, Intact, NeedsRebuild, Recovered, Unreadable,
+        };
         let offset = |bytes: &mut &[u8]| take(bytes).map(i64::from_be_bytes).map(Offset);
         let epoch = |bytes: &mut &[u8]| take(bytes).map(i32::from_be_bytes).map(LeaderEpoch);
         let partition = (
@@ -113,8 +154,16 @@ impl LogReport {
         );
         let leader_epoch = epoch(bytes)?;
         let [code] = take(bytes)?;
-        let condition =
-            *[Intact, Corrupt, NeedsRebuild, Incomplete, Unreadable].get(usize::from(code))?;
+        let condition = *[
+            Intact,
+            Corrupt,
+            NeedsRebuild,
+            Incomplete,
+            Unreadable,
+            Recovered,
+            Absent,
+        ]
+        .get(usize::from(code))?;
         let (log_start, log_end, high_watermark) = (offset(bytes)?, offset(bytes)?, offset(bytes)?);
         let [count] = take(bytes).filter(|[count]| *count <= MAX_REPORTED_EPOCHS)?;
         let epochs = (0..count)

@@ -14,7 +14,7 @@
 //! - Out of the ISR: the leader removes it, it goes offline, it reports damage, or a reassignment removes it.
 //! - Into the eligible leader replicas: it leaves an ISR that is then below the minimum.
 //! - Out of the eligible leader replicas: it rejoins the ISR, the ISR reaches the minimum, its broker had an unclean
-//!   shutdown, it reports damage, or a reassignment removes it.
+//!   shutdown without `fsync` durability, it reports damage, or a reassignment removes it.
 
 use metadata::PartitionRegistration;
 use protocol::messages::partition_change_record::PartitionChangeRecord;
@@ -68,6 +68,9 @@ pub(crate) struct PartitionChangeSpec {
     /// A replica that is known to lack committed records. It leaves the ISR even if it is the last member, and is
     /// neither eligible to lead nor remembered as the last known leader.
     pub(crate) damaged: Option<NodeId>,
+    /// Replicas that send log reports. From the eligible leader replicas, only unclean recovery elects one of them,
+    /// because it may have crashed.
+    pub(crate) reporting_replicas: Vec<NodeId>,
     /// Whether to bump the leader epoch even if the leader does not change.
     pub(crate) starts_new_epoch: bool,
 }
@@ -127,7 +130,21 @@ pub(crate) fn compute_partition_change(
         &spec.unclean_shutdown_replicas,
     );
     next.elr.retain(|node| Some(*node) != spec.damaged);
-    elect(&mut next, spec.elect, spec.last_resort, can_lead);
+
+    let has_isr = !next.isr.is_empty();
+    let may_be_elected = |node: NodeId| {
+        let awaits_recovery = !has_isr
+            && spec.reporting_replicas.contains(&node)
+            && spec.last_resort != LastResort::Elect(node);
+        can_lead(node) && !awaits_recovery
+    };
+    elect(&mut next, spec.elect, spec.last_resort, may_be_elected);
+
+    let has_new_leader = next.leader != NodeId::NONE && next.leader != partition.leader;
+    if has_new_leader {
+        assert_valid_election(partition, &next, spec.isr.as_deref());
+    }
+
     if spec.min_isr.is_some() && next.leader == NodeId::NONE && partition.leader != NodeId::NONE {
         next.last_known_elr = vec![partition.leader];
     }
@@ -146,6 +163,28 @@ pub(crate) fn compute_partition_change(
         next.leader_epoch = LeaderEpoch(next.leader_epoch.0.saturating_add(1));
     }
     Some((next, record))
+}
+
+/// Checks the election of `next.leader`. `requested_isr` is the ISR that the previous leader has asked for, if any.
+fn assert_valid_election(
+    before: &PartitionRegistration,
+    next: &PartitionRegistration,
+    requested_isr: Option<&[NodeId]>,
+) {
+    let leader = next.leader;
+    assert!(
+        next.isr.contains(&leader),
+        "leader {leader} is not in the ISR {:?}",
+        next.isr
+    );
+
+    let was_eligible = requested_isr.unwrap_or(&before.isr).contains(&leader)
+        || before.isr.contains(&leader)
+        || before.elr.contains(&leader);
+    assert!(
+        was_eligible || next.leader_recovery_state == 1,
+        "leader {leader} was neither in sync nor eligible, but its election is not marked as unclean"
+    );
 }
 
 /// The value of `PartitionChangeRecord`'s leader field that means that the leader and the leader epoch are unchanged.

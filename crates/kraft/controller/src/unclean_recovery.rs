@@ -1,11 +1,15 @@
 //! Unclean recovery (KIP-966): elects the replica with the most complete log when the ISR and the eligible leader
 //! replicas (ELR) offer no leader, and removes damaged replicas from both sets.
 //!
+//! It also elects the eligible leader replicas of Thalweg brokers. One that has not crashed leads as soon as it has
+//! reported its log. One that has crashed is a witness, whose log is compared with the others first.
+//!
 //! Brokers report the log of every leaderless partition, and damage whenever they find it. The state in this module is
-//! not stored in the metadata log. After a controller failover, brokers send their reports again, and the only known
-//! witness (see `choice`) is the last known leader. A new controller may therefore wait longer, but it elects no worse.
+//! not stored in the metadata log. After a controller failover, brokers send their reports again, and the known witnesses
+//! (see `choice`) are the ELR and the last known leader. A new controller may wait longer, but it elects no worse.
 
 mod choice;
+mod operator;
 
 use crate::incarnation::is_thalweg_incarnation;
 use crate::log_report::{LogCondition, LogReport};
@@ -19,7 +23,7 @@ use metadata::{
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use protocol::metadata_record::MetadataRecord;
 use std::collections::{BTreeMap, BTreeSet};
-use types::{ApiError, BrokerEpoch, ErrorCode, MonotonicTime, NodeId, TopicPartition, Uuid};
+use types::{BrokerEpoch, MonotonicTime, NodeId, TopicPartition, Uuid};
 
 pub use choice::RecoveryBlocker;
 
@@ -48,7 +52,9 @@ pub(crate) struct RecoveryState {
     partitions: BTreeMap<(Uuid, i32), PartitionRecovery>,
     /// The brokers that have registered and have not been unfenced since.
     starting: BTreeSet<NodeId>,
-    activated_at: MonotonicTime,
+    pub(crate) activated_at: MonotonicTime,
+    /// Whether this node had no contact with an earlier active controller, as after a power cut.
+    pub(crate) is_cold_start: bool,
     /// The time of the latest call to [`Controller::recover_partitions`].
     now: MonotonicTime,
     /// When the leaderless partitions are checked next. `None` if a check is due.
@@ -63,6 +69,7 @@ impl RecoveryState {
             partitions: BTreeMap::new(),
             starting: BTreeSet::new(),
             activated_at: now,
+            is_cold_start: false,
             now,
             next_check: None,
             resume_at: None,
@@ -222,7 +229,10 @@ impl Controller {
     ) -> Option<PartitionChangeRecord> {
         let can_lead = |other: NodeId| other != node && self.can_lead(partition, other);
         let starts_new_epoch = match report.condition {
-            LogCondition::Intact | LogCondition::Corrupt => return None,
+            LogCondition::Intact
+            | LogCondition::Recovered
+            | LogCondition::Corrupt
+            | LogCondition::Absent => return None,
             LogCondition::Incomplete | LogCondition::Unreadable if partition.replicas.len() > 1 => {
                 false
             }
@@ -318,7 +328,7 @@ impl Controller {
         result
     }
 
-    /// Decides whether a leaderless partition gets a leader from outside its ISR and ELR now.
+    /// Decides whether a leaderless partition gets a leader on the basis of log reports now.
     fn advance_recovery(
         &mut self,
         key: (Uuid, i32),
@@ -329,20 +339,37 @@ impl Controller {
             return (LastResort::ByMetadata, None);
         }
         let is_unclean = elect == LeaderElectionType::Unclean;
-        let candidates = if partition.isr.is_empty() {
-            &partition.elr
-        } else {
-            &partition.isr
+        let replicas = self.replica_states(key, partition);
+
+        let is_eligible = |node: &NodeId| {
+            if partition.isr.is_empty() {
+                partition.elr.contains(node)
+            } else {
+                partition.isr.contains(node)
+            }
         };
-        if !candidates.is_empty()
-            && (!is_unclean
-                || candidates
-                    .iter()
-                    .any(|node| self.can_lead(partition, *node)))
-        {
+        let mut eligible = replicas.iter().filter(|replica| is_eligible(&replica.node));
+
+        // Kafka prefers the order of the assignment to the last known leader.
+        let is_intact = |node: &&NodeId| {
+            eligible
+                .clone()
+                .any(|replica| replica.node == **node && replica.is_intact())
+        };
+        if let Some(leader) = partition.replicas.iter().find(is_intact) {
+            return (LastResort::Elect(*leader), None);
+        }
+
+        let has_eligible_log = eligible
+            .clone()
+            .any(|replica| replica.electable_log().is_some());
+        let is_eligible_online = eligible.clone().any(ReplicaState::can_lead);
+        let waits_for_eligible = eligible.next().is_some() && (!is_unclean || is_eligible_online);
+        if waits_for_eligible && !has_eligible_log {
             return (LastResort::Deferred, None);
         }
-        let choice = choose(&self.replica_states(key, partition), is_unclean);
+
+        let choice = choose(&replicas, is_unclean);
         let (now, timeout_ms) = (self.recovery.now, self.settings.unclean_recovery_timeout_ms);
         let recovery = self.recovery.partitions.entry(key).or_default();
         match choice {
@@ -375,40 +402,6 @@ impl Controller {
         }
     }
 
-    /// Returns the outcome of an unclean election that an operator has requested.
-    ///
-    /// # Errors
-    ///
-    /// Fails while the reports of running brokers are outstanding, which normally takes a fraction of a second.
-    pub(crate) fn choose_unclean_leader(
-        &self,
-        key: (Uuid, i32),
-        partition: &PartitionRegistration,
-    ) -> Result<LastResort, ApiError> {
-        if !self.compares_logs(partition) {
-            return Ok(LastResort::ByMetadata);
-        }
-        let mut replicas = self.replica_states(key, partition);
-        // The operator wants a leader now, so do not wait for brokers that are still starting.
-        replicas.retain(|replica| replica.presence != Presence::Starting);
-        let Ok(choice) = choose(&replicas, true) else {
-            return Ok(LastResort::Deferred);
-        };
-        match choice.awaited.first() {
-            None => Ok(LastResort::Elect(choice.leader)),
-            Some(node) => {
-                let reason = format!(
-                    "Broker {node} has not reported its log yet, so the most complete log is unknown. Retry the \
-                     election. Stopping that broker elects one of the others, and destroys the records that only it has."
-                );
-                Err(ApiError::new(
-                    ErrorCode::EligibleLeadersNotAvailable,
-                    reason,
-                ))
-            }
-        }
-    }
-
     /// Returns whether elections from outside the ISR and ELR are based on log reports. Otherwise they follow Kafka's
     /// rules, because there is only one log or all replicas are on Apache Kafka brokers.
     pub(crate) fn compares_logs(&self, partition: &PartitionRegistration) -> bool {
@@ -419,7 +412,7 @@ impl Controller {
                 .any(|node| self.sends_reports(*node))
     }
 
-    fn sends_reports(&self, node: NodeId) -> bool {
+    pub(crate) fn sends_reports(&self, node: NodeId) -> bool {
         self.image
             .broker(node)
             .is_some_and(|broker| is_thalweg_incarnation(broker.record.incarnation_id))
@@ -443,7 +436,8 @@ impl Controller {
             ReplicaState {
                 node: *node,
                 presence: self.presence(partition, *node),
-                is_witness: partition.last_known_elr.contains(node)
+                is_witness: partition.elr.contains(node)
+                    || partition.last_known_elr.contains(node)
                     || is_tracked && !has_lost_records,
                 has_lost_records,
                 report: stored

@@ -130,14 +130,7 @@ impl LogDirHandle {
             let Some(removed) = all_removed.get(name).filter(|removed| removed.contains(tp)) else {
                 continue;
             };
-            let mut checkpoint =
-                OffsetCheckpoint::load(self.dir.disk().as_ref(), &self.dir.path().join(name))?;
-            if name == checkpoint_name::HIGH_WATERMARK {
-                self.high_watermark_delta
-                    .lock()
-                    .iter()
-                    .for_each(|delta| delta.apply_to(&mut checkpoint));
-            }
+            let mut checkpoint = self.load_checkpoint(name)?;
             let len_before = checkpoint.0.len();
             checkpoint.0.retain(|tp, _| !removed.contains(tp));
             if checkpoint.0.len() < len_before {
@@ -149,15 +142,65 @@ impl LogDirHandle {
         Ok(())
     }
 
+    /// Durably lowers the entry of `tp` in the checkpoint file `name` to `offset`, if it is higher.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error, or if the file is malformed.
+    pub fn lower_checkpoint(
+        &self,
+        name: &str,
+        tp: &TopicPartition,
+        offset: Offset,
+    ) -> Result<(), LogError> {
+        let _checkpoints = self.removed_partitions.lock();
+        let mut checkpoint = self.load_checkpoint(name)?;
+
+        let Some(stored) = checkpoint.0.get_mut(tp).filter(|stored| **stored > offset) else {
+            return Ok(());
+        };
+        *stored = offset;
+
+        *self.high_watermark_delta.lock() = None;
+        Ok(self.dir.store_checkpoint(name, &checkpoint)?)
+    }
+
+    /// Reads a checkpoint file. The high watermarks include the changes since the file was written.
+    fn load_checkpoint(&self, name: &str) -> Result<OffsetCheckpoint, LogError> {
+        let mut checkpoint =
+            OffsetCheckpoint::load(self.dir.disk().as_ref(), &self.dir.path().join(name))?;
+
+        if name == checkpoint_name::HIGH_WATERMARK
+            && let Some(delta) = &*self.high_watermark_delta.lock()
+        {
+            delta.apply_to(&mut checkpoint);
+        }
+        Ok(checkpoint)
+    }
+
     /// Invalidates the write-ahead entries of a partition that has left this directory. The partition may return with
     /// the same directory name and topic ID, and crash recovery must not replay the old records into it.
     pub fn invalidate_wal(&self, tp: &TopicPartition, topic_id: Uuid) -> Result<(), DiskError> {
+        self.invalidate_wal_from(tp, topic_id, Offset::ZERO)
+    }
+
+    /// Works like [`LogDirHandle::invalidate_wal`], but only for the segments from base offset `from` onward.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error.
+    pub fn invalidate_wal_from(
+        &self,
+        tp: &TopicPartition,
+        topic_id: Uuid,
+        from: Offset,
+    ) -> Result<(), DiskError> {
         self.wal.record_truncation(
             &WriteAheadKey {
                 dir_name: tp.to_string().into(),
                 topic_id,
             },
-            Offset::ZERO,
+            from,
             0,
         )
     }

@@ -33,11 +33,14 @@ impl SendFile for SegmentFile {
     }
 
     fn read_ahead(&self, position: u64, len: usize) {
-        // Ignore prefetch errors. The connection then reads the range itself and reports the error if it happens again.
-        let _ignored = self
-            .file
-            .file_if_open()
-            .map(|file| file.read_ahead(position, len));
+        let Some(file) = self.file.file_if_open() else {
+            return;
+        };
+
+        // The connection then reads the range itself, and reports the error if it happens again.
+        if file.read_ahead(position, len).is_err() {
+            self.file.record_failed_read(position);
+        }
     }
 
     fn evict_from_cache(&self, position: u64, len: usize) {

@@ -6,8 +6,10 @@
 
 use crate::disk::{Disk, OpenFile};
 use crate::error::DiskError;
+use crate::removal::{RemovalReason, log_removal};
 use std::path::PathBuf;
 use std::sync::Arc;
+use types::Offset;
 
 /// The open files that a log no longer uses because they are about to be deleted.
 #[derive(Debug, Default)]
@@ -40,9 +42,16 @@ impl DelayedDeletion {
     }
 
     /// Creates a delayed deletion for a partition directory and its contents. `files` are the files that its log had
-    /// open.
+    /// open. Logs the removal.
     #[must_use]
-    pub fn for_dir(path: PathBuf, files: ReleasedFiles, delay_ms: i64) -> DelayedDeletion {
+    pub fn for_dir(
+        path: PathBuf,
+        files: ReleasedFiles,
+        delay_ms: i64,
+        reason: RemovalReason,
+    ) -> DelayedDeletion {
+        log_removal(&path, Offset::ZERO, None, reason);
+
         DelayedDeletion {
             paths: vec![path],
             delay_ms,

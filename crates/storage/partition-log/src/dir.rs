@@ -189,8 +189,8 @@ pub struct LogDirState {
     pub log_start_offsets: OffsetCheckpoint,
     /// Cleaner checkpoints by partition: the offset up to which each log is compacted.
     pub cleaner_offsets: OffsetCheckpoint,
-    /// The errors of the malformed recovery point and high watermark checkpoints, which were removed. Without them,
-    /// logs are recovered from their start, and replicas learn the high watermark from each other.
+    /// The errors of the malformed checkpoints that were removed. Without them, logs are recovered and compacted from
+    /// their start, and replicas learn the high watermark from each other.
     pub discarded_checkpoints: Vec<LogError>,
     /// Partition directories with their names.
     pub partitions: Vec<(String, PartitionDir)>,
@@ -238,12 +238,23 @@ impl LogDir {
             loaded => loaded,
         };
         let delta = rebuildable(checkpoint_name::HIGH_WATERMARK_DELTA)?;
+        let recovery_points = rebuildable(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE)?;
+
+        // Without the cleaner offsets, logs are only compacted again. If the recovery points are lost too, recovery
+        // would take the gaps in a formerly compacted log for incomplete writes, and truncate it.
+        let cleaner_offsets = if recovery_points.0.is_empty() {
+            checkpoint(checkpoint_name::CLEANER_CHECKPOINT_FILE)?
+        } else {
+            rebuildable(checkpoint_name::CLEANER_CHECKPOINT_FILE)?
+        };
+
         let mut state = LogDirState {
             clean_shutdown: read_clean_shutdown(disk.as_ref(), path)?,
-            recovery_points: rebuildable(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE)?,
+            recovery_points,
             high_watermarks: rebuildable(checkpoint_name::HIGH_WATERMARK)?,
+            // Discarding the log start offsets would bring deleted records back.
             log_start_offsets: checkpoint(checkpoint_name::LOG_START)?,
-            cleaner_offsets: checkpoint(checkpoint_name::CLEANER_CHECKPOINT_FILE)?,
+            cleaner_offsets,
             discarded_checkpoints,
             partitions: Vec::new(),
             unknown: Vec::new(),
@@ -472,14 +483,21 @@ impl LogDir {
         dir_suffix: &str,
     ) -> Result<PathBuf, DiskError> {
         let from = self.partition_dir(tp).path();
-        let suffix = format!("-{}.{:032x}-{dir_suffix}", tp.partition, unique.0);
-        // Directory names are limited to 255 bytes, so truncate a long topic name as Kafka does.
-        let topic = &tp.topic[..tp.topic.len().min(255 - suffix.len())];
-        let to = self.path.join(format!("{topic}{suffix}"));
+        let to = self.suffixed_path(tp, unique, dir_suffix);
         self.disk
             .rename(&from, &to)
             .map_err(DiskError::context("rename", &from))?;
         Ok(to)
+    }
+
+    /// Returns the path to which [`LogDir::rename_with_suffix`] renames a partition directory.
+    #[must_use]
+    pub fn suffixed_path(&self, tp: &TopicPartition, unique: Uuid, dir_suffix: &str) -> PathBuf {
+        let suffix = format!("-{}.{:032x}-{dir_suffix}", tp.partition, unique.0);
+
+        // Directory names are limited to 255 bytes, so truncate a long topic name as Kafka does.
+        let topic = &tp.topic[..tp.topic.len().min(255 - suffix.len())];
+        self.path.join(format!("{topic}{suffix}"))
     }
 
     /// Syncs the log directory, making the names of its subdirectories durable.

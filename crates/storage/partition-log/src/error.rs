@@ -29,6 +29,29 @@ impl DiskError {
         }
     }
 
+    /// Returns whether a file or directory that should exist does not.
+    #[must_use]
+    pub fn is_not_found(&self) -> bool {
+        self.source.kind() == std::io::ErrorKind::NotFound
+    }
+
+    /// Returns whether the node ran out of disk space, memory or file descriptors. Such an error says nothing about the
+    /// data in the file.
+    #[must_use]
+    pub fn is_resource_shortage(&self) -> bool {
+        use std::io::ErrorKind::{OutOfMemory, QuotaExceeded, StorageFull};
+
+        let lacks_space = matches!(
+            self.source.kind(),
+            OutOfMemory | QuotaExceeded | StorageFull
+        );
+        let lacks_descriptors = matches!(
+            self.source.raw_os_error(),
+            Some(libc::EMFILE | libc::ENFILE)
+        );
+        lacks_space || lacks_descriptors
+    }
+
     /// Works like [`DiskError::context`], but builds the path lazily so that hot paths do not allocate.
     pub(crate) fn lazy_context(
         action: &'static str,
@@ -98,6 +121,17 @@ impl LogError {
             path: path.into(),
             reason: reason.to_string(),
         }
+    }
+
+    /// Returns the base offset of the segment that this error reports as corrupt, if it is such an error.
+    #[must_use]
+    pub fn corrupt_segment(&self) -> Option<Offset> {
+        let LogError::Corrupt { path, .. } = self else {
+            return None;
+        };
+
+        let (base, suffix) = crate::parse_file_name(path.file_name()?.to_str()?)?;
+        (suffix == "log").then_some(base)
     }
 
     /// Converts this error into a [`DiskError`], which takes only the affected log directory offline.
@@ -182,4 +216,12 @@ pub enum ReadError {
     /// The bytes at the offset are not a valid record batch.
     #[error("the log is corrupt: {0}")]
     Corrupt(#[from] record::BatchError),
+    /// The offset is in a segment whose file has vanished.
+    #[error("the segment with offsets {base} to {last} is missing", last = end.0 - 1)]
+    MissingSegment {
+        /// The segment's base offset.
+        base: Offset,
+        /// The base offset of the next segment.
+        end: Offset,
+    },
 }

@@ -31,6 +31,7 @@ mod open_files;
 mod partition_dir;
 mod pending_sync;
 mod producers;
+mod removal;
 mod segment;
 mod topic_id;
 mod write_ahead;
@@ -65,7 +66,9 @@ pub use log::{
     SegmentFiles, SegmentIndexes, SegmentSlice, TimestampLookupResult, has_move_marker,
     remove_move_marker,
 };
-pub use log::{Corruption, PatchOutcome, SegmentScan};
+pub use log::{
+    Corruption, DamagedSuffix, PatchOutcome, PendingReopen, SEGMENT_LIST_FILE, SegmentScan,
+};
 pub use log_config::{DisabledSafetyChecks, LogConfig};
 pub use mem_disk::{DiskFault, FaultyMemDisk};
 pub use open_files::FileLimitedDisk;
@@ -74,6 +77,7 @@ pub use pending_sync::{PendingLogFlush, PendingLogSync, UnsyncedWrite, WriteAhea
 pub use producers::{
     ProducerBatch, ProducerEntry, ProducerStateError, ProducerStates, TxnVerificationGuard,
 };
+pub use removal::RemovalReason;
 pub use topic_id::{PartitionDirOwner, read_dir_owner, topic_id};
 pub use write_ahead::{
     STALE_WAL_FILE, WAL_REGION_BYTES, WRITE_AHEAD_FILE, WalGrowthLimit, WalReplayStats,

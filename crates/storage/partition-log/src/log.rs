@@ -6,6 +6,7 @@
 //! - The log start offset never passes the high watermark supplied by the caller.
 //! - After an I/O error, the log accepts no more appends.
 //! - Corruption below the recovery point is reported, never truncated.
+//! - A segment whose file has vanished is reported as missing. It never moves the log start offset.
 
 mod aborted;
 mod compaction;
@@ -18,7 +19,9 @@ mod open;
 mod producer_recovery;
 mod read;
 mod recover;
+mod repair;
 mod retention;
+mod segment_list;
 mod swap;
 mod tiered;
 mod tombstone_removal;
@@ -44,6 +47,8 @@ pub use compaction::CleanableStats;
 pub use future_replica::{has_move_marker, remove_move_marker};
 pub use read::{SegmentSlice, TimestampLookupResult};
 pub use recover::{RecoveryListener, RecoveryStats};
+pub use repair::{DamagedSuffix, PendingReopen};
+pub use segment_list::SEGMENT_LIST_FILE;
 pub(crate) use swap::SWAP_SUFFIX;
 pub use tiered::{ClosedSegment, SegmentFiles, SegmentIndexes};
 pub use verify::{Corruption, PatchOutcome, SegmentScan};
@@ -199,6 +204,13 @@ impl Log {
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
         self.segments.iter().map(|segment| segment.size).sum()
+    }
+
+    /// Returns the total size in bytes of the segments whose base offset is at least `base`.
+    #[must_use]
+    pub fn size_bytes_from(&self, base: Offset) -> u64 {
+        let later = self.segments.iter().filter(|segment| segment.base >= base);
+        later.map(|segment| segment.size).sum()
     }
 
     /// Returns the number of segments.
@@ -553,7 +565,7 @@ impl Log {
         let segment = Segment::create(disk.as_ref(), &self.partition_dir, base)?;
         self.segments.push(segment);
         self.dir_entries_dirty = true;
-        Ok(())
+        self.extend_segment_list()
     }
 
     /// Schedules a segment's indexes to be synced by the next flush. They must be durable before the recovery point

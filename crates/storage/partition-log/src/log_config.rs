@@ -97,4 +97,6 @@ pub struct DisabledSafetyChecks {
     pub skip_producer_replay: types::NegativeControl,
     /// Make the cleaner treat aborted records as committed.
     pub skip_aborted_record_check: types::NegativeControl,
+    /// Ignore the segment list, so that a removed segment looks like one that retention or compaction deleted.
+    pub skip_segment_list: types::NegativeControl,
 }

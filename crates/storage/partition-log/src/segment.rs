@@ -89,6 +89,8 @@ pub(crate) struct Segment {
     pub(crate) has_aborted: bool,
     /// Whether the `.index` and `.timeindex` files have been created.
     has_index_files: bool,
+    /// Whether this is an empty placeholder for a closed segment whose file has vanished.
+    pub(crate) is_missing: bool,
 }
 
 /// Returns whether `offset` can be stored as a 32-bit offset relative to the segment base offset `base`.
@@ -168,6 +170,15 @@ impl Segment {
             is_unflushed: false,
             has_aborted: false,
             has_index_files: true,
+            is_missing: false,
+        }
+    }
+
+    /// Returns the placeholder for a segment that is on the segment list but has no file.
+    pub(crate) fn missing(base: Offset) -> Segment {
+        Segment {
+            is_missing: true,
+            ..Segment::never_written(base)
         }
     }
 

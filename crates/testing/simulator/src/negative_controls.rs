@@ -194,6 +194,7 @@ impl InjectedBug {
                 skip_aborted_record_check: types::NegativeControl::new(
                     self == InjectedBug::AbortedCompactedAsCommitted,
                 ),
+                ..Default::default()
             },
             replicas: replication::DisabledSafetyChecks {
                 skip_pending_isr_members: types::NegativeControl::new(

@@ -1,6 +1,7 @@
 //! Runs one coordinator shard on its internal topic partition. This module locks the shard, tracks its pending requests
 //! and appends its batches to the log.
 
+use super::load::TemporaryFailure;
 use super::{CoordinatorStateMachine, PostCommitQueue, ReplyReceiver, load};
 use coordinator_core::{
     BatchKind, CurrentTime, Effects, PendingRequestId, Shard, StagedBatch, StateMachine,
@@ -93,9 +94,34 @@ pub(super) struct ShardRuntime<M: CoordinatorStateMachine> {
 
 /// The lock of a shard.
 struct ShardGuard<'a, M: CoordinatorStateMachine> {
-    inner: MutexGuard<'a, ShardRuntimeInner<M>>,
+    inner: ReloadOnPanic<'a, M>,
     /// Must follow `inner`, because fields are dropped in order.
     _after_unlock: AfterUnlock<'a, M>,
+}
+
+/// The lock of a shard's state. If a panic drops it, the state machine may be half changed, so it is discarded and
+/// loaded from the log again.
+struct ReloadOnPanic<'a, M: CoordinatorStateMachine> {
+    inner: MutexGuard<'a, ShardRuntimeInner<M>>,
+    runtime: &'a ShardRuntime<M>,
+}
+
+impl<M: CoordinatorStateMachine> Drop for ReloadOnPanic<'_, M> {
+    fn drop(&mut self) {
+        if !std::thread::panicking() || !matches!(self.inner.state, ShardState::Open(_)) {
+            return;
+        }
+        tracing::error!(partition = %self.runtime.partition.tp, "a panic interrupted the coordinator; reloading its state");
+
+        self.inner.uncommitted_batches.clear();
+        self.runtime.schedule_reload(&mut self.inner);
+
+        let error = ApiError::new(
+            ErrorCode::CoordinatorNotAvailable,
+            "the coordinator is reloading its state",
+        );
+        send_replies::<M>(self.inner.fail_pending(&error));
+    }
 }
 
 /// Applies a shard's pending high watermark when dropped.
@@ -113,13 +139,13 @@ impl<M: CoordinatorStateMachine> Deref for ShardGuard<'_, M> {
     type Target = ShardRuntimeInner<M>;
 
     fn deref(&self) -> &Self::Target {
-        &self.inner
+        &self.inner.inner
     }
 }
 
 impl<M: CoordinatorStateMachine> DerefMut for ShardGuard<'_, M> {
     fn deref_mut(&mut self) -> &mut Self::Target {
-        &mut self.inner
+        &mut self.inner.inner
     }
 }
 
@@ -198,7 +224,10 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
     /// Locks the shard. The high watermark updates that arrive meanwhile are applied when the guard is dropped.
     fn lock(&self) -> ShardGuard<'_, M> {
         ShardGuard {
-            inner: self.inner.lock(),
+            inner: ReloadOnPanic {
+                inner: self.inner.lock(),
+                runtime: self,
+            },
             _after_unlock: AfterUnlock(self),
         }
     }
@@ -212,9 +241,15 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
             if self.pending_high_watermark.load(Ordering::SeqCst) == Offset::NONE.0 {
                 return;
             }
-            let Some(mut inner) = self.inner.try_lock() else {
+            let Some(inner) = self.inner.try_lock() else {
                 return;
             };
+            let mut guard = ReloadOnPanic {
+                inner,
+                runtime: self,
+            };
+            let inner = &mut *guard.inner;
+
             let offset = Offset(
                 self.pending_high_watermark
                     .swap(Offset::NONE.0, Ordering::SeqCst),
@@ -226,11 +261,24 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
                 };
                 shard.on_high_watermark(offset);
                 self.record_commit_latency(&mut inner.uncommitted_batches, offset);
-                let released = self.append_and_collect_replies(&mut inner, now);
-                drop(inner);
+                let released = self.append_and_collect_replies(inner, now);
+                drop(guard);
                 send_replies::<M>(released);
             }
         }
+    }
+
+    /// Discards the state machine, and loads it again after a backoff.
+    fn schedule_reload(&self, inner: &mut ShardRuntimeInner<M>) {
+        inner.reload_backoff_ms =
+            (2 * inner.reload_backoff_ms).clamp(RELOAD_BACKOFF_MS, MAX_RELOAD_BACKOFF_MS);
+        let reload_at = self.clock.monotonic().plus_millis(inner.reload_backoff_ms);
+
+        inner.state = ShardState::Loading(Some(reload_at));
+        self.deadline.store(reload_at.0, Ordering::Release);
+        self.action_queue
+            .waker()
+            .wake_no_later_than(Some(reload_at));
     }
 
     /// Returns true once each time that the shard is due to be loaded. The caller must then have it loaded.
@@ -280,10 +328,10 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
     pub(super) fn load(&self, factory: impl FnOnce(&MetadataImage) -> M, now: CurrentTime) {
         let (image, _) = self.pending_metadata.lock().take();
         let mut shard = Box::new(Shard::new(factory(&image)));
-        let mut corrupt_at = None;
+        let mut failure = None;
         match (
-            load::replay(&self.partition, &mut shard, &mut corrupt_at),
-            corrupt_at,
+            load::replay(&self.partition, &mut shard, &mut failure),
+            failure,
         ) {
             (Ok(log_end), _) => {
                 shard.finish_loading(now, log_end, self.committed_offset());
@@ -301,7 +349,15 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
                 drop(inner);
                 send_replies::<M>(released);
             }
-            (Err(reason), Some(offset)) => self.reload_after_repair(offset, &reason),
+            (Err(reason), Some(TemporaryFailure::CorruptBatch(offset))) => {
+                self.reload_after_repair(offset, &reason)
+            }
+            (Err(_), Some(TemporaryFailure::LogSuspended)) => {
+                let mut inner = self.lock();
+                if matches!(inner.state, ShardState::Loading(_)) {
+                    self.schedule_reload(&mut inner);
+                }
+            }
             (Err(reason), None) => {
                 tracing::error!(partition = %self.partition.tp, %reason, "failed to load coordinator state");
                 self.close(&ApiError::new(ErrorCode::NotCoordinator, reason));

@@ -14,12 +14,20 @@ const READ_BYTES: usize = 1 << 20;
 /// The maximum size of a coordinator record.
 const RECORD_BYTES_MAX: usize = 64 << 20;
 
-/// Replays the entire log and returns the log end offset. If it fails at a corrupt batch, sets `corrupt_at` to the
-/// offset of that batch.
+/// A reason why a replay has failed that the node removes by itself.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum TemporaryFailure {
+    /// The batch at this offset must be repaired.
+    CorruptBatch(Offset),
+    /// The log is being reopened from disk.
+    LogSuspended,
+}
+
+/// Replays the entire log and returns the log end offset. If it fails for a temporary reason, sets `failure`.
 pub(super) fn replay<M: CoordinatorStateMachine>(
     partition: &Partition,
     shard: &mut Shard<M>,
-    corrupt_at: &mut Option<Offset>,
+    failure: &mut Option<TemporaryFailure>,
 ) -> Result<Offset, InternalTopicError> {
     let end = partition.log_end();
     let mut at = partition.log_start_offset();
@@ -28,7 +36,11 @@ pub(super) fn replay<M: CoordinatorStateMachine>(
         let bytes = partition
             .read_internal(at, READ_BYTES)
             .map_err(|api_error| {
-                *corrupt_at = (api_error.code == ErrorCode::CorruptMessage).then_some(at);
+                *failure = match api_error.code {
+                    ErrorCode::CorruptMessage => Some(TemporaryFailure::CorruptBatch(at)),
+                    ErrorCode::NotLeaderOrFollower => Some(TemporaryFailure::LogSuspended),
+                    _ => None,
+                };
                 api_error.to_string()
             })?;
         // The read can be empty before the log end offset if compaction has removed the last records.
@@ -39,7 +51,7 @@ pub(super) fn replay<M: CoordinatorStateMachine>(
         // The last batch of a read may be partial; the next iteration reads it in full.
         for batch in Batches::new(&bytes).map_while(Result::ok) {
             batch.verify_crc().map_err(|error| {
-                *corrupt_at = Some(at);
+                *failure = Some(TemporaryFailure::CorruptBatch(at));
                 format!("at offset {at}: {error}")
             })?;
             if batch.header.last_offset() >= at {
@@ -49,7 +61,7 @@ pub(super) fn replay<M: CoordinatorStateMachine>(
             at = batch.header.next_offset();
         }
         if at == before {
-            *corrupt_at = Some(at);
+            *failure = Some(TemporaryFailure::CorruptBatch(at));
             return Err(format!("no complete batch at offset {at}").into());
         }
     }

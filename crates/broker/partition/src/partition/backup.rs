@@ -8,7 +8,6 @@ use super::follower::{append_batches, complete_batches_len};
 use super::{CommitQueueStatus, LockedPartitionState, Partition, offline_error, wake_all};
 use coordinator_core::{TransactionEnd, TransactionOutcome};
 use log_dirs::DiskWriter;
-use parking_lot::MutexGuard;
 use partition_log::AppendError;
 use protocol::messages::restore_partition_response::RestorePartitionResponse;
 use record::{BATCH_OVERHEAD, BatchHeader, Batches};
@@ -212,10 +211,7 @@ impl Partition {
         })
     }
 
-    fn lock_for_restore(
-        &self,
-        epoch: LeaderEpoch,
-    ) -> Result<MutexGuard<'_, LockedPartitionState>, ApiError> {
+    fn lock_for_restore(&self, epoch: LeaderEpoch) -> Result<super::PartitionGuard<'_>, ApiError> {
         let state = self.lock();
         state.check_exists()?;
         if let Some(error) = state.log.offline_error() {
@@ -236,7 +232,7 @@ impl Partition {
 
     fn append_restored_locked(
         self: &Arc<Self>,
-        state: MutexGuard<'_, LockedPartitionState>,
+        state: super::PartitionGuard<'_>,
         batches: &[u8],
         now: Timestamp,
     ) -> Result<(), ApiError> {
@@ -269,7 +265,7 @@ impl Partition {
     /// Appends batches that have their offsets and leader epochs to a leader's log. The caller claims the disk space.
     pub(super) fn append_with_offsets(
         self: &Arc<Self>,
-        mut state: MutexGuard<'_, LockedPartitionState>,
+        mut state: super::PartitionGuard<'_>,
         batches: &[u8],
         now: Timestamp,
     ) -> Result<(), ApiError> {

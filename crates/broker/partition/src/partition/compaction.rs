@@ -80,7 +80,7 @@ impl Partition {
             state.compaction_time(self.now(), wall)?,
             self.cleanable_end_offset(&state),
         );
-        if state.deleted {
+        if !state.is_open() {
             None
         } else {
             state.log.cleanable_stats(now, bound).ok().flatten()
@@ -92,7 +92,7 @@ impl Partition {
         let mut state = self.lock();
         let Some(now) = state
             .compaction_time(self.now(), wall)
-            .filter(|_| !state.deleted)
+            .filter(|_| state.is_open())
         else {
             return Ok(None);
         };
@@ -106,7 +106,7 @@ impl Partition {
     /// Returns whether the plan's files may have been removed by topic deletion, retention or truncation.
     pub(crate) fn is_plan_stale(&self, plan: &CleaningPlan) -> bool {
         let state = self.lock();
-        state.deleted || state.log.is_plan_stale(plan)
+        !state.is_open() || state.log.is_plan_stale(plan)
     }
 
     /// Swaps in a cleaned segment. Returns `None` if the log has changed since the plan was made, or if a replica
@@ -118,7 +118,7 @@ impl Partition {
     ) -> Result<Option<DelayedDeletion>, DiskError> {
         let mut state = self.lock();
         let removal_bound = state.tombstone_removal_bound();
-        let swapped = if state.deleted {
+        let swapped = if !state.is_open() {
             Ok(None)
         } else {
             state.log.swap_in_cleaned(plan, segment, removal_bound)

@@ -1,12 +1,14 @@
 //! The damage that is known in a partition's log, and the operations that find and repair it.
 
-use super::{LockedPartitionState, Partition};
+use super::suspension::ReopenBackoff;
+use super::{LockedPartitionState, LogStatus, Partition};
+use crate::lifecycle::KnownEnd;
 use controller::{LogCondition, LogReport, MAX_REPORTED_EPOCHS};
 use parking_lot::Mutex;
-use partition_log::{Corruption, DiskError, PatchOutcome, SegmentScan};
+use partition_log::{Corruption, DiskError, LogError, PatchOutcome, SegmentScan};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
-use types::{LeaderEpoch, Offset, Uuid};
+use types::{LeaderEpoch, MonotonicTime, Offset, Uuid};
 
 /// The maximum number of corrupt segments that a partition remembers. A later scrub finds the others again.
 const MAX_CORRUPTIONS: usize = 64;
@@ -53,6 +55,20 @@ pub(super) struct DamageState {
     needs_rebuild: bool,
     /// The reason why the replica is being rebuilt.
     rebuilding: Option<String>,
+    repair_source: RepairSource,
+    pub(super) reopen_backoff: ReopenBackoff,
+}
+
+/// Whether another replica can provide the damaged records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum RepairSource {
+    /// One can, or none has been asked yet.
+    #[default]
+    Expected,
+    /// None has been able to since this time.
+    AwaitedSince(MonotonicTime),
+    /// None has been able to for `thalweg.unclean.recovery.timeout.ms`.
+    Unavailable,
 }
 
 /// How much of a log to verify.
@@ -89,20 +105,43 @@ impl LockedPartitionState {
         self.rare.as_ref()?.damage.as_deref()
     }
 
-    fn damage_mut(&mut self) -> &mut DamageState {
+    pub(super) fn damage_mut(&mut self) -> &mut DamageState {
         self.rare_mut().damage.get_or_insert_default()
     }
 
     /// Returns the corrupt batches that are still part of the log.
     fn corruptions(&mut self) -> &[Corruption] {
+        let is_closed = self.status == LogStatus::Closed;
         let Some(damage) = self.rare.as_mut().and_then(|rare| rare.damage.as_mut()) else {
             return &[];
         };
+
         damage
             .corruptions
-            .retain(|corruption| !self.deleted && self.log.has_corruption(corruption));
+            .retain(|corruption| !is_closed && self.log.has_corruption(corruption));
         damage.needs_rebuild &= !damage.corruptions.is_empty();
+        if damage.corruptions.is_empty() {
+            damage.repair_source = RepairSource::Expected;
+        }
         &damage.corruptions
+    }
+
+    /// Returns whether consumers continue after a missing segment instead of getting an error. They do only on a leader
+    /// that no other replica can help, because they would otherwise skip records that are about to return.
+    pub(super) fn may_skip_missing_segments(&self) -> bool {
+        let config = self.log.config();
+        // The records may be in tiered storage, from where they are read once retention has dropped the segment.
+        if config.tiered || !self.replica.is_leader() {
+            return false;
+        }
+        if self.replica.is_only_replica() {
+            return true;
+        }
+
+        // A replica that looks for a copy of a compacted segment could not tell a skip from compaction.
+        let may_mislead_repairs = config.is_compacted && self.replica.isr_size() > 1;
+        let source = self.damage().map(|damage| damage.repair_source);
+        source == Some(RepairSource::Unavailable) && !may_mislead_repairs
     }
 }
 
@@ -110,6 +149,11 @@ impl Partition {
     /// Returns what is wrong with this replica, if anything is known to be.
     pub fn damage(&self) -> Option<ReplicaDamage> {
         let mut state = self.lock();
+        if state.status == LogStatus::Suspended {
+            let reason = "it is being reopened after a panic or the loss of a file";
+            return Some(ReplicaDamage::Unreadable(reason.to_owned()));
+        }
+
         if let Some(Corruption { offset, reason, .. }) = state.corruptions().first() {
             return Some(ReplicaDamage::Corrupt {
                 offset: *offset,
@@ -152,7 +196,7 @@ impl Partition {
         from: Offset,
     ) -> Result<Option<SegmentScan>, DiskError> {
         let mut state = self.lock();
-        if state.deleted {
+        if !state.is_open() {
             Ok(None)
         } else {
             state.log.start_verification(from)
@@ -166,7 +210,9 @@ impl Partition {
         let Err(at) = known.binary_search_by_key(&corruption.segment, |known| known.segment) else {
             return false;
         };
-        if known.len() >= MAX_CORRUPTIONS || state.deleted || !state.log.has_corruption(corruption)
+        if known.len() >= MAX_CORRUPTIONS
+            || !state.is_open()
+            || !state.log.has_corruption(corruption)
         {
             return false;
         }
@@ -187,7 +233,7 @@ impl Partition {
         fetched: &[u8],
     ) -> Result<PatchOutcome, DiskError> {
         let mut state = self.lock();
-        if state.deleted {
+        if !state.is_open() {
             return Ok(PatchOutcome::Mismatch);
         }
         let outcome = state.log.patch(corruption, fetched);
@@ -221,12 +267,70 @@ impl Partition {
         !std::mem::replace(&mut self.lock().damage_mut().needs_rebuild, true)
     }
 
-    /// Returns whether the replica is waiting to be rebuilt and has not yet fetched in leader epoch `epoch`.
-    pub(crate) fn needs_rebuild_before(&self, epoch: LeaderEpoch) -> bool {
+    /// Returns the first damage of a replica that is waiting to be rebuilt and has not yet fetched in leader epoch
+    /// `epoch`. Returns `None` for any other replica.
+    pub(crate) fn damage_to_rebuild_before(&self, epoch: LeaderEpoch) -> Option<LogError> {
         let mut state = self.lock();
-        !state.corruptions().is_empty()
-            && state.damage().is_some_and(|damage| damage.needs_rebuild)
-            && state.replica.leader_and_epoch().1 < epoch
+        let first = state.corruptions().first()?.clone();
+
+        let is_requested = state.damage().is_some_and(|damage| damage.needs_rebuild);
+        let is_new_epoch = state.replica.leader_and_epoch().1 < epoch;
+        (is_requested && is_new_epoch).then(|| state.log.corruption_to_error(&first))
+    }
+
+    /// Describes the segments whose files were missing when the log was opened.
+    pub(crate) fn missing_segment_damage(&self) -> Vec<Corruption> {
+        self.lock().log.missing_segment_damage()
+    }
+
+    /// Records that another replica can provide the damaged records.
+    pub fn on_repair_source_found(&self) {
+        self.lock().damage_mut().repair_source = RepairSource::Expected;
+    }
+
+    /// Records that no other replica could provide the damaged records at `now`. Once that has lasted for `timeout_ms`,
+    /// a leader serves the records around its missing segments.
+    pub fn on_repair_source_unavailable(&self, now: MonotonicTime, timeout_ms: i64) {
+        let mut state = self.lock();
+        let source = &mut state.damage_mut().repair_source;
+
+        *source = match *source {
+            RepairSource::Expected => RepairSource::AwaitedSince(now),
+            RepairSource::AwaitedSince(since) if now < since.plus_millis(timeout_ms) => *source,
+            RepairSource::AwaitedSince(_) | RepairSource::Unavailable => RepairSource::Unavailable,
+        };
+    }
+
+    /// Returns the total size in bytes of the segments whose base offset is at least `base`.
+    pub(crate) fn size_bytes_from(&self, base: Offset) -> u64 {
+        self.lock().log.size_bytes_from(base)
+    }
+
+    /// Returns where the committed records of this log end.
+    pub(crate) fn known_end(&self) -> KnownEnd {
+        let state = self.lock();
+        let offset = state.replica.high_watermark();
+        let epoch = state.log.epochs().epoch_for_offset(offset.plus(-1));
+
+        KnownEnd::Committed {
+            epoch: epoch.unwrap_or(LeaderEpoch::NONE),
+            offset,
+        }
+    }
+
+    /// Returns whether a disk error has taken the log offline.
+    pub(crate) fn is_log_offline(&self) -> bool {
+        self.lock().log.offline_error().is_some()
+    }
+
+    /// Records that the log was recovered after a crash. It may have lost records without any sign of it.
+    pub(crate) fn mark_unconfirmed(&self) {
+        self.lock().is_unconfirmed = true;
+    }
+
+    /// Records that the replica is in the ISR, so a leader has compared its log.
+    pub(crate) fn mark_confirmed(&self) {
+        self.lock().is_unconfirmed = false;
     }
 
     /// Returns whether records are committed only once they are on disk.
@@ -249,11 +353,14 @@ impl Partition {
     /// Describes the log for the controller.
     pub(crate) fn log_report(&self, topic_id: Uuid) -> LogReport {
         let mut state = self.lock();
-        let condition = if state.corruptions().is_empty() {
-            LogCondition::Intact
-        } else {
+        let condition = if !state.corruptions().is_empty() {
             LogCondition::Corrupt
+        } else if state.is_unconfirmed {
+            LogCondition::Recovered
+        } else {
+            LogCondition::Intact
         };
+
         let (log_end, entries) = (state.log.log_end(), state.log.epochs().entries());
         let written = &entries[..entries.partition_point(|entry| entry.start < log_end)];
         let latest = &written[written.len().saturating_sub(MAX_REPORTED_EPOCHS.into())..];

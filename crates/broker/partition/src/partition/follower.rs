@@ -27,7 +27,7 @@ impl Partition {
     /// Returns this replica's fetch position, if it is a follower.
     pub fn fetch_position(&self) -> Option<FetchPosition> {
         let state = self.lock();
-        if state.replica.is_leader() || state.deleted || state.log.offline_error().is_some() {
+        if state.replica.is_leader() || !state.is_open() || state.log.offline_error().is_some() {
             return None;
         }
         let log_end = state.log.log_end();
@@ -198,7 +198,7 @@ impl Partition {
 
     pub(super) fn finish_truncation(
         &self,
-        mut state: parking_lot::MutexGuard<'_, super::LockedPartitionState>,
+        mut state: super::PartitionGuard<'_>,
         done: Result<(), LogError>,
         update_replica: impl FnOnce(&mut replication::Replica, Offset),
     ) -> Result<(), ApiError> {

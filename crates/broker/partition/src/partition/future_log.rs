@@ -134,7 +134,7 @@ impl Partition {
         exchange: impl FnOnce(&Log) -> Result<PartitionDirPath, DiskError>,
     ) -> Result<(ReleasedFiles, i64), (LogDirMoveError, Box<Log>)> {
         let mut state = self.lock();
-        if state.deleted
+        if !state.is_open()
             || state.log.offline_error().is_some()
             || state.future_log_end.as_deref() != Some(&copy.log_end())
         {

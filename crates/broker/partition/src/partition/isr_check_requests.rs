@@ -22,7 +22,8 @@ impl Partition {
         state: &mut LockedPartitionState,
     ) {
         let has_followers = state.replica.is_leader() && state.replica.isr_size() > 1;
-        if has_followers && !state.deleted && state.replica.high_watermark() < state.log.log_end() {
+        if has_followers && state.is_open() && state.replica.high_watermark() < state.log.log_end()
+        {
             self.request_isr_check(state);
         }
     }

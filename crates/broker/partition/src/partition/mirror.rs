@@ -49,6 +49,11 @@ impl LockedPartitionState {
     /// Makes the log's epoch history match the replica's role. Only a leader that writes its own records starts an
     /// epoch; the others learn the epochs from the batches.
     pub(super) fn update_log_epoch(&mut self) {
+        // Reopening the log calls this again.
+        if self.status == super::LogStatus::Suspended {
+            return;
+        }
+
         if self.replica.is_leader() && !self.is_mirrored {
             self.log.start_epoch(self.replica.leader_and_epoch().1);
         } else {

@@ -7,6 +7,7 @@ use super::{
 use partition_log::{ReadError, SegmentSlice, TxnEntry};
 use remote_storage::RemoteRecords;
 use replication::{FetchPurpose, FollowerIdentity};
+use std::ops::Range;
 use std::sync::Arc;
 use types::{
     ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp,
@@ -106,6 +107,14 @@ impl ReadOutcome {
     }
 }
 
+/// The kind of client that reads a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reader {
+    /// A consumer, or a coordinator that loads its state.
+    Consumer,
+    Follower,
+}
+
 impl LockedPartitionState {
     /// Returns the last stable offset. An open transaction may have started below the log start offset.
     pub(super) fn last_stable_offset(&self) -> Offset {
@@ -198,6 +207,34 @@ impl LockedPartitionState {
         }
         moved
     }
+}
+
+impl super::PartitionGuard<'_> {
+    /// Reads like [`partition_log::Log::read`]. A follower never skips a missing segment, because its own log would
+    /// then look complete.
+    fn read_log(
+        &mut self,
+        reader: Reader,
+        offsets: Range<Offset>,
+        bytes_max: usize,
+        min_one_batch: bool,
+    ) -> Result<SegmentSlice, ApiError> {
+        let mut from = offsets.start;
+        loop {
+            match self.log.read(from, offsets.end, bytes_max, min_one_batch) {
+                Err(ReadError::MissingSegment { end, .. })
+                    if reader == Reader::Consumer && self.may_skip_missing_segments() =>
+                {
+                    from = end;
+                }
+                Err(ReadError::Disk(error)) if error.is_not_found() => {
+                    self.suspend(&error);
+                    self.check_exists()?;
+                }
+                read => return read.map_err(map_read_error),
+            }
+        }
+    }
 
     fn read_into(
         &mut self,
@@ -230,15 +267,18 @@ impl LockedPartitionState {
             outcome.aborted = (request.isolation == Isolation::ReadCommitted).then(Vec::new);
             return Ok(());
         }
-        let slice = self
-            .log
-            .read(
-                request.offset,
-                upper,
-                request.bytes_max,
-                request.min_one_batch,
-            )
-            .map_err(map_read_error)?;
+
+        let reader = match request.follower {
+            Some(_) => Reader::Follower,
+            None => Reader::Consumer,
+        };
+        let slice = self.read_log(
+            reader,
+            request.offset..upper,
+            request.bytes_max,
+            request.min_one_batch,
+        )?;
+
         if request.isolation == Isolation::ReadCommitted {
             let aborted = self
                 .log
@@ -249,7 +289,9 @@ impl LockedPartitionState {
         outcome.slice = (slice.len > 0).then_some(slice);
         Ok(())
     }
+}
 
+impl LockedPartitionState {
     /// Returns the result of a read that finds no records.
     fn empty_outcome(
         &self,
@@ -316,6 +358,12 @@ impl LockedPartitionState {
     }
 }
 
+/// Returns whether an earlier attempt to send these batches failed to read them from the disk.
+fn has_failed_before(slice: &SegmentSlice) -> bool {
+    let end = slice.position + slice.len as u64;
+    slice.file.take_failed_read(slice.position..end)
+}
+
 /// Converts the error of a read at an offset. Corruption is not logged here, because the caller reports it, and the
 /// scrubber then logs it with its location.
 fn map_read_error(error: ReadError) -> ApiError {
@@ -327,7 +375,9 @@ fn map_read_error(error: ReadError) -> ApiError {
             tracing::error!(%error, "failed to read a log");
             offline_error(&error)
         }
-        ReadError::Corrupt(_) => ApiError::new(ErrorCode::CorruptMessage, error.to_string()),
+        ReadError::Corrupt(_) | ReadError::MissingSegment { .. } => {
+            ApiError::new(ErrorCode::CorruptMessage, error.to_string())
+        }
     }
 }
 
@@ -488,7 +538,11 @@ impl Partition {
             state.read_into(request, &mut outcome)
         };
         let is_suspicious = match (&read, request.follower) {
-            (Err(error), _) => error.code == ErrorCode::CorruptMessage,
+            (Err(error), _) => matches!(
+                error.code,
+                ErrorCode::CorruptMessage | ErrorCode::KafkaStorageError
+            ),
+            (Ok(()), _) if outcome.slice.as_ref().is_some_and(has_failed_before) => true,
             (Ok(()), Some(fetch)) => {
                 outcome.slice.is_some() && state.replica.on_records_sent(fetch.identity.node)
             }
@@ -529,10 +583,7 @@ impl Partition {
             return Err(offline_error(error));
         }
         let end = state.log.log_end();
-        let slice = state
-            .log
-            .read(from, end, bytes_max, true)
-            .map_err(map_read_error)?;
+        let slice = state.read_log(Reader::Consumer, from..end, bytes_max, true)?;
         state
             .log
             .read_slice(&slice)

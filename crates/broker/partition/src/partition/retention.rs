@@ -57,7 +57,7 @@ impl Partition {
         let state = self.lock();
         state.requested_log_start > state.log.log_start()
             && state.log.offline_error().is_none()
-            && !state.deleted
+            && state.is_open()
     }
 
     /// Applies the log start offset in `checkpoint`, which is now on disk, and drops the segments below it.
@@ -70,7 +70,7 @@ impl Partition {
         let mut state = self.lock();
         // Ignore this checkpoint if the partition has moved to another log directory, because the new directory's
         // checkpoint applies instead.
-        if state.log.offline_error().is_some() || state.deleted || self.log_dir_index() != dir {
+        if state.log.offline_error().is_some() || !state.is_open() || self.log_dir_index() != dir {
             return None;
         }
         let (high_watermark, before) = (state.replica.high_watermark(), state.log.log_start());
@@ -101,7 +101,7 @@ impl Partition {
     /// start offset.
     pub fn run_maintenance(&self, now: MonotonicTime, wall: Timestamp) -> Option<DelayedDeletion> {
         let mut state = self.lock();
-        if state.log.offline_error().is_some() || state.deleted {
+        if state.log.offline_error().is_some() || !state.is_open() {
             return None;
         }
         state.log.expire_producers(now);
@@ -112,6 +112,12 @@ impl Partition {
         };
         let deletion = match applied {
             Ok(deletion) => deletion?,
+            Err(ReadError::Disk(error))
+                if error.is_not_found() && state.log.offline_error().is_none() =>
+            {
+                state.suspend(&error);
+                return None;
+            }
             Err(error) => {
                 tracing::error!(partition = %self.tp, %error, "failed to apply the retention policy to the log");
                 if let ReadError::Disk(error) = &error {

@@ -54,6 +54,7 @@ pub fn new_leader_partition(
         verification_requests: super::VerificationRequests::default(),
         disk_space: Arc::new(DiskSpaceBudget::new(0)),
         isr_check_requests: parking_lot::Mutex::default(),
+        has_suspended_logs: false.into(),
     });
     let partition = Partition::new(
         TopicPartition::new("t", index),

@@ -61,7 +61,7 @@ impl Partition {
             return Ok(None);
         };
         let mut state = self.lock();
-        if !state.replica.is_leader() || state.deleted || state.log.offline_error().is_some() {
+        if !state.replica.is_leader() || !state.is_open() || state.log.offline_error().is_some() {
             return Ok(None);
         }
         // An upload cannot be undone, so upload only records that can no longer change: they must not be part of an
@@ -98,7 +98,7 @@ impl Partition {
     /// Returns the files of a closed segment, or `None` if it no longer exists.
     pub fn segment_files(&self, first: Offset) -> Result<Option<SegmentFiles>, DiskError> {
         let mut state = self.lock();
-        if state.deleted {
+        if !state.is_open() {
             Ok(None)
         } else {
             state.log.segment_files(first)

@@ -248,7 +248,7 @@ impl Partition {
     ) -> bool {
         let mut state = self.lock();
         if !state.replica.has_unsynced_records()
-            || state.deleted
+            || !state.is_open()
             || state.log.offline_error().is_some()
         {
             return false;

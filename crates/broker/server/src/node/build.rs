@@ -712,6 +712,10 @@ fn build_registration(
             .filter(|handle| !handle.is_offline())
             .filter_map(|handle| handle.dir.meta().directory_id)
             .collect(),
+        unknown_tags: protocol::wire::UnknownTags::single(
+            protocol::custom_tagged_fields::FSYNC_DURABILITY_TAG,
+            vec![u8::from(config.value("log.durability") == Some("fsync"))],
+        ),
         ..BrokerRegistrationRequest::default()
     });
     let controller = config

@@ -143,6 +143,7 @@ impl HousekeepingState {
             .iter()
             .filter(|handle| !handle.is_offline())
             .for_each(|handle| handle.maintenance.track(|| handle.measure_free_space()));
+        self.broker.replica_manager.reopen_suspended_logs(now);
         let creatable = self
             .broker
             .replica_manager

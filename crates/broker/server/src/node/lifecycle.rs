@@ -23,6 +23,7 @@ use apis::Broker;
 use controller_registrar::{ControllerRegistrar, register_controller};
 use metadata::BrokerRegistration;
 use node_context::lifecycle_stage;
+use protocol::custom_tagged_fields::RETRIED_REGISTRATION_TAG;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use protocol::messages::broker_registration_request::BrokerRegistrationRequest;
@@ -281,7 +282,15 @@ impl BrokerLifecycle {
 
     fn register(&mut self, now: MonotonicTime, requests: &mut BackgroundRequests) {
         let (sender, receiver) = oneshot::channel();
-        let (broker, request) = (Arc::clone(&self.broker), self.registration.clone());
+        let broker = Arc::clone(&self.broker);
+
+        let mut request = self.registration.clone();
+        if let Some(request) = &mut request.broker {
+            request
+                .unknown_tags
+                .push(RETRIED_REGISTRATION_TAG, Vec::new());
+        }
+
         requests.add(async move {
             // A node with the controller role also registers its controller endpoints. Both registrations are retried
             // until they succeed.

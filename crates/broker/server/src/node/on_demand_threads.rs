@@ -45,7 +45,16 @@ impl OnDemandThread {
             && let ThreadState::NotStarted { name, body, .. } =
                 std::mem::replace(&mut *state, ThreadState::Finished)
         {
-            match std::thread::Builder::new().name(name.clone()).spawn(body) {
+            let context = std::sync::Arc::clone(&broker.context);
+            let watched_body = move || {
+                let _watch = context.halt.watch_thread();
+                body();
+            };
+
+            match std::thread::Builder::new()
+                .name(name.clone())
+                .spawn(watched_body)
+            {
                 Ok(thread) => *state = ThreadState::Running(thread),
                 Err(error) => broker
                     .context

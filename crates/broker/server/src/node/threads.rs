@@ -347,7 +347,9 @@ impl Node {
             .build();
         let runtime = runtime.map_err(StartError::Threads)?;
         let (end, ended) = oneshot::channel::<()>();
+        let context = Arc::clone(&self.broker.context);
         let body = move || {
+            let _watch = context.halt.watch_thread();
             thread_priority::lower_priority();
             let tasks = tokio::task::LocalSet::new();
             tasks.block_on(&runtime, async move {
@@ -547,7 +549,9 @@ impl Node {
         W: FnMut(&dyn Fn() -> bool) -> Duration + Send + 'static,
     {
         let stop = Arc::clone(&self.stop_signal);
+        let context = Arc::clone(&self.broker.context);
         move || {
+            let _watch = context.halt.watch_thread();
             let (is_stopping, condvar) = &*stop;
             let should_continue = || !*is_stopping.lock();
             while should_continue() {

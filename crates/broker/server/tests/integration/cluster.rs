@@ -25,6 +25,7 @@ pub(crate) mod nodes;
 mod peer_interception;
 mod reassignment;
 mod replaced_broker;
+mod runbooks;
 mod settings;
 mod share_groups;
 mod stale_state;

@@ -77,7 +77,7 @@ pub(crate) enum ClusterCommand {
         connection: ConnectionArgs,
     },
     /// Elect preferred leaders
-    #[command(alias = "elect-leaders", after_help = examples!("thalweg cluster elect", "thalweg cluster elect --topic rides"))]
+    #[command(alias = "elect-leaders", after_help = examples!("thalweg cluster elect", "thalweg cluster elect --topic rides", "thalweg cluster elect --topic rides --unclean --dry-run"))]
     Elect {
         /// Only this topic
         #[arg(long, short)]
@@ -88,6 +88,9 @@ pub(crate) enum ClusterCommand {
         /// Elect an out-of-sync replica if no in-sync one is available; may lose records
         #[arg(long)]
         unclean: bool,
+        /// Show which replicas --unclean would elect and which records would be lost, and change nothing
+        #[arg(long, requires = "unclean")]
+        dry_run: bool,
         #[command(flatten)]
         connection: ConnectionArgs,
     },
@@ -244,8 +247,16 @@ pub(crate) async fn run(command: ClusterCommand) -> Result<(), Failure> {
             topic,
             partition,
             unclean,
+            dry_run,
             ..
-        } => reassignment::elect_leaders(&admin, topic, partition, unclean, format).await,
+        } => {
+            let partitions = reassignment::select_partitions(&admin, topic, partition).await?;
+            if dry_run {
+                reassignment::print_unclean_elections(&admin, partitions.as_deref(), format).await
+            } else {
+                reassignment::elect_leaders(&admin, partitions.as_deref(), unclean, format).await
+            }
+        }
         ClusterCommand::LogDirs {
             broker, replicas, ..
         } => inspect::log_dirs(&admin, &broker, replicas, format).await,

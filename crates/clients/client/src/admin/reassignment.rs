@@ -2,6 +2,7 @@
 
 use super::Admin;
 use crate::error::Error;
+use protocol::custom_tagged_fields::UNCLEAN_DRY_RUN_ELECTION;
 use protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
@@ -9,6 +10,17 @@ use protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartit
 use protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+
+/// The result of a partition's election, or of its dry run.
+#[derive(Debug)]
+pub struct ElectionOutcome {
+    /// The topic.
+    pub topic: String,
+    /// The partition index.
+    pub partition: i32,
+    /// The controller's description of the new leader and of the records that are lost, or why there is no leader.
+    pub outcome: Result<String, Error>,
+}
 
 /// A partition reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,6 +86,41 @@ impl Admin {
         partitions: Option<&[(String, i32)]>,
         unclean: bool,
     ) -> Result<Vec<PartitionFailure>, Error> {
+        let mut failures = Vec::new();
+        for election in self
+            .request_elections(partitions, i8::from(unclean))
+            .await?
+        {
+            if let Err(error) = election.outcome {
+                failures.push(PartitionFailure {
+                    topic: election.topic,
+                    partition: election.partition,
+                    error,
+                });
+            }
+        }
+        Ok(failures)
+    }
+
+    /// Describes the unclean election of each of `partitions` that has no leader, or of all such partitions if `None`.
+    /// Changes nothing.
+    ///
+    /// # Errors
+    /// Fails if the controller rejects the whole request. An Apache Kafka controller always does.
+    pub async fn plan_unclean_elections(
+        &self,
+        partitions: Option<&[(String, i32)]>,
+    ) -> Result<Vec<ElectionOutcome>, Error> {
+        self.request_elections(partitions, UNCLEAN_DRY_RUN_ELECTION)
+            .await
+    }
+
+    /// Sends ElectLeaders, and returns the outcome for each partition that needs an election.
+    async fn request_elections(
+        &self,
+        partitions: Option<&[(String, i32)]>,
+        election_type: i8,
+    ) -> Result<Vec<ElectionOutcome>, Error> {
         let topics = partitions.map(|partitions| {
             let topics = group_by_topic(partitions.iter().cloned()).into_iter();
             let topic = |(topic, partitions)| TopicPartitions {
@@ -84,7 +131,7 @@ impl Admin {
             topics.map(topic).collect::<Vec<_>>()
         });
         let request = ElectLeadersRequest {
-            election_type: i8::from(unclean),
+            election_type,
             topic_partitions: topics,
             timeout_ms: self.timeout_ms(),
             ..ElectLeadersRequest::default()
@@ -95,28 +142,25 @@ impl Admin {
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
             Error::check_error_code(context, response.error_code, None)?;
-            let mut failures = Vec::new();
+
+            let mut outcomes = Vec::new();
             for topic in &response.replica_election_results {
                 for result in &topic.partition_result {
-                    let subject = format!("{context} of {}-{}", topic.topic, result.partition_id);
-                    let Err(error) = Error::check_error_code(
-                        &*subject,
-                        result.error_code,
-                        result.error_message.as_deref(),
-                    ) else {
+                    if result.error_code == types::ErrorCode::ElectionNotNeeded.code() {
                         continue;
-                    };
-                    if error.code() != Some(types::ErrorCode::ElectionNotNeeded) {
-                        let topic = topic.topic.to_string();
-                        failures.push(PartitionFailure {
-                            topic,
-                            partition: result.partition_id,
-                            error,
-                        });
                     }
+
+                    let subject = format!("{context} of {}-{}", topic.topic, result.partition_id);
+                    let message = result.error_message.as_deref();
+                    let checked = Error::check_error_code(&*subject, result.error_code, message);
+                    outcomes.push(ElectionOutcome {
+                        topic: topic.topic.to_string(),
+                        partition: result.partition_id,
+                        outcome: checked.map(|()| message.unwrap_or_default().to_owned()),
+                    });
                 }
             }
-            Ok(failures)
+            Ok(outcomes)
         };
         self.client.with_retries(context, attempt).await
     }

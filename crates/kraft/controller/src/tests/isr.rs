@@ -1,6 +1,7 @@
 //! Tests of ISR changes, elections and reassignments with three brokers.
 
 mod batches;
+mod power_cuts;
 mod unclean_recovery;
 
 use super::*;
@@ -695,6 +696,7 @@ fn new_controller_waits_a_full_session_timeout_before_fencing_brokers() {
     let mut rig = fixture();
     let now = MonotonicTime(0).plus_millis(50_000);
     rig.controller.start_sessions(now, NodeId(1), None);
+    rig.heartbeat_at(50_000, 1);
     assert!(
         rig.controller
             .fence_expired_brokers(now.plus_millis(8_999), NodeId(1), &BTreeMap::new())
@@ -721,6 +723,7 @@ fn broker_on_failed_controller_node_times_out_counting_from_last_contact() {
     let at = |ms| MonotonicTime(0).plus_millis(ms);
     rig.controller
         .start_sessions(at(50_000), NodeId(1), Some((NodeId(2), at(48_000))));
+    rig.heartbeat_at(56_000, 3);
     assert!(
         rig.controller
             .fence_expired_brokers(at(56_999), NodeId(1), &BTreeMap::new())

@@ -34,11 +34,17 @@ pub(super) struct ReplicaState<'r> {
 }
 
 impl<'r> ReplicaState<'r> {
-    fn can_lead(&self) -> bool {
+    pub(super) fn can_lead(&self) -> bool {
         matches!(
             self.presence,
             Presence::Online | Presence::OnlineWithoutReports
         )
+    }
+
+    /// Returns whether the replica can lead, and has reported neither damage nor a crash.
+    pub(super) fn is_intact(&self) -> bool {
+        self.electable_log()
+            .is_some_and(|report| report.condition == LogCondition::Intact)
     }
 
     fn is_unreadable(&self) -> bool {
@@ -47,9 +53,10 @@ impl<'r> ReplicaState<'r> {
     }
 
     /// Returns the replica's log if the replica can be elected on the basis of its report.
-    fn electable_log(&self) -> Option<&'r LogReport> {
-        self.report
-            .filter(|_| self.can_lead() && !self.is_unreadable())
+    pub(super) fn electable_log(&self) -> Option<&'r LogReport> {
+        self.report.filter(|report| {
+            self.can_lead() && !self.is_unreadable() && report.condition != LogCondition::Absent
+        })
     }
 }
 

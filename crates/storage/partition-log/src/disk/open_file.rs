@@ -9,7 +9,8 @@
 
 use super::DiskFile;
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// A shared segment file, which may have been closed.
@@ -18,7 +19,11 @@ pub struct OpenFile {
     state: Mutex<FileState>,
     /// Whether the file was accessed since the last call to [`OpenFile::take_accessed_flag`].
     was_accessed: AtomicBool,
+    /// The position of the latest read that failed outside the partition's lock, or [`NO_FAILED_READ`].
+    failed_read_position: AtomicU64,
 }
+
+const NO_FAILED_READ: u64 = u64::MAX;
 
 #[derive(Debug)]
 struct FileState {
@@ -42,6 +47,7 @@ impl OpenFile {
         Arc::new(OpenFile {
             state: Mutex::new(slot),
             was_accessed: AtomicBool::new(true),
+            failed_read_position: AtomicU64::new(NO_FAILED_READ),
         })
     }
 
@@ -146,6 +152,26 @@ impl SegmentReader {
         self.file_if_open()
             .ok_or_else(removed)?
             .read_at(buf, position)
+            .inspect_err(|_| self.record_failed_read(position))
+    }
+
+    /// Remembers that a read from `position` has failed. A connection that sends the file does not know the partition,
+    /// so the partition finds out when the client fetches the same records again.
+    pub fn record_failed_read(&self, position: u64) {
+        self.file
+            .failed_read_position
+            .store(position, Ordering::Relaxed);
+    }
+
+    /// Returns whether a read that started within `positions` has failed, and forgets that failure.
+    #[must_use]
+    pub fn take_failed_read(&self, positions: Range<u64>) -> bool {
+        let failed = &self.file.failed_read_position;
+        let has_failed = positions.contains(&failed.load(Ordering::Relaxed));
+        if has_failed {
+            failed.store(NO_FAILED_READ, Ordering::Relaxed);
+        }
+        has_failed
     }
 }
 

@@ -13,6 +13,7 @@ use crate::deletion::{DelayedDeletion, ReleasedFiles};
 use crate::error::{DiskError, ReadError};
 use crate::index::SparseIndex;
 use crate::producers::SNAPSHOT;
+use crate::removal::RemovalReason;
 use crate::segment::Segment;
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -64,6 +65,11 @@ impl Log {
         now: Timestamp,
         bound: Offset,
     ) -> Result<usize, ReadError> {
+        // The missing records may be the transaction markers that decide which other records to keep.
+        if self.segments.iter().any(|segment| segment.is_missing) {
+            return Ok(0);
+        }
+
         let (disk, dir) = (Arc::clone(&self.disk), self.partition_dir.clone());
         let (dirty_from, lag_ms) = (
             self.effective_first_dirty_offset(),
@@ -259,6 +265,7 @@ impl Log {
             return self.discard_cleaned(new).map(|()| None);
         }
         self.raise_tombstone_removal_offset(new.removal_end)?;
+        self.begin_removal(from..to, Some(new.base), RemovalReason::Compaction)?;
         self.change_suffixes(
             new.base,
             &SEGMENT_FILE_SUFFIXES,

@@ -22,6 +22,7 @@ pub(super) struct SegmentFileListing {
     pub(super) other_file_sizes: BTreeMap<(Offset, String), u64>,
     pub(super) has_epochs: bool,
     pub(super) has_removal_offset: bool,
+    pub(super) has_segment_list: bool,
 }
 
 impl SegmentFileListing {
@@ -53,6 +54,7 @@ impl SegmentFileListing {
             && self.other_file_sizes.is_empty()
             && !self.has_epochs
             && !self.has_removal_offset
+            && !self.has_segment_list
     }
 
     /// Returns whether the offset index and the time index of the segment at `base` both exist and are empty.
@@ -89,6 +91,7 @@ pub(super) fn clean_up_and_list_files(
         other_file_sizes: BTreeMap::new(),
         has_epochs: false,
         has_removal_offset: false,
+        has_segment_list: false,
     };
     let len = |name: &str| {
         let file = dir.join(name);
@@ -104,6 +107,11 @@ pub(super) fn clean_up_and_list_files(
             .map_err(DiskError::context("list", dir))?;
     }
     for (name, _) in names {
+        if name == super::SEGMENT_LIST_FILE {
+            files.has_segment_list = true;
+            continue;
+        }
+
         // Repeat an interrupted rebuild by removing the offset index, which sorts before the marker.
         if let Some((base, INDEX_REBUILD_MARKER)) = parse_file_name(&name)
             && files

@@ -6,6 +6,7 @@
 
 use super::files::{SegmentFileListing, clean_up_and_list_files};
 use super::recover::{RecoveryListener, RecoveryStats, RecoveryTracker};
+use super::segment_list::SegmentList;
 use super::tombstone_removal::load_removal_offset;
 use super::{Log, LogOptions, corruption_error};
 use crate::disk::{Disk, OpenMode};
@@ -107,7 +108,16 @@ impl Log {
         if files.is_never_written() && checkpointed == [Offset::ZERO; 3] {
             return Ok((Log::never_written(disk, options), RecoveryStats::default()));
         }
-        Log::load(disk, options, &files, watch)
+
+        let list = SegmentList::load(disk.as_ref(), &options.partition_dir.path(), &files)?;
+        let mut segments = files.segments();
+        if !options.config.disabled_checks.skip_segment_list.is_active() {
+            list.add_placeholders(&mut segments);
+        }
+
+        let (log, recovery) = Log::load(disk, options, &files, segments, watch)?;
+        log.reconcile_segment_list(&list)?;
+        Ok((log, recovery))
     }
 
     /// Opens the log whose directory contains `files`.
@@ -115,10 +125,11 @@ impl Log {
         disk: Arc<dyn Disk>,
         options: LogOptions,
         files: &SegmentFileListing,
+        segments: Vec<Segment>,
         watch: &dyn RecoveryListener,
     ) -> Result<(Log, RecoveryStats), LogError> {
         let (epochs, are_epochs_lost) = load_epochs(disk.as_ref(), &options, files)?;
-        let Some(first) = files.logs.keys().next().copied() else {
+        let Some(first) = segments.first().map(|segment| segment.base) else {
             let has_epochs = epochs != LeaderEpochs::default() || are_epochs_lost;
             return Ok((
                 Log::open_empty(disk, options, files, has_epochs)?,
@@ -132,7 +143,7 @@ impl Log {
                 files,
             )?,
             disk,
-            segments: files.segments(),
+            segments,
             log_start: options.log_start.max(first),
             tiered_start: Some(options.log_start)
                 .filter(|start| options.config.tiered && *start < first),
@@ -295,7 +306,7 @@ impl Log {
             // A segment that ends exactly at the recovery point also counts as unflushed. Its records are synced, but
             // its indexes were written later, when the segment rolled, and may not be.
             let unflushed = !clean && next.is_none_or(|next| next >= self.recovery_point);
-            if unflushed {
+            if unflushed || self.segments[at].is_missing {
                 continue;
             }
             // An empty segment other than the active one indicates corruption, unless compaction may have removed all

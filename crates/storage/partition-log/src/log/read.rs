@@ -73,6 +73,11 @@ impl Log {
         loop {
             let next_base = self.segments.get(at + 1).map(|next| next.base);
             let segment = &mut self.segments[at];
+            if let Some(end) = next_base.filter(|_| segment.is_missing) {
+                let base = segment.base;
+                return Err(ReadError::MissingSegment { base, end });
+            }
+
             let found = if from < upper {
                 segment.locate_by_offset(disk.as_ref(), &self.partition_dir, from)?
             } else {

@@ -13,6 +13,7 @@ use crate::commit::sync_file_if_exists;
 use crate::disk::{DiskFile, OpenMode};
 use crate::error::{DiskError, LogError, ReadError};
 use crate::index::{OffsetEntry, SparseIndex, TimeEntry};
+use crate::removal::{RemovalReason, log_removal};
 use crate::segment::Segment;
 use record::BatchHeader;
 use std::path::Path;
@@ -136,6 +137,12 @@ impl Log {
         self.epochs.truncate_from_end(start_offset);
         let mut at = from;
         while at < self.segments.len() {
+            // The segments after a missing one are intact, so the gap is no reason to remove them.
+            if self.segments[at].is_missing {
+                at += 1;
+                continue;
+            }
+
             let end = match std::mem::take(&mut start) {
                 ScanStart::Resumed(scan) => self.scan_segment(at, *scan, false, false, tally)?,
                 ScanStart::InvalidIndexes => self.reindex_atomically(at, false, tally)?,
@@ -154,7 +161,8 @@ impl Log {
                 .get(at)
                 .is_some_and(|next| next.base > end && !self.may_have_gap_before(next.base))
             {
-                self.drop_segments_from(at, &mut tally.recovery.truncated_bytes)?;
+                tally.recovery.truncated_bytes +=
+                    self.drop_segments_from(at, RemovalReason::IncompleteWrite)?;
             }
         }
         Ok(untrusted)
@@ -224,7 +232,10 @@ impl Log {
             ..
         } = self.segments[at];
         let below = self.recovery_point.0.saturating_sub(base.0);
-        if below <= 0 || self.config.disabled_checks.skip_index_rebuild.is_active() {
+        if below <= 0
+            || self.segments[at].is_missing
+            || self.config.disabled_checks.skip_index_rebuild.is_active()
+        {
             return Ok(ScanStart::Beginning);
         }
         let len = |suffix: &str| {
@@ -331,8 +342,8 @@ impl Log {
             Ok(Some(found)) => Ok(found.header.max_timestamp == time.timestamp
                 && found.header.last_offset() == offset
                 && header.max_timestamp <= time.timestamp),
-            Ok(None) | Err(ReadError::Corrupt(_) | ReadError::OutOfRange { .. }) => Ok(false),
             Err(ReadError::Disk(error)) => Err(error.into()),
+            Ok(None) | Err(_) => Ok(false),
         }
     }
 
@@ -588,7 +599,14 @@ impl Log {
         }
         tally.recovery.truncated_bytes += segment.size - position;
         // Durably remove the later segments first. If the truncation came first, a crash in between would leave a gap.
-        self.drop_segments_from(at + 1, &mut tally.recovery.truncated_bytes)?;
+        tally.recovery.truncated_bytes +=
+            self.drop_segments_from(at + 1, RemovalReason::IncompleteWrite)?;
+        log_removal(
+            &self.partition_dir.path(),
+            next_offset,
+            None,
+            RemovalReason::IncompleteWrite,
+        );
         self.truncate_segment(&mut segment, position)?;
         segment.flush_indexes(self.disk.as_ref(), &self.partition_dir, false)?;
         let base = segment.base;

@@ -5,6 +5,7 @@ use super::Log;
 use crate::deletion::{DelayedDeletion, ReleasedFiles};
 use crate::error::{DiskError, ReadError};
 use crate::producers::SNAPSHOT;
+use crate::removal::RemovalReason;
 use crate::segment::Segment;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -105,6 +106,14 @@ impl Log {
             if end > high_watermark || (is_active && segment.size == 0) {
                 break;
             }
+            // The age of a missing segment is unknown, so it expires with the next one. It is no loss if tiered storage
+            // has its records.
+            if segment.is_missing && !is_below_start {
+                if self.config.tiered && end <= self.remote_end_offset && dropped == at {
+                    dropped = at + 1;
+                }
+                continue;
+            }
             // As in Kafka, `retention.bytes` deletes a segment only if the log exceeds the limit by at least the
             // segment's size.
             let too_many = surplus > 0 && surplus >= segment.size;
@@ -132,7 +141,7 @@ impl Log {
         if rolls {
             self.roll()?;
         }
-        Ok(self.delete_oldest_segments(dropped)?)
+        Ok(self.delete_oldest_segments(dropped, RemovalReason::Retention)?)
     }
 
     /// Deletes the segments that are entirely below the log start offset. Unlike Kafka, which waits for the next
@@ -145,7 +154,7 @@ impl Log {
         let deleted = (0..self.segments.len())
             .take_while(|at| self.is_below_log_start(*at))
             .count();
-        self.delete_oldest_segments(deleted)
+        self.delete_oldest_segments(deleted, RemovalReason::BelowLogStart)
     }
 
     /// Returns whether the segment at index `at` lies entirely below the log start offset and is worth removing. The
@@ -164,6 +173,7 @@ impl Log {
     fn delete_oldest_segments(
         &mut self,
         count: usize,
+        reason: RemovalReason,
     ) -> Result<Option<DelayedDeletion>, DiskError> {
         if count == 0 {
             return Ok(None);
@@ -172,6 +182,8 @@ impl Log {
             self.roll()?;
         }
         self.sync_producer_snapshot(self.segments[count].base)?;
+        self.begin_removal(0..count, None, reason)?;
+
         let mut dropped: Vec<Segment> = self.segments.drain(..count).collect();
         let files = ReleasedFiles(dropped.iter_mut().filter_map(Segment::take_file).collect());
         let mut paths = Vec::new();

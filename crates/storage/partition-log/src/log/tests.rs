@@ -19,6 +19,7 @@ mod model;
 mod producers;
 mod recovery;
 mod rolling;
+mod segment_list;
 mod start;
 mod swap;
 mod tiered;

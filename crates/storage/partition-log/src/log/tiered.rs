@@ -123,6 +123,14 @@ impl Log {
                 break;
             }
             let segment = &mut self.segments[at - 1];
+            if segment.is_missing && end <= self.remote_end_offset {
+                continue;
+            }
+            if segment.is_missing {
+                // Uploading later segments would leave a gap in tiered storage that no other replica fills.
+                break;
+            }
+
             let (base_offset, last_offset, bytes) = (segment.base, Offset(end.0 - 1), segment.size);
             closed.push(ClosedSegment {
                 base_offset,

@@ -6,27 +6,42 @@ use super::{Log, corruption_error};
 use crate::epochs::LeaderEpochs;
 use crate::error::{DiskError, LogError, ReadError};
 use crate::producers::{ProducerStates, SNAPSHOT};
+use crate::removal::{RemovalReason, log_removal};
 use crate::segment::Segment;
 use std::path::Path;
 use std::sync::Arc;
 use types::Offset;
 
 impl Log {
-    /// Removes the segments from `at` onward, last first, so that a crash midway leaves no gap in the log.
+    /// Removes the segments from `at` onward, last first, so that a crash midway leaves no gap in the log. Returns their
+    /// size in bytes.
     pub(super) fn drop_segments_from(
         &mut self,
         at: usize,
-        dropped_bytes: &mut u64,
-    ) -> Result<(), LogError> {
-        let dropped = self.segments.split_off(at);
-        if dropped.is_empty() {
-            return Ok(());
+        reason: RemovalReason,
+    ) -> Result<u64, LogError> {
+        if at >= self.segments.len() {
+            return Ok(0);
         }
-        for segment in dropped.into_iter().rev() {
-            *dropped_bytes += segment.size;
+        self.begin_removal(at..self.segments.len(), None, reason)?;
+
+        let mut dropped_bytes = 0;
+        for segment in self.segments.split_off(at).into_iter().rev() {
+            dropped_bytes += segment.size;
             self.remove_segment(segment)?;
         }
         self.sync_dir()?;
+
+        self.replace_missing_active_segment()?;
+        Ok(dropped_bytes)
+    }
+
+    /// Gives the last segment an empty file if it is a placeholder, because it is about to receive appends.
+    fn replace_missing_active_segment(&mut self) -> Result<(), DiskError> {
+        if let Some(last) = self.segments.last_mut().filter(|last| last.is_missing) {
+            *last = Segment::create(self.disk.as_ref(), &self.partition_dir, last.base)?;
+            self.dir_entries_dirty = true;
+        }
         Ok(())
     }
 
@@ -52,6 +67,12 @@ impl Log {
     /// Segments are removed oldest first. If a crash left the log without its last segment, the log would appear to
     /// have lost synced data.
     pub(super) fn reset_to_log_start(&mut self, offset: Offset) -> Result<(), LogError> {
+        self.begin_removal(
+            0..self.segments.len() - 1,
+            None,
+            RemovalReason::BelowLogStart,
+        )?;
+
         let last = self
             .segments
             .pop()
@@ -144,7 +165,7 @@ impl Log {
             .chain([self.log_end])
             .collect();
         for (segment, end) in self.segments.iter_mut().zip(ends) {
-            if end >= self.recovery_point {
+            if end >= self.recovery_point && !segment.is_missing {
                 let path = dir.segment_file_path(segment.base, "log");
                 segment
                     .write_buffered_and_get_file(disk.as_ref(), &dir)?
@@ -237,8 +258,9 @@ impl Log {
         self.max_timestamp_scan = None;
         self.set_unflushed(true);
         self.record_truncation_in_wal(base, position)?;
-        self.drop_segments_from(at + 1, &mut 0)?;
+        self.drop_segments_from(at + 1, RemovalReason::Truncation)?;
         if position < self.segments[at].size {
+            log_removal(&dir.path(), offset, None, RemovalReason::Truncation);
             let mut segment = self
                 .segments
                 .pop()
@@ -287,6 +309,8 @@ impl Log {
             first < self.log_end && self.log_start >= self.log_end,
             "the log must be empty"
         );
+        self.begin_removal(0..self.segments.len(), None, RemovalReason::BelowLogStart)?;
+
         // Create the new segment before removing the old one; a log without segments would appear to have lost synced
         // data.
         let segment = Segment::create(self.disk.as_ref(), &self.partition_dir, first)?;
@@ -311,7 +335,7 @@ impl Log {
         self.max_timestamp_scan = None;
         self.set_unflushed(true);
         self.record_truncation_in_wal(Offset::ZERO, 0)?;
-        self.drop_segments_from(0, &mut 0)?;
+        self.drop_segments_from(0, RemovalReason::LogRestarted)?;
         for snapshot in list_snapshots(self.disk.as_ref(), &self.partition_dir.path())? {
             self.remove_file_if_exists(&self.partition_dir.segment_file_path(snapshot, SNAPSHOT))?;
         }

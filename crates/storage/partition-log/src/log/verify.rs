@@ -37,8 +37,17 @@ pub struct Corruption {
     /// The segment's size if it was closed when the scan started. Compaction changes the size.
     closed_size: Option<u64>,
     truncation_count: u64,
-    /// Whether the batch is an intact abort marker whose entry in the transaction index is missing or wrong.
-    is_in_txn_index: bool,
+    kind: CorruptionKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum CorruptionKind {
+    /// The batch is invalid or cannot be read.
+    Batch,
+    /// The batch is an intact abort marker whose entry in the transaction index is missing or wrong.
+    TxnIndex,
+    /// The segment's file has vanished.
+    MissingSegment,
 }
 
 /// The result of [`Log::patch`].
@@ -228,7 +237,7 @@ impl SegmentScan {
             "the .txnindex file has no valid entry for the aborted transaction at offset {first}"
         );
         Err(Corruption {
-            is_in_txn_index: true,
+            kind: CorruptionKind::TxnIndex,
             ..self.corruption(here, reason)
         })
     }
@@ -258,12 +267,30 @@ impl SegmentScan {
             reason,
             closed_size,
             truncation_count,
-            is_in_txn_index: false,
+            kind: CorruptionKind::Batch,
         }
     }
 }
 
 impl Log {
+    /// Describes each missing segment as a corruption that starts at its first readable offset.
+    #[must_use]
+    pub fn missing_segment_damage(&self) -> Vec<Corruption> {
+        let describe = |offsets: Range<Offset>| Corruption {
+            segment: offsets.start,
+            position: 0,
+            offset: offsets.start.max(self.log_start),
+            reason: format!(
+                "the segment file is missing, and the next one starts at offset {}",
+                offsets.end
+            ),
+            closed_size: Some(0),
+            truncation_count: self.truncation_count,
+            kind: CorruptionKind::MissingSegment,
+        };
+        self.missing_segments().map(describe).collect()
+    }
+
     /// Starts verifying the local segment that contains `from`, at or shortly before that offset. Returns `None` if the
     /// log has no local batches at or after `from`. Batches below the log start offset are verified too, because reads
     /// and recovery pass through them.
@@ -281,10 +308,15 @@ impl Log {
         if from >= self.log_end || self.offline.is_some() {
             return Ok(None);
         }
-        let at = self
+        let mut at = self
             .segments
             .partition_point(|segment| segment.base <= from)
             .saturating_sub(1);
+        // Missing segments are reported when the log is opened. The active segment is never one of them.
+        while self.segments[at].is_missing {
+            at += 1;
+        }
+
         let next_base = self.segments.get(at + 1).map(|next| next.base);
         // The end of the active segment may still be in its write buffer.
         let may_end_early = next_base.is_none_or(|next| self.may_have_gap_before(next));
@@ -345,6 +377,15 @@ impl Log {
             .collect())
     }
 
+    /// Converts `corruption` into the error that opening the log would have if it found the same damage.
+    #[must_use]
+    pub fn corruption_to_error(&self, corruption: &Corruption) -> LogError {
+        let path = self
+            .partition_dir
+            .segment_file_path(corruption.segment, "log");
+        super::corruption_error(path, corruption.position, &corruption.reason)
+    }
+
     /// Returns whether `corruption` still applies. It does not if the log has since been truncated, or if the segment
     /// has been deleted or compacted.
     #[must_use]
@@ -357,6 +398,11 @@ impl Log {
             .segments
             .binary_search_by_key(&corruption.segment, |segment| segment.base)
             .ok()?;
+        if corruption.kind == CorruptionKind::MissingSegment {
+            let is_needed = |offsets: Range<Offset>| offsets.start == corruption.segment;
+            return self.missing_segments().any(is_needed).then_some(at);
+        }
+
         let is_same = corruption
             .closed_size
             .is_none_or(|size| size == self.segments[at].size);
@@ -378,10 +424,14 @@ impl Log {
         fetched: &[u8],
     ) -> Result<PatchOutcome, DiskError> {
         // A transaction index cannot be fetched. It is written again when the replica is rebuilt.
-        let can_patch = self.offline.is_none() && !corruption.is_in_txn_index;
+        let can_patch = self.offline.is_none() && corruption.kind != CorruptionKind::TxnIndex;
         let Some(at) = self.corrupt_segment(corruption).filter(|_| can_patch) else {
             return Ok(PatchOutcome::Mismatch);
         };
+        if self.segments[at].is_missing {
+            return Ok(self.check_source_of_missing_segment(at, fetched));
+        }
+
         let path = self
             .partition_dir
             .segment_file_path(corruption.segment, "log");
@@ -427,6 +477,20 @@ impl Log {
             synced.inspect_err(|error| self.mark_offline(error.clone()))?;
         }
         Ok(outcome)
+    }
+
+    /// Returns whether the replica that sent `fetched` can replace the missing segment `at`. A segment cannot be
+    /// patched, so the best outcome is a mismatch, after which the replica fetches the end of its log again.
+    fn check_source_of_missing_segment(&self, at: usize, fetched: &[u8]) -> PatchOutcome {
+        let end = self.segments[at + 1].base;
+        let first = Batches::new(fetched).next().and_then(Result::ok);
+        let has_skipped_segment = first.is_some_and(|batch| batch.header.base_offset >= end);
+
+        if has_skipped_segment && !self.may_have_gap_before(end) {
+            PatchOutcome::SourceCorrupt
+        } else {
+            PatchOutcome::Mismatch
+        }
     }
 
     /// Returns whether `batch` is the batch that was written at `position` of segment `at`, where `local` is now stored

@@ -48,8 +48,8 @@ impl Log {
                     AppendError::Offline(error)
                 }
                 ReadError::Corrupt(error) => AppendError::CorruptLog(error),
-                ReadError::OutOfRange { .. } => {
-                    unreachable!("lookups by position cannot be out of range")
+                ReadError::OutOfRange { .. } | ReadError::MissingSegment { .. } => {
+                    unreachable!("only reads by offset have these errors")
                 }
             })?;
         self.producers

@@ -327,7 +327,7 @@ fn removed_segment_file_is_closed_even_if_recently_used() {
             .unwrap();
         names
             .iter()
-            .filter(|(name, _)| name.ends_with(".deleted"))
+            .filter(|(name, _)| name.ends_with(".deleted") && name != crate::SEGMENT_LIST_FILE)
             .count()
     };
     assert_eq!(
@@ -375,7 +375,12 @@ fn deleted_log_releases_its_files() {
     many.disk
         .rename(&log_options(0).partition_dir.path(), &renamed)
         .unwrap();
-    let deletion = DelayedDeletion::for_dir(renamed.clone(), released, 0);
+    let deletion = DelayedDeletion::for_dir(
+        renamed.clone(),
+        released,
+        0,
+        crate::RemovalReason::TopicDeleted,
+    );
     assert!(deletion.is_read() && log.read_slice(&slice).is_ok());
     deletion.remove(many.disk.as_ref()).unwrap();
     assert!(many.disk.list_names(&renamed).is_err());

@@ -184,6 +184,45 @@ fn requests_fail_with_load_in_progress_until_shard_is_loaded() {
 }
 
 #[test]
+fn panic_in_a_request_fails_the_waiting_requests_and_reloads_the_shard() {
+    let rig = ShardFixture::new();
+    rig.load();
+    let mut waiting = rig.commit_offset().unwrap();
+
+    let buggy_request = || {
+        rig.host
+            .run_operation(NOW, |_, _, _| panic!("simulated bug"))
+    };
+    std::panic::catch_unwind(std::panic::AssertUnwindSafe(buggy_request)).unwrap_err();
+
+    let reply = waiting.try_recv().unwrap();
+    assert!(reply.is_err_and(|error| error.code == ErrorCode::CoordinatorNotAvailable));
+    assert_eq!(
+        rig.commit_error_code(),
+        ErrorCode::CoordinatorLoadInProgress
+    );
+    assert!(rig.host.next_deadline().is_some() && !rig.host.take_due_load());
+
+    rig.load();
+    assert_eq!(rig.commit_error_code(), ErrorCode::None);
+}
+
+#[test]
+fn shard_whose_log_is_suspended_loads_again_later() {
+    let rig = ShardFixture::new();
+    rig.load();
+    drop(rig.commit_offset().unwrap());
+    std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+        rig.partition.inject_panic()
+    }))
+    .unwrap_err();
+
+    let again = rig.reload_shard();
+    assert_eq!(again.collect_metrics(|_| ()), ("loading", 0));
+    assert!(again.next_deadline().is_some());
+}
+
+#[test]
 fn unreadable_log_closes_shard_without_reload() {
     let rig = ShardFixture::new();
     let mut builder = BatchBuilder::new(BatchOptions::default());

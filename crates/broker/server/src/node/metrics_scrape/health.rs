@@ -9,6 +9,7 @@ pub(super) fn write_health_metrics(broker: &Broker, out: &mut PrometheusWriter) 
         "thalweg_build_info",
         [([&env!("CARGO_PKG_VERSION") as _], 1)],
     );
+    out.write("thalweg_panics_total", [([], node_context::panic_count())]);
 
     let online = broker
         .replica_manager

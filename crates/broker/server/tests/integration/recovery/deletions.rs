@@ -77,6 +77,7 @@ impl FileTrackingDisk {
             .into_iter()
             .chain(names(&Path::new("/d1").join(partition)));
         all.filter(|(name, _)| name.ends_with("-delete") || name.ends_with(".deleted"))
+            .filter(|(name, _)| name != partition_log::SEGMENT_LIST_FILE)
             .count()
     }
 }

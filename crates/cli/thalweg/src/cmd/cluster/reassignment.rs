@@ -298,29 +298,67 @@ pub(super) async fn list_or_cancel(
     )
 }
 
-/// Elects leaders for one partition, one topic or all partitions.
-pub(super) async fn elect_leaders(
+/// Returns the partitions that `--topic` and `--partition` select, or `None` for all partitions.
+pub(super) async fn select_partitions(
     admin: &Admin,
     topic: Option<String>,
     partition: Option<i32>,
+) -> Result<Option<Vec<(String, i32)>>, Failure> {
+    let Some(topic) = topic else {
+        return Ok(None);
+    };
+    if let Some(partition) = partition {
+        return Ok(Some(vec![(topic, partition)]));
+    }
+
+    let described = names::find_topic(admin, &topic).await?;
+    let partitions = described.partitions.iter();
+    Ok(Some(
+        partitions
+            .map(|one| (topic.clone(), one.partition))
+            .collect(),
+    ))
+}
+
+/// Runs `cluster elect --unclean --dry-run`.
+pub(super) async fn print_unclean_elections(
+    admin: &Admin,
+    partitions: Option<&[(String, i32)]>,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    let mut lines = Vec::new();
+    let mut rows = Vec::new();
+    for election in admin.plan_unclean_elections(partitions).await? {
+        let can_elect = election.outcome.is_ok();
+        let outcome = election.outcome.unwrap_or_else(|error| error.to_string());
+
+        lines.push(format!(
+            "{}-{}: {outcome}",
+            election.topic, election.partition
+        ));
+        rows.push(json!({
+            "topic": election.topic,
+            "partition": election.partition,
+            "can_elect": can_elect,
+            "outcome": outcome,
+        }));
+    }
+
+    if lines.is_empty() {
+        lines.push("every selected partition has a leader".to_owned());
+    }
+    lines.push("this was a dry run; nothing has changed".to_owned());
+    output::print_result(format, json!({"elections": rows}), lines.join("\n"))
+}
+
+/// Runs `cluster elect`.
+pub(super) async fn elect_leaders(
+    admin: &Admin,
+    partitions: Option<&[(String, i32)]>,
     unclean: bool,
     format: OutputFormat,
 ) -> Result<(), Failure> {
-    let named = match (topic, partition) {
-        (None, _) => None,
-        (Some(topic), Some(partition)) => Some(vec![(topic, partition)]),
-        (Some(topic), None) => {
-            let described = names::find_topic(admin, &topic).await?;
-            Some(
-                described
-                    .partitions
-                    .iter()
-                    .map(|partition| (topic.clone(), partition.partition))
-                    .collect(),
-            )
-        }
-    };
-    report_errors(admin.elect_leaders(named.as_deref(), unclean).await?)?;
+    report_errors(admin.elect_leaders(partitions, unclean).await?)?;
     output::print_result(
         format,
         json!({"elected": true}),

@@ -93,14 +93,18 @@ impl ClusterFacts {
             .replicas
             .iter()
             .any(|broker| self.offline_cause(topic, partition, *broker).is_none());
-        if has_online {
-            fix += if causes.is_empty() {
-                ""
-            } else {
-                "; if that is impossible, "
-            };
-            fix += "`thalweg cluster elect --topic TOPIC --unclean` elects an out-of-sync replica, which may lose records";
+        let may_have_new_disk = partition
+            .offline
+            .iter()
+            .any(|broker| self.serving.contains(broker));
+        if has_online || may_have_new_disk {
+            if !causes.is_empty() {
+                fix += "; if that is impossible, ";
+            }
+            fix += "`thalweg cluster elect --topic TOPIC --unclean --dry-run` shows which replica can lead instead, and \
+                    which records would be lost";
         }
+
         HealthProblem {
             detail: causes
                 .iter()

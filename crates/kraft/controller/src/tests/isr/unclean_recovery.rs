@@ -5,18 +5,18 @@ use crate::LogCondition::{self, Corrupt, Incomplete, Intact, NeedsRebuild, Unrea
 use crate::{LogReport, RecoveryBlocker, RecoveryEvent, new_incarnation_id};
 use types::BrokerEpoch;
 
-const TIMEOUT_MS: i64 = 15_000;
+pub(super) const TIMEOUT_MS: i64 = 15_000;
 
 /// A log's condition, its leader epochs with their start offsets, and its end offset.
-type TestLog = (LogCondition, &'static [(i32, i64)], i64);
+pub(super) type TestLog = (LogCondition, &'static [(i32, i64)], i64);
 
-const fn intact(end: i64) -> TestLog {
+pub(super) const fn intact(end: i64) -> TestLog {
     (Intact, &[(0, 0)], end)
 }
 
 impl ControllerFixture {
     /// Registers a new incarnation of a Thalweg broker after an unclean shutdown, or a clean one if `is_clean` is set.
-    fn register_thalweg(&mut self, node: i32, is_clean: bool) {
+    pub(super) fn register_thalweg(&mut self, node: i32, is_clean: bool) {
         let epoch = self
             .controller
             .image()
@@ -61,13 +61,13 @@ impl ControllerFixture {
     }
 
     /// Reports a broker's log and unfences the broker.
-    fn serve(&mut self, node: i32, log: TestLog) {
+    pub(super) fn serve(&mut self, node: i32, log: TestLog) {
         self.report_with(node, log, |_| {});
         self.unfence_broker(node);
     }
 
     /// Runs the periodic recovery task. Returns the leader afterward and the blocker that the task reported, if any.
-    fn recover(&mut self, now_ms: i64) -> (i32, Option<RecoveryBlocker>) {
+    pub(super) fn recover(&mut self, now_ms: i64) -> (i32, Option<RecoveryBlocker>) {
         let result = self
             .controller
             .recover_partitions(MonotonicTime(0).plus_millis(now_ms));
@@ -83,7 +83,7 @@ impl ControllerFixture {
 }
 
 /// Returns a partition whose brokers have stopped in the order 3, 2, 1. Brokers 1 and 2 have all committed records.
-fn stopped() -> ControllerFixture {
+pub(super) fn stopped() -> ControllerFixture {
     let mut rig = elr_fixture();
     [3, 2, 1]
         .into_iter()
@@ -192,8 +192,8 @@ fn replica_that_lost_records_after_clean_shutdown_is_not_elected() {
         (NodeId::NONE, vec![2], vec![])
     );
     rig.register_thalweg(2, true);
-    rig.unfence_broker(2);
-    assert_eq!(partition(&rig).leader, NodeId(2));
+    rig.serve(2, intact(40));
+    assert_eq!(rig.recover(0).0, 2);
 }
 
 #[test]

@@ -5,7 +5,7 @@
 //! segments.
 
 use super::{PARTITION_DIR, append_batch, log_options};
-use crate::{Disk, FaultyMemDisk, Log, LogOptions, OpenMode, ReadError};
+use crate::{Disk, FaultyMemDisk, Log, LogOptions, OpenMode};
 use record::Batches;
 use std::path::Path;
 use std::sync::Arc;
@@ -84,12 +84,7 @@ fn open_with_changed_file(
 fn read_from(log: &mut Log, from: Offset) -> Option<Vec<i64>> {
     let (mut at, mut values) = (from, Vec::new());
     while at < log.log_end() {
-        let slice = match log.read(at, log.log_end(), 1 << 20, true) {
-            Ok(slice) => slice,
-            Err(ReadError::OutOfRange { .. } | ReadError::Corrupt { .. } | ReadError::Disk(_)) => {
-                return None;
-            }
-        };
+        let slice = log.read(at, log.log_end(), 1 << 20, true).ok()?;
         let bytes = log.read_slice(&slice).ok()?;
         let before = at;
         for batch in Batches::new(&bytes) {

@@ -57,6 +57,9 @@ fn create_multi_segment_log(disk: &FaultyMemDisk) -> (Vec<i64>, Offset) {
     sync_log(disk, &mut log);
     let end = log.log_end();
     drop(log);
+    // Kafka removes the segment list when it opens the log.
+    disk.remove_file(&Path::new(PARTITION_DIR).join(crate::SEGMENT_LIST_FILE))
+        .unwrap();
     let names = disk.list_entries(Path::new(PARTITION_DIR)).unwrap();
     let base = |name: &str| {
         name.strip_suffix(".log")
@@ -153,7 +156,7 @@ fn assert_log_intact(disk: &FaultyMemDisk, end: Offset, segments: usize, clean: 
     let is_left = |name: &String| {
         [".swap", ".cleaned", ".deleted"]
             .iter()
-            .any(|mark| name.ends_with(mark))
+            .any(|mark| name.ends_with(mark) && name != crate::SEGMENT_LIST_FILE)
     };
     assert!(!names.iter().any(is_left), "{when}: {names:?}");
 }

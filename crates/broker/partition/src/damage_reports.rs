@@ -1,0 +1,218 @@
+//! Reports this node's damaged replicas to the repair task, the controller and the operator. The `rebuild` module
+//! replaces those that cannot be patched.
+
+use crate::PartitionRegistry;
+use crate::lifecycle::{Rebuild, ReplicaEvent, ReplicaState};
+use crate::partition::{Partition, ReplicaDamage};
+use controller::{LogCondition, LogReport};
+use metadata::PartitionRegistration;
+use parking_lot::Mutex;
+use partition_log::Corruption;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use tokio::sync::Notify;
+use types::{NodeId, Offset, TopicPartition, Uuid};
+
+/// A partition, identified by topic ID and index.
+pub(crate) type PartitionKey = (Uuid, i32);
+
+/// The open partitions that may have corrupt batches or missing segments. The partitions themselves hold the details.
+#[derive(Default)]
+pub(crate) struct RepairQueue {
+    partitions: Mutex<BTreeSet<PartitionKey>>,
+    damage_found: Notify,
+}
+
+impl PartitionRegistry {
+    /// Returns the replicas that are damaged or being repaired, including those whose log failed to open.
+    pub fn damaged_replicas(&self) -> Vec<(TopicPartition, ReplicaDamage)> {
+        let mut open = self.repair_queue.partitions.lock().clone();
+        let mut unopenable = Vec::new();
+        for (tp, state) in self.lifecycle.lock().unsettled() {
+            if let ReplicaState::CatchingUp(rebuild) = state {
+                open.insert((rebuild.topic_id, tp.partition.0));
+            }
+            if let ReplicaState::Unopenable(log) = state {
+                unopenable.push((tp.clone(), ReplicaDamage::Unreadable(log.error.to_string())));
+            }
+        }
+
+        let mut partitions = self.suspended_partitions();
+        partitions.extend(
+            open.into_iter()
+                .filter_map(|(id, index)| self.get(id, index)),
+        );
+
+        let mut all = Vec::new();
+        for partition in partitions {
+            all.extend(
+                partition
+                    .damage()
+                    .map(|damage| (partition.tp.clone(), damage)),
+            );
+        }
+        all.extend(unopenable);
+        all
+    }
+
+    /// Returns the partitions whose log in log directory `dir` failed to open.
+    pub fn unopened_in_dir(&self, dir: usize) -> Vec<TopicPartition> {
+        let lifecycle = self.lifecycle.lock();
+        let unopenable = lifecycle.unsettled().filter(
+            |(_, state)| matches!(state, ReplicaState::Unopenable(log) if log.found.dir == dir),
+        );
+        unopenable.map(|(tp, _)| tp.clone()).collect()
+    }
+
+    /// Returns the partitions that have corrupt batches or missing segments.
+    pub fn corrupt_partitions(&self) -> Vec<(PartitionKey, Arc<Partition>)> {
+        let mut all = Vec::new();
+        self.repair_queue.partitions.lock().retain(|key| {
+            let Some(partition) = self.get(key.0, key.1) else {
+                return false;
+            };
+            if partition.corruptions().is_empty() {
+                return false;
+            }
+
+            all.push((*key, partition));
+            true
+        });
+        all
+    }
+
+    /// Waits until a corrupt batch is found. Returns immediately if one was found since the previous call.
+    pub async fn wait_for_corruption(&self) {
+        self.repair_queue.damage_found.notified().await;
+    }
+
+    /// Records a corrupt batch or a missing segment, and starts its repair.
+    pub(crate) fn on_corruption_found(
+        &self,
+        key: PartitionKey,
+        partition: &Partition,
+        corruption: &Corruption,
+    ) {
+        if !partition.record_corruption(corruption) {
+            return;
+        }
+
+        let Corruption {
+            segment,
+            position,
+            offset,
+            reason,
+            ..
+        } = corruption;
+        tracing::error!(partition = %partition.tp, %offset, %segment, position, reason, "found a corrupt batch; it will be repaired if another replica has an intact copy");
+        self.preloader.metrics().replicas.corruptions.add(1);
+
+        self.repair_queue.partitions.lock().insert(key);
+        self.repair_queue.damage_found.notify_one();
+    }
+
+    /// Starts the repair of the missing segments of a log that has just been opened.
+    pub(crate) fn report_missing_segments(&self, key: PartitionKey, partition: &Partition) {
+        for corruption in partition.missing_segment_damage() {
+            self.on_corruption_found(key, partition, &corruption);
+        }
+    }
+
+    /// Records that corrupt batches were overwritten with intact copies.
+    pub fn on_patched(&self, partition: &Partition) {
+        self.preloader.metrics().replicas.repairs.add(1);
+        self.allow_cleaning(partition);
+    }
+
+    pub(crate) fn allow_cleaning(&self, partition: &Partition) {
+        if partition.clear_uncleanable() {
+            self.preloader
+                .metrics()
+                .cleaner
+                .uncleanable_partitions
+                .add(-1);
+        }
+    }
+
+    /// Records that a log has been opened or created, and reports it if it has lost records. `checkpointed` is the
+    /// checkpointed high watermark of a log that existed.
+    pub(crate) fn on_log_opened(
+        &self,
+        key: PartitionKey,
+        partition: &Partition,
+        registration: &PartitionRegistration,
+        checkpointed: Option<Offset>,
+    ) {
+        let loss = self.describe_loss(partition, checkpointed);
+        let is_replicated = registration.replicas.len() > 1;
+        if let Some(reason) = &loss {
+            tracing::warn!(partition = %partition.tp, reason, is_replicated, "the replica has lost records");
+        }
+
+        let loss = loss
+            .filter(|_| is_replicated)
+            .map(|reason| Rebuild::new(key.0, reason));
+        self.on_replica_event(&partition.tp, ReplicaEvent::Opened { loss });
+
+        // A log that replaces a quarantined one has lost records too.
+        let reason = match self.lifecycle.lock().state(&partition.tp) {
+            ReplicaState::CatchingUp(rebuild) => rebuild.reason.clone(),
+            _ => return,
+        };
+        partition.set_rebuilding(Some(reason));
+        self.log_reports.send_once(LogReport {
+            condition: LogCondition::Incomplete,
+            ..partition.log_report(key.0)
+        });
+    }
+
+    /// Returns why a log that has just been opened or created lacks committed records, if it does.
+    fn describe_loss(&self, partition: &Partition, checkpointed: Option<Offset>) -> Option<String> {
+        if let ReplicaState::DirectoryMissing { end } = self.lifecycle.lock().state(&partition.tp) {
+            return Some(format!(
+                "the partition directory is missing, but it had records up to offset {end}"
+            ));
+        }
+
+        let committed = checkpointed?;
+        let log_end = partition.log_end();
+        // With `pagecache` durability, a power loss is expected to lose committed records on every replica.
+        if committed <= log_end || !partition.requires_fsync() {
+            return None;
+        }
+        Some(format!(
+            "the log ends at offset {log_end}, but records were committed up to offset {committed}"
+        ))
+    }
+
+    /// Reports the log of a leaderless partition, and completes the rebuild of a replica that has rejoined the ISR.
+    /// Call this after `registration` has been applied to the partition.
+    pub(crate) fn report_and_finish_rebuild(
+        &self,
+        key: PartitionKey,
+        partition: &Partition,
+        registration: &PartitionRegistration,
+    ) {
+        if registration.leader == NodeId::NONE && registration.replicas.len() > 1 {
+            return self.log_reports.set_leaderless(partition.log_report(key.0));
+        }
+
+        self.log_reports.clear_leaderless(key);
+        self.finish_rebuild_if_in_sync(key, partition, registration);
+    }
+
+    /// Tells the controller that a leaderless partition has no log on this node, so that an operator can restart the
+    /// partition here. While a log directory is offline, the log may still be in it.
+    pub(crate) fn report_absent_log(
+        &self,
+        key: PartitionKey,
+        registration: &PartitionRegistration,
+    ) {
+        if registration.leader != NodeId::NONE || self.has_offline_dir() {
+            return self.log_reports.clear_leaderless(key);
+        }
+
+        let report = LogReport::without_log(key, registration.leader_epoch, LogCondition::Absent);
+        self.log_reports.set_leaderless(report);
+    }
+}

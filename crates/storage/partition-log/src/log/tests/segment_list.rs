@@ -1,0 +1,171 @@
+//! Tests of missing segments, and of reopening and repairing a log.
+
+use super::*;
+use crate::{DamagedSuffix, PatchOutcome, SEGMENT_LIST_FILE};
+
+/// Returns a log with at least five segments, and their base offsets.
+fn filled_log(disk: &FaultyMemDisk) -> (Log, Vec<Offset>) {
+    let mut log = new_log(disk);
+    while log.segment_count() < 5 {
+        append_batch(&mut log, 2, 200);
+    }
+    sync_log(disk, &mut log);
+
+    let bases = log.segments.iter().map(|segment| segment.base).collect();
+    (log, bases)
+}
+
+fn segment_path(base: Offset) -> std::path::PathBuf {
+    Path::new(PARTITION_DIR).join(format!("{:020}.log", base.0))
+}
+
+fn list_path() -> std::path::PathBuf {
+    Path::new(PARTITION_DIR).join(SEGMENT_LIST_FILE)
+}
+
+fn missing_bases(log: &Log) -> Vec<Offset> {
+    log.missing_segments()
+        .map(|offsets| offsets.start)
+        .collect()
+}
+
+#[test]
+fn removed_segment_is_missing_and_neither_moves_the_log_start_nor_truncates_the_log() {
+    for is_clean in [true, false] {
+        for removed in [0, 2] {
+            let disk = FaultyMemDisk::new(1);
+            let (mut log, bases) = filled_log(&disk);
+            let end = log.log_end();
+            if is_clean {
+                log.close().unwrap();
+            }
+            let recovery_point = log.recovery_point();
+            disk.remove_file(&segment_path(bases[removed])).unwrap();
+
+            // The second start shows that the loss is remembered.
+            for _ in 0..2 {
+                let (mut log, _) = reopen_log(&disk, is_clean, recovery_point).unwrap();
+                assert_eq!(missing_bases(&log), [bases[removed]]);
+                assert_eq!((log.log_start(), log.log_end()), (Offset::ZERO, end));
+
+                let in_gap = log.read(bases[removed], end, 1_000, true);
+                let gap_end = bases[removed + 1];
+                assert!(
+                    matches!(in_gap, Err(ReadError::MissingSegment { end, .. }) if end == gap_end)
+                );
+                assert!(log.read(gap_end, end, 1_000, true).unwrap().len > 0);
+            }
+        }
+    }
+}
+
+#[test]
+fn log_that_kafka_has_opened_starts_a_new_list() {
+    let disk = FaultyMemDisk::new(1);
+    let (mut log, bases) = filled_log(&disk);
+    log.close().unwrap();
+
+    // Kafka removes the list when it opens the log, and later applies its retention.
+    disk.remove_file(&list_path()).unwrap();
+    disk.remove_file(&segment_path(bases[0])).unwrap();
+    let (log, _) = reopen_log(&disk, true, log.log_end()).unwrap();
+    assert_eq!((missing_bases(&log), log.log_start()), (vec![], bases[1]));
+
+    disk.remove_file(&segment_path(bases[1])).unwrap();
+    let (log, _) = reopen_log(&disk, true, log.log_end()).unwrap();
+    assert_eq!(missing_bases(&log), [bases[1]]);
+}
+
+#[test]
+fn corrupt_line_does_not_invent_a_missing_segment() {
+    let disk = FaultyMemDisk::new(1);
+    let (mut log, _) = filled_log(&disk);
+    log.close().unwrap();
+
+    let last_digit_of_first_line = "version 1\n".len() as u64 + 19;
+    let list = disk.open(&list_path(), OpenMode::Write).unwrap();
+    list.write_all_at(&[b"1"], last_digit_of_first_line)
+        .unwrap();
+
+    let (log, _) = reopen_log(&disk, true, log.log_end()).unwrap();
+    assert_eq!(missing_bases(&log), []);
+}
+
+#[test]
+fn missing_segment_is_forgotten_once_the_log_start_offset_passes_it() {
+    let disk = FaultyMemDisk::new(1);
+    let (mut log, bases) = filled_log(&disk);
+    log.close().unwrap();
+    disk.remove_file(&segment_path(bases[0])).unwrap();
+    let (mut log, _) = reopen_log(&disk, true, log.log_end()).unwrap();
+    let end = log.log_end();
+
+    let damage = log.missing_segment_damage().remove(0);
+    let source_has_it = build_batch(0, 2, 200);
+    assert_eq!(
+        log.patch(&damage, &source_has_it).unwrap(),
+        PatchOutcome::Mismatch
+    );
+    assert!(log.apply_retention(Timestamp(0), end).unwrap().is_none());
+
+    log.delete_records(bases[1], end).unwrap();
+    assert!(!log.has_corruption(&damage));
+
+    log.drop_deleted().unwrap();
+    log.close().unwrap();
+    let (log, _) = reopen_log(&disk, true, end).unwrap();
+    assert_eq!((missing_bases(&log), log.log_start()), (vec![], bases[1]));
+}
+
+#[test]
+fn reopened_log_keeps_its_records_and_rebuilds_a_missing_index() {
+    let disk = FaultyMemDisk::new(1);
+    let (mut log, bases) = filled_log(&disk);
+    log.flush().unwrap();
+    append_batch(&mut log, 2, 20);
+    let end = log.log_end();
+    let stale_sync = log.prepare_sync().unwrap().unwrap();
+    let index = segment_path(bases[1]).with_extension("index");
+    disk.remove_file(&index).unwrap();
+
+    let reopened = log.start_reopen().unwrap().open().unwrap();
+    log.finish_reopen(reopened);
+
+    assert_eq!(log.log_end(), end);
+    assert_eq!(log.durable_end_offset(&stale_sync), None);
+    assert!(disk.file_len(&index).unwrap() > 0);
+    assert_values_match_offsets(&mut log);
+}
+
+#[test]
+fn log_that_has_become_shorter_is_not_reopened() {
+    let disk = FaultyMemDisk::new(1);
+    let (mut log, bases) = filled_log(&disk);
+    disk.remove_file(&segment_path(bases[4])).unwrap();
+
+    let reopened = log.start_reopen().unwrap().open();
+    assert!(matches!(reopened, Err(LogError::Corrupt { .. })));
+}
+
+#[test]
+fn segments_before_the_damage_stay_in_place() {
+    let disk = FaultyMemDisk::new(1);
+    let (mut log, bases) = filled_log(&disk);
+    log.close().unwrap();
+    let dir = Path::new(PARTITION_DIR);
+    let target = Path::new("/d/aside");
+
+    let suffix = DamagedSuffix::find(&disk, dir, bases[3]).unwrap();
+    assert_eq!(suffix.last_intact_segment, Some(bases[2]));
+    assert_eq!(suffix.bytes, log.segments[3].size + log.segments[4].size);
+    suffix.move_to(&disk, dir, target).unwrap();
+
+    let (mut log, _) = reopen_log(&disk, false, bases[2]).unwrap();
+    assert_eq!((missing_bases(&log), log.log_end()), (vec![], bases[3]));
+    assert_values_match_offsets(&mut log);
+    assert!(
+        disk.file_len(&target.join(format!("{:020}.log", bases[3].0)))
+            .unwrap()
+            > 0
+    );
+}
