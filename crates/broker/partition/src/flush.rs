@@ -88,6 +88,9 @@ fn try_flush(
     if tasks.reclaim_wal {
         handle.wal.sync_and_retire_region()?;
     }
+    if tasks.probe {
+        handle.probe_sync_latency();
+    }
     if tasks.checkpoint_removals && !handle.space_budget.is_full() {
         write_offset_checkpoint(manager, at, checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE)?;
         write_offset_checkpoint(manager, at, checkpoint_name::HIGH_WATERMARK)?;

@@ -15,6 +15,7 @@ mod flush_policy;
 mod follower;
 mod future_log;
 mod isr_check_requests;
+mod isr_eligibility;
 mod mirror;
 mod read;
 mod retention;
@@ -24,12 +25,13 @@ mod waiters;
 
 use arc_swap::ArcSwap;
 use config::{Durability, TopicConfig};
+use isr_eligibility::IsrEligibility;
 use log_dirs::{Committer, DiskSpaceBudget, Flusher, GroupCommitMember, LogDirHandle};
 use metadata::MetadataImage;
 use parking_lot::Mutex;
 use partition_log::{DiskError, Log, LogConfig, PendingLogFlush, PendingLogSync, ReleasedFiles};
 use protocol::messages::describe_producers_response::ProducerState;
-use replication::{CommitBatchingPolicy, FollowerIdentity, IsrProposal, LeaderAndIsr, Replica};
+use replication::{CommitBatchingPolicy, IsrProposal, LeaderAndIsr, Replica};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use telemetry::{ReplicaMetrics, TopicTraffic};
@@ -587,23 +589,25 @@ impl Partition {
         lag_max_ms: i64,
         image: &MetadataImage,
     ) -> Option<IsrProposal> {
-        // The controller rejects the whole proposal if one follower is ineligible, which would keep the others out too.
-        let serves = |follower: FollowerIdentity| {
-            let registration = || {
-                image
-                    .topics()
-                    .by_name(&self.tp.topic)?
-                    .partition(self.tp.partition.0)
-            };
-            image.is_isr_eligible(follower.node, follower.broker_epoch)
-                && registration()
-                    .is_none_or(|known| !image.offline_replicas(known).contains(&follower.node))
-        };
+        let eligibility = IsrEligibility::new(image, &self.tp);
+
         let mut state = self.lock();
         let log_start = state.log.log_start();
         state.replica.on_log_start(log_start);
         state.record_waiting_followers();
-        state.replica.propose_isr(now, lag_max_ms, serves)
+
+        let before = state.replica.high_watermark();
+        let is_slow = |follower| eligibility.is_slow_and_needed(follower);
+        state.replica.await_slow_followers(now, lag_max_ms, is_slow);
+        let moved = state.high_watermark_wakeups(before);
+
+        // The controller rejects the whole proposal if one follower is ineligible, which would keep the others out too.
+        let may_join = |follower| eligibility.may_join(follower);
+        let proposal = state.replica.propose_isr(now, lag_max_ms, may_join);
+
+        drop(state);
+        moved.notify();
+        proposal
     }
 
     /// Handles the controller's rejection of an ISR change.

@@ -24,6 +24,7 @@
 //! A node has ten thousand of these, mostly idle. A partition with one replica needs no additional allocation.
 
 mod compaction;
+mod slow_followers;
 
 use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset};
 
@@ -137,6 +138,8 @@ struct FollowerProgress {
     last_fetch_log_end_and_time: (Offset, MonotonicTime),
     /// Whether the follower's last fetch said that it cannot store any records.
     is_paused: bool,
+    /// Whether the high watermark waits for this slow follower while the leader is alone in the ISR.
+    is_awaited: bool,
     /// How often the follower has been sent the records at `end`, modulo 256.
     sends_without_progress: u8,
 }
@@ -272,12 +275,16 @@ impl Replica {
                         last_caught_up: now,
                         last_fetch_log_end_and_time,
                         is_paused: false,
+                        is_awaited: false,
                         sends_without_progress: 0,
                     });
                 }
             }
             others.replicas.clone_from(&decision.replicas);
             others.isr.clone_from(&decision.isr);
+            for progress in &mut others.progress {
+                progress.is_awaited = false;
+            }
             others.pending_isr = None;
         }
         (self.leader, self.leader_epoch) = (decision.leader, decision.leader_epoch);
@@ -851,6 +858,11 @@ impl Replica {
                     .iter()
                     .find(|progress| progress.node == *node);
                 end = end.min(known.map_or(Offset::ZERO, |progress| progress.end));
+            }
+            if others.isr.len() == 1 {
+                for progress in others.progress.iter().filter(|one| one.is_awaited) {
+                    end = end.min(progress.end);
+                }
             }
         }
         assert!(

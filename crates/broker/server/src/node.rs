@@ -5,6 +5,7 @@ mod background_requests;
 mod broker_liveness;
 mod build;
 mod dirs;
+mod disk_reports;
 mod disk_stalls;
 pub(crate) mod environment;
 mod heartbeat;

@@ -429,6 +429,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("thalweg.console.read.only", "Whether the console rejects all changes, whatever the ACLs allow."),
     ("thalweg.console.url", "The console's public URL, if a proxy is in front of it."),
     ("thalweg.disk.reserve.bytes", "The disk space in bytes per log directory that producers, followers and moves between log directories cannot use, so that the node can still free space. 0 disables the reserve, and a full disk then takes its log directory offline."),
+    ("thalweg.disk.slow.threshold.ms", "The sync latency from which a log directory counts as slow, if it is also five times that of the other brokers. Its replicas then hand over leadership, and leave the ISRs that can spare them. 0 disables this for the broker."),
     ("thalweg.disk.stall.timeout.ms", "How long one disk operation may take before the node hands its leaderships to other nodes and closes its client connections, until the disk responds again. 0 disables stall detection."),
     ("thalweg.group.lag.history", "Whether group lag is sampled every minute and retained for a month in the topic `__thalweg_group_lag`."),
     ("thalweg.insecure.listeners", "Whether listeners that require no password can bind to non-loopback addresses. If false, a node with such a listener refuses to start."),

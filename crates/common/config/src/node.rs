@@ -376,6 +376,8 @@ pub const NODE_CONFIG_DEFS: &[ConfigDef] = &[
     ConfigDef { name: "thalweg.console.url", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     // Thalweg-specific: disk space to keep free in each log directory. Producers cannot use it.
     ConfigDef { name: "thalweg.disk.reserve.bytes", config_type: ConfigType::Long, default: Some("268435456"), valid_values_rule: "[0,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
+    // Thalweg-specific: a disk that is much slower than those of other brokers is demoted.
+    ConfigDef { name: "thalweg.disk.slow.threshold.ms", config_type: ConfigType::Int, default: Some("500"), valid_values_rule: "[0,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     // Thalweg-specific: a node whose disk hangs hands its leaderships to other nodes.
     ConfigDef { name: "thalweg.disk.stall.timeout.ms", config_type: ConfigType::Int, default: Some("20000"), valid_values_rule: "[0,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     // Thalweg-specific: whether consumer group lag history is kept for a month.

@@ -42,6 +42,18 @@ pub const REPLICA_STATUS_TAG: u32 = 10_010;
 /// request with [`REPLICA_STATUS_TAG`]. Its value is empty.
 pub const FULL_LOG_DIR_TAG: u32 = 10_011;
 
+/// The tag that marks a log directory that is demoted as slow, in the response to a DescribeLogDirs request with
+/// [`REPLICA_STATUS_TAG`]. Its value is empty.
+pub const SLOW_LOG_DIR_TAG: u32 = 10_110;
+
+/// The tag of an AssignReplicasToDirs request in which a broker reports which of its disks are full, and how long their
+/// syncs take. The encoding is defined in crates/kraft/controller/src/disk_report.rs.
+pub const DISK_REPORT_TAG: u32 = 10_111;
+
+/// The tag that lists a broker's demoted log directories in `RegisterBrokerRecord` and
+/// `BrokerRegistrationChangeRecord`. The encoding is defined in crates/kraft/metadata/src/demotion.rs.
+pub const DEMOTIONS_TAG: u32 = 10_112;
+
 /// The tag of an AssignReplicasToDirs request in which a broker describes its logs to the controller, for unclean
 /// recovery and to report damage. The encoding is defined in crates/kraft/controller/src/log_report.rs.
 pub const LOG_REPORTS_TAG: u32 = 10_020;

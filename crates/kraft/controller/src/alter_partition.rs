@@ -116,6 +116,22 @@ impl Controller {
         let mut isr: Vec<NodeId> = followers.into_iter().map(|(node, _)| node).collect();
         isr.sort_unstable();
         isr.dedup();
+
+        // Slow followers are dropped instead of failing the request, whose other changes may be urgent.
+        let proposed = isr.clone();
+        let is_excluded = |node: NodeId| {
+            self.image
+                .is_excluded_from_isr(topic, partition, &proposed, node)
+        };
+        isr.retain(|node| *node == leader || !is_excluded(*node));
+
+        let keeps_members =
+            isr.len() == partition.isr.len() && isr.iter().all(|node| partition.isr.contains(node));
+        if isr != proposed && keeps_members {
+            // Without an error or a new partition epoch, the leader's proposal would stay pending.
+            return Err(ErrorCode::IneligibleReplica);
+        }
+
         let spec = PartitionChangeSpec {
             isr: Some(isr),
             ..PartitionChangeSpec::default()

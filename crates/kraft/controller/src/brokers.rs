@@ -17,13 +17,13 @@
 //! - A registration record follows all changes that remove the previous incarnation's replicas from the ISRs and, after
 //!   an unclean shutdown that may have lost committed records, from the eligible leader replicas.
 
-use crate::incarnation::is_thalweg_incarnation;
+use crate::disk_health::DiskHealth;
 use crate::partition_change::PartitionChangeSpec;
 use crate::unclean_recovery::RecoveryState;
 use crate::{Controller, ControllerResult, VersionedRecord};
 use metadata::{
     BrokerRegistration, MetadataImage, MetadataVersion, PartitionCondition, PartitionRegistration,
-    TopicImage, is_online_dir,
+    TopicImage, is_online_dir, is_thalweg_incarnation,
 };
 use protocol::custom_tagged_fields::{FSYNC_DURABILITY_TAG, RETRIED_REGISTRATION_TAG};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
@@ -544,6 +544,7 @@ impl Controller {
         self.metadata_offsets.clear();
         self.shutdown_offsets.clear();
         self.brokers_without_dirs.clear();
+        self.disk_health = DiskHealth::default();
         self.start_sweep();
         self.recovery = RecoveryState::new(now);
         self.recovery.is_cold_start = predecessor.is_none();

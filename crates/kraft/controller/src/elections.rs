@@ -260,7 +260,7 @@ impl Controller {
     }
 
     /// Computes a partition change by calling [`compute_partition_change`]. If the eligible leader replicas feature
-    /// (KIP-966) is enabled, the topic's `min.insync.replicas` is added to `spec` first.
+    /// (KIP-966) is enabled, the topic's `min.insync.replicas` is added to `spec` first. So are the demoted replicas.
     pub(crate) fn build_partition_change(
         &self,
         topic: &TopicImage,
@@ -285,6 +285,7 @@ impl Controller {
 
         let spec = PartitionChangeSpec {
             min_isr: self.min_isr(topic),
+            demoted: self.demoted_replicas(partition),
             last_resort,
             reporting_replicas,
             ..spec

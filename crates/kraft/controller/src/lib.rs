@@ -16,11 +16,13 @@ mod client_quotas;
 mod configs;
 mod controllers;
 mod dead_letters;
+mod demotions;
 mod directories;
+mod disk_health;
+mod disk_report;
 mod dynamic_configs;
 mod elections;
 mod features;
-mod incarnation;
 mod internal_topics;
 mod joint_failures;
 mod load_report;
@@ -45,11 +47,12 @@ pub use auto_balancer::{
 pub use brokers::no_op_heartbeat_response;
 pub use dead_letters::{DLQ_TOPIC_CONFIG, DeadLetterAuthor};
 pub use directories::assign_replica_dirs;
+pub use disk_report::{DiskReport, LogDirReport};
 pub use elections::MAX_ELECTIONS_PER_PASS;
-pub use incarnation::{is_thalweg_incarnation, new_incarnation_id};
 pub use internal_topics::is_internal_topic;
 pub use load_report::LoadReport;
 pub use log_report::{LogCondition, LogReport, MAX_REPORTED_EPOCHS, MAX_REPORTS_PER_REQUEST};
+pub use metadata::{is_thalweg_incarnation, new_incarnation_id};
 pub use mirrors::merged_mirror_settings;
 pub use request_context::ChargeMutationQuota;
 pub use request_context::ControllerRequestContext;
@@ -60,6 +63,7 @@ pub use tokens::DelegationTokenConfig;
 pub use topic_policy::ActiveTopicPolicy;
 pub use unclean_recovery::{RecoveryBlocker, RecoveryEvent};
 
+use disk_health::DiskHealth;
 use metadata::{ELIGIBLE_REPLICAS, METADATA_VERSION, MetadataImage, MetadataVersion};
 use protocol::messages::abort_transaction_record::AbortTransactionRecord;
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
@@ -162,6 +166,7 @@ pub struct Controller {
     recovery: RecoveryState,
     /// The latest load report of each broker, until the balancer takes it.
     load_reports: BTreeMap<NodeId, LoadReport>,
+    disk_health: DiskHealth,
     rng: SeededRng,
 }
 
@@ -182,6 +187,7 @@ impl Controller {
             sweep: None,
             recovery: RecoveryState::new(MonotonicTime(0)),
             load_reports: BTreeMap::new(),
+            disk_health: DiskHealth::default(),
             rng,
         }
     }
@@ -196,11 +202,14 @@ impl Controller {
     pub fn apply(&mut self, record: &MetadataRecord<'_>) {
         self.apply_and_track(record);
         match record {
-            MetadataRecord::BrokerRegistrationChange(_) | MetadataRecord::UnregisterBroker(_) => {
-                self.start_sweep()
+            MetadataRecord::BrokerRegistrationChange(_) => self.start_sweep(),
+            MetadataRecord::UnregisterBroker(broker) => {
+                self.disk_health.forget(NodeId(broker.broker_id));
+                self.start_sweep();
             }
             MetadataRecord::RegisterBroker(broker) => {
                 self.brokers_without_dirs.remove(&NodeId(broker.broker_id));
+                self.disk_health.forget(NodeId(broker.broker_id));
             }
             _ => {}
         }

@@ -11,13 +11,15 @@
 //! A replica's transitions:
 //!
 //! - Into the ISR: the leader adds it with AlterPartition, or it is elected from outside the ISR.
-//! - Out of the ISR: the leader removes it, it goes offline, it reports damage, or a reassignment removes it.
+//! - Out of the ISR: the leader removes it, it goes offline, it reports damage, it is slow, or a reassignment
+//!   removes it.
 //! - Into the eligible leader replicas: it leaves an ISR that is then below the minimum.
 //! - Out of the eligible leader replicas: it rejoins the ISR, the ISR reaches the minimum, its broker had an unclean
 //!   shutdown without `fsync` durability, it reports damage, or a reassignment removes it.
 
-use metadata::PartitionRegistration;
+use metadata::{DemotionReason, PartitionRegistration};
 use protocol::messages::partition_change_record::PartitionChangeRecord;
+use std::collections::BTreeMap;
 use types::{LeaderEpoch, NodeId, Uuid};
 
 /// The type of leader election.
@@ -56,7 +58,7 @@ pub(crate) struct ReassignmentReplicas {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PartitionChangeSpec {
     pub(crate) isr: Option<Vec<NodeId>>,
-    /// Replicas that went offline and leave the ISR.
+    /// Replicas that leave the ISR, because they went offline or are slow.
     pub(crate) offline: Vec<NodeId>,
     /// Replicas that may have lost committed records and are no longer eligible to lead.
     pub(crate) unclean_shutdown_replicas: Vec<NodeId>,
@@ -73,6 +75,8 @@ pub(crate) struct PartitionChangeSpec {
     pub(crate) reporting_replicas: Vec<NodeId>,
     /// Whether to bump the leader epoch even if the leader does not change.
     pub(crate) starts_new_epoch: bool,
+    /// The demoted replicas. Such a replica leads only if no eligible replica has a lesser reason, or none.
+    pub(crate) demoted: BTreeMap<NodeId, DemotionReason>,
 }
 
 /// Applies a requested change. Returns the new partition state and the change record (without topic ID and partition
@@ -138,7 +142,13 @@ pub(crate) fn compute_partition_change(
             && spec.last_resort != LastResort::Elect(node);
         can_lead(node) && !awaits_recovery
     };
-    elect(&mut next, spec.elect, spec.last_resort, may_be_elected);
+    elect(
+        &mut next,
+        spec.elect,
+        spec.last_resort,
+        &spec.demoted,
+        may_be_elected,
+    );
 
     let has_new_leader = next.leader != NodeId::NONE && next.leader != partition.leader;
     if has_new_leader {
@@ -195,14 +205,10 @@ const NO_LEADER_CHANGE: i32 = -2;
 /// Returns whether this call completed the reassignment.
 fn end_reassignment(next: &mut PartitionRegistration) -> bool {
     let stays = |node: &NodeId, removing: &[NodeId]| !removing.contains(node);
-    let awaited = if next.adding.len() < next.removing.len() {
-        &next.replicas
-    } else {
-        &next.adding
-    };
-    let is_over = awaited
+    let is_over = next
+        .replicas
         .iter()
-        .all(|node| next.isr.contains(node) || next.removing.contains(node))
+        .all(|node| next.isr.contains(node) || !next.reassignment_awaits(*node))
         && next.isr.iter().any(|node| stays(node, &next.removing));
     if (next.adding.is_empty() && next.removing.is_empty()) || !is_over {
         return false;
@@ -253,6 +259,7 @@ fn elect(
     next: &mut PartitionRegistration,
     election: LeaderElectionType,
     last_resort: LastResort,
+    demoted: &BTreeMap<NodeId, DemotionReason>,
     can_lead: impl Fn(NodeId) -> bool,
 ) {
     let eligible = if next.isr.is_empty() {
@@ -260,7 +267,13 @@ fn elect(
     } else {
         &next.isr
     };
-    let is_eligible = |node: &NodeId| eligible.contains(node) && can_lead(*node);
+    let is_candidate = |node: &NodeId| eligible.contains(node) && can_lead(*node);
+
+    // `None`, which stands for a replica that is not demoted, is less than any reason.
+    let candidates = next.replicas.iter().filter(|node| is_candidate(node));
+    let least_demotion = candidates.map(|node| demoted.get(node)).min().flatten();
+    let is_eligible = |node: &NodeId| is_candidate(node) && demoted.get(node) == least_demotion;
+
     let preferred = next
         .replicas
         .first()

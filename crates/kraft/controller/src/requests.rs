@@ -3,6 +3,7 @@
 
 use crate::request_context::{ChargeMutationQuota, ControllerRequestContext};
 use crate::{Controller, ControllerResult, DeadLetterAuthor, ResponseProgress};
+use protocol::custom_tagged_fields::DISK_REPORT_TAG;
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use protocol::messages::alter_client_quotas_request::AlterClientQuotasRequest;
 use protocol::messages::alter_configs_request::AlterConfigsRequest;
@@ -149,7 +150,10 @@ decided! {
     UnregisterControllerRequest: |request, controller, _asked| controller.unregister_controller(request);
     AlterPartitionReassignmentsRequest<'_>: |request, controller, _asked| Ok(controller.alter_reassignments(request));
     ListPartitionReassignmentsRequest<'_>: |request, controller, _asked| Ok(controller.list_reassignments(request));
-    AssignReplicasToDirsRequest: |request, controller, _asked| controller.assign_directories(request);
+    AssignReplicasToDirsRequest: |request, controller, asked| match request.unknown_tags.get(DISK_REPORT_TAG) {
+        Some(report) => controller.report_disks(asked.now, request, report),
+        None => controller.assign_directories(request),
+    };
     AlterUserScramCredentialsRequest<'_>: |request, controller, _asked| Ok(controller.alter_scram_credentials(request));
     RestoreMetadataRequest<'_>: |request, controller, _asked| controller.restore_metadata(request);
     CreateDelegationTokenRequest<'_>: |request, controller, asked| Ok(controller.create_token(request, asked));

@@ -15,9 +15,9 @@
 //! be elected or complete a reassignment, the leader keeps waiting for it, and its broker cannot register again before
 //! it has left every ISR.
 
-use crate::incarnation::is_thalweg_incarnation;
 use crate::partition_change::PartitionChangeSpec;
 use crate::{Controller, VersionedRecord};
+use metadata::is_thalweg_incarnation;
 use metadata::{PartitionCondition, PartitionRegistration, TopicImage};
 use std::sync::Arc;
 use types::{NodeId, Offset};

@@ -11,12 +11,12 @@
 mod choice;
 mod operator;
 
-use crate::incarnation::is_thalweg_incarnation;
 use crate::log_report::{LogCondition, LogReport};
 use crate::partition_change::{LastResort, LeaderElectionType, PartitionChangeSpec};
 use crate::sweep::{PartitionCursor, first_partition};
 use crate::{Controller, ControllerResult, VersionedRecord};
 use choice::{Presence, ReplicaState, choose};
+use metadata::is_thalweg_incarnation;
 use metadata::{
     MetadataChanges, PartitionCondition, PartitionRegistration, TopicImage, is_online_dir,
 };

@@ -2,10 +2,13 @@
 
 pub(crate) mod changes;
 
+use crate::demotion::store_demotions;
 use crate::features::{METADATA_VERSION, MetadataVersion};
 use crate::image::changes::MetadataChanges;
+use crate::is_thalweg_incarnation;
 use crate::topics::{PartitionRegistration, TopicImage, Topics};
 use imbl::OrdMap;
+use protocol::custom_tagged_fields::DEMOTIONS_TAG;
 use protocol::messages::access_control_entry_record::AccessControlEntryRecord;
 use protocol::messages::client_quota_record::EntityData;
 use protocol::messages::delegation_token_record::DelegationTokenRecord;
@@ -383,11 +386,17 @@ impl MetadataImage {
                     if r.cordoned_log_dirs.is_some() {
                         broker.cordoned_log_dirs.clone_from(&r.cordoned_log_dirs);
                     }
+                    if let Some(demotions) = r.unknown_tags.get(DEMOTIONS_TAG) {
+                        store_demotions(broker, Some(demotions));
+                    }
                 })
             }
             MetadataRecord::RegisterController(r) => {
                 self.controllers
                     .insert(NodeId(r.controller_id), Arc::new(r.clone().into_owned()));
+                if !is_thalweg_incarnation(r.incarnation_id) {
+                    self.end_demotions(changes);
+                }
             }
             MetadataRecord::UnregisterController(r) => {
                 self.controllers.remove(&NodeId(r.controller_id));
@@ -506,6 +515,19 @@ impl MetadataImage {
         changes.brokers.insert(NodeId(id));
         if let Some(broker) = Arc::make_mut(&mut self.brokers).get_mut(&NodeId(id)) {
             change(&mut Arc::make_mut(broker).record);
+        }
+    }
+
+    /// Ends all demotions. A Kafka controller could not end them later, and would omit them from its snapshots.
+    fn end_demotions(&mut self, changes: &mut MetadataChanges) {
+        let demoted: Vec<NodeId> = self
+            .brokers()
+            .filter(|broker| broker.demotions().next().is_some())
+            .map(BrokerRegistration::node)
+            .collect();
+
+        for node in demoted {
+            self.change_broker(node.0, changes, |broker| store_demotions(broker, None));
         }
     }
 

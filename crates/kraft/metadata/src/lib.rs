@@ -4,13 +4,16 @@
 //! only the entries that the record names. Every Kafka 4.4 record type is retained and written to snapshots, even if
 //! the corresponding API is not implemented yet, so no metadata in an existing data directory is lost.
 
+mod demotion;
 mod features;
 mod image;
+mod incarnation;
 mod mirrors;
 mod names;
 mod snapshot;
 mod topics;
 
+pub use demotion::{Demotion, DemotionReason};
 pub use features::{
     ELIGIBLE_REPLICAS, Feature, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION, MetadataVersion,
     SHARE_VERSION, STREAMS_VERSION, SUPPORTED_FEATURES, TRANSACTION_VERSION, supported_feature,
@@ -20,6 +23,7 @@ pub use image::{
     BrokerRegistration, ConfigResource, MetadataImage, MetadataProvenance, QuotaEntity,
     is_online_dir,
 };
+pub use incarnation::{is_thalweg_incarnation, new_incarnation_id};
 pub use mirrors::{MIRROR_LINK_RESOURCE_TYPE, MIRROR_RESOURCE_TYPE, Mirror, MirrorLink};
 pub use names::{MIRROR_STATE_TOPIC, check_topic_name, has_collision, is_internal_topic};
 pub use snapshot::partition_record;

@@ -48,6 +48,19 @@ impl PartitionRegistration {
             .copied()
             .unwrap_or(Uuid::MIGRATING_DIR)
     }
+
+    /// Returns whether a reassignment in progress cannot complete without the replica on `node` in the ISR. As in
+    /// Kafka, one that lowers the replication factor waits for all remaining replicas, and any other for the new ones.
+    #[must_use]
+    pub fn reassignment_awaits(&self, node: NodeId) -> bool {
+        let awaited = if self.adding.len() < self.removing.len() {
+            &self.replicas
+        } else {
+            &self.adding
+        };
+
+        awaited.contains(&node) && !self.removing.contains(&node)
+    }
 }
 
 /// A topic.

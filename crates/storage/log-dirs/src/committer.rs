@@ -23,6 +23,7 @@
 
 mod queue;
 
+use crate::SyncTotals;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use partition_log::{DiskError, PendingLogSync, SyncMethod};
 use queue::{CommitKind, CommitQueue, Member, SelectedCommit};
@@ -268,6 +269,16 @@ impl Committer {
         self.clock.monotonic()
     }
 
+    /// Returns the number and duration of all commits and probes so far. Never waits for a disk.
+    pub fn sync_totals(&self) -> SyncTotals {
+        self.queue.lock().sync_totals
+    }
+
+    /// Adds a sync that was not part of a commit to [`Committer::sync_totals`].
+    pub(crate) fn record_probe(&self, duration: Duration) {
+        self.queue.lock().sync_totals.add(duration);
+    }
+
     /// Returns a number that identifies the oldest commit in progress, if there is one. Never blocks.
     pub(crate) fn oldest_commit(&self) -> Option<u64> {
         Some(self.oldest_commit.load(Ordering::Relaxed)).filter(|id| *id > 0)
@@ -450,13 +461,21 @@ impl Committer {
             pending_syncs,
         } = selected;
         let mut queue = self.queue.lock();
+        let has_synced = !matches!(
+            outcome,
+            Ok(SyncMethod::NothingToSync | SyncMethod::Declined) | Err(_)
+        );
         if let Err(error) = outcome {
             queue.failure.get_or_insert(error);
         }
         let failure = queue.failure.clone();
         let was_reported = std::mem::replace(&mut queue.is_failure_reported, failure.is_some());
         if !pending_syncs.is_empty() {
-            queue.last_commit_duration = self.now().since(started_at);
+            let duration = self.now().since(started_at);
+            queue.last_commit_duration = duration;
+            if has_synced {
+                queue.sync_totals.add(duration);
+            }
         }
         queue.end(id);
         members.iter().for_each(|member| queue.release(member));

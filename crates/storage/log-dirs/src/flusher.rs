@@ -31,6 +31,8 @@ pub struct FlushTasks {
     pub flush_closed_segments: bool,
     /// Rewrite the recovery point and high watermark checkpoints, which still list partitions that were removed.
     pub checkpoint_removals: bool,
+    /// Measure the latency of a sync, which shows whether a slow disk has recovered even if it is idle.
+    pub probe: bool,
 }
 
 /// The logs to flush next.
@@ -103,6 +105,12 @@ impl Flusher {
     /// Requests [`FlushTasks::checkpoint_removals`].
     pub fn request_removal_checkpoint(&self) {
         self.state.lock().tasks.checkpoint_removals = true;
+        self.wakeup.notify_one();
+    }
+
+    /// Requests [`FlushTasks::probe`].
+    pub fn request_probe(&self) {
+        self.state.lock().tasks.probe = true;
         self.wakeup.notify_one();
     }
 

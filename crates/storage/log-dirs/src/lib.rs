@@ -15,6 +15,7 @@ mod send_file;
 mod space_budget;
 mod space_monitor;
 mod stall;
+mod sync_latency;
 mod worker_pool;
 
 pub use cold_reads::ColdReadPrefetcher;
@@ -26,4 +27,5 @@ pub use recovery::RecoveryProgress;
 pub use send_file::SegmentFile;
 pub use space_budget::{DiskSpaceBudget, DiskWriter, SpaceReservation};
 pub use stall::{DiskOperations, OperationTracker, StallDetector, StallEvent};
+pub use sync_latency::SyncTotals;
 pub use worker_pool::WorkerPool;

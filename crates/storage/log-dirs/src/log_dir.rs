@@ -3,7 +3,7 @@
 
 use crate::space_monitor::SpaceMonitor;
 use crate::stall::{DiskOperations, OperationTracker};
-use crate::{Committer, DiskSpaceBudget, Flusher, PendingDeletions};
+use crate::{Committer, DiskSpaceBudget, Flusher, PendingDeletions, sync_latency};
 use parking_lot::Mutex;
 use partition_log::{
     CheckpointDelta, CheckpointUpdate, DiskError, DiskSpace, LogDir, LogError, OffsetCheckpoint,
@@ -268,6 +268,19 @@ impl LogDirHandle {
                 &self.space_budget,
                 space.usable_bytes,
             );
+        }
+    }
+
+    /// Syncs a small file, and adds the duration to [`Committer::sync_totals`]. Does nothing if the disk is full.
+    pub fn probe_sync_latency(&self) {
+        if self.space_budget.is_full() {
+            return;
+        }
+
+        match sync_latency::probe(&self.dir, self.clock.as_ref()) {
+            Ok(duration) => self.committer.record_probe(duration),
+            // The file holds no data, so its loss is no reason to take the directory offline.
+            Err(error) => tracing::warn!(%error, "failed to measure the latency of a slow disk"),
         }
     }
 

@@ -422,3 +422,41 @@ fn waiting_follower_stays_in_the_isr_only_if_it_has_all_records() {
         Some(vec![follower(2)])
     );
 }
+
+/// Returns a leader that commits alone, with 20 records. Follower 3 had all of the first 10 at time 0.
+fn lone_leader_with_slow_follower() -> Replica {
+    let mut replica = leader_replica(&[1]);
+    replica.reconfigure(true, 1);
+    replica.on_follower_fetch(at_ms(0), follower(3), Offset(10));
+
+    replica.on_appended(Offset(20));
+    replica.on_durable(Offset(20));
+    replica
+}
+
+#[test]
+fn lone_leader_waits_for_a_slow_follower_so_that_it_can_rejoin() {
+    for is_slow in [true, false] {
+        let mut replica = lone_leader_with_slow_follower();
+        replica.await_slow_followers(at_ms(1), LAG_MAX_MS, |_| is_slow);
+
+        replica.on_appended(Offset(30));
+        replica.on_durable(Offset(30));
+        replica.on_follower_fetch(at_ms(3_000), follower(3), Offset(20));
+
+        assert_eq!(replica.can_join_isr(NodeId(3)), is_slow);
+    }
+}
+
+#[test]
+fn lone_leader_stops_waiting_for_a_slow_follower_after_the_maximum_lag() {
+    let mut replica = lone_leader_with_slow_follower();
+    replica.await_slow_followers(at_ms(1), LAG_MAX_MS, |_| true);
+    replica.on_appended(Offset(30));
+    replica.on_durable(Offset(30));
+    assert_eq!(replica.high_watermark(), Offset(20));
+
+    replica.await_slow_followers(at_ms(LAG_MAX_MS), LAG_MAX_MS, |_| true);
+
+    assert_eq!(replica.high_watermark(), Offset(30));
+}

@@ -6,6 +6,7 @@
 
 use super::background_requests::BackgroundRequests;
 use super::broker_liveness::BrokerLivenessWatches;
+use super::disk_reports::DiskReporter;
 use super::disk_stalls::DiskStallMonitor;
 use super::interval::IntervalTimer;
 use super::lifecycle::{BrokerLifecycle, RegistrationRequests};
@@ -36,6 +37,7 @@ pub(super) struct HeartbeatThreadState {
     log_reports: LogReportSender,
     liveness_watches: BrokerLivenessWatches,
     disk_stalls: DiskStallMonitor,
+    disk_reports: DiskReporter,
     controller_tasks: [(IntervalTimer, ControllerTask); 2],
     leader_rebalance: IntervalTimer,
 }
@@ -72,6 +74,7 @@ impl HeartbeatThreadState {
             log_reports: LogReportSender::default(),
             liveness_watches: BrokerLivenessWatches::default(),
             disk_stalls: DiskStallMonitor::new(&broker),
+            disk_reports: DiskReporter::new(&broker.context),
             broker,
         }
     }
@@ -83,6 +86,8 @@ impl HeartbeatThreadState {
         // the controller needs to know which new replicas are in it.
         self.assign_replicas();
         self.log_reports.send(&self.broker, &mut self.requests);
+        self.disk_reports
+            .tick(&self.broker, now, &mut self.requests);
         self.requests.poll_all();
         self.lifecycle.step(
             now,

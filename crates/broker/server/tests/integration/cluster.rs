@@ -28,6 +28,7 @@ mod replaced_broker;
 mod runbooks;
 mod settings;
 mod share_groups;
+mod slow_disks;
 mod stale_state;
 mod startup;
 mod streams;

@@ -150,6 +150,9 @@ impl Admin {
                 .iter()
                 .map(|(broker, path)| full_disk_problem(*broker, path)),
         );
+        for (broker, path) in &facts.slow_dirs {
+            problems.push(slow_disk_problem(*broker, path));
+        }
         problems.sort_by(|a, b| a.subject.cmp(&b.subject));
         for topic in &topics {
             problems.extend(
@@ -236,6 +239,15 @@ fn full_disk_problem(broker: i32, path: &str) -> HealthProblem {
         format!("broker {broker}"),
         format!("rejects writes to {path}: its free space is below the disk reserve"),
         "delete topics or records, lower the retention, or add disk space; writes then resume",
+    )
+}
+
+fn slow_disk_problem(broker: i32, path: &str) -> HealthProblem {
+    HealthProblem::new(
+        HealthSeverity::Degraded,
+        format!("broker {broker}"),
+        format!("has a slow disk: syncs in {path} take much longer than on other brokers"),
+        "check the device, its I/O limits and the kernel log; other replicas take over where they can until it is fast",
     )
 }
 

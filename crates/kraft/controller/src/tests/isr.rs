@@ -1,6 +1,7 @@
 //! Tests of ISR changes, elections and reassignments with three brokers.
 
 mod batches;
+mod demotions;
 mod power_cuts;
 mod unclean_recovery;
 

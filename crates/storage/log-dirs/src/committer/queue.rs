@@ -4,6 +4,7 @@
 //! claimed member for more data. Its syncs therefore complete in log order, whichever threads run them.
 
 use super::GroupCommitMember;
+use crate::SyncTotals;
 use partition_log::{DiskError, PendingLogSync};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -79,6 +80,7 @@ pub(super) struct CommitQueue {
     pub(super) threads: Threads,
     /// How long the most recent commit took.
     pub(super) last_commit_duration: Duration,
+    pub(super) sync_totals: SyncTotals,
     pub(super) is_closing: bool,
     /// The first disk error of the log directory. `is_failure_reported` is set once it has been reported.
     pub(super) failure: Option<DiskError>,

@@ -2,10 +2,11 @@
 
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
+use metadata::DemotionReason;
 use network::Reply;
 use partition::ReplicaManager;
 use protocol::custom_tagged_fields::{
-    FULL_LOG_DIR_TAG, REPLICA_STATUS_TAG, UNCLEANABLE_PARTITION_TAG,
+    FULL_LOG_DIR_TAG, REPLICA_STATUS_TAG, SLOW_LOG_DIR_TAG, UNCLEANABLE_PARTITION_TAG,
 };
 use protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use protocol::messages::describe_log_dirs_response::{
@@ -111,6 +112,9 @@ pub(crate) fn handle(
         if statuses.is_some() && dir.space_budget.is_full() {
             unknown_tags.push(FULL_LOG_DIR_TAG, Vec::new());
         }
+        if statuses.is_some() && is_slow(manager, at) {
+            unknown_tags.push(SLOW_LOG_DIR_TAG, Vec::new());
+        }
         let space = dir.disk_space();
         DescribeLogDirsResult {
             log_dir,
@@ -141,6 +145,17 @@ pub(crate) fn handle(
         results: results.collect(),
         ..DescribeLogDirsResponse::default()
     })
+}
+
+/// Returns whether the controller has demoted log directory `at` as slow.
+fn is_slow(manager: &ReplicaManager, at: usize) -> bool {
+    let Some(directory) = manager.log_dirs[at].dir.meta().directory_id else {
+        return false;
+    };
+
+    let image = manager.context.image();
+    let registration = image.broker(manager.context.node_id);
+    registration.is_some_and(|broker| broker.is_demoted(directory, DemotionReason::SlowDisk))
 }
 
 /// Returns a replica's entry with only its tagged fields set. `statuses` is `None` unless the request asks for them.

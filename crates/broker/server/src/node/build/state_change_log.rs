@@ -205,6 +205,7 @@ fn partition_changes(
             Some(broker) if broker.is_shutting_down() => "the broker is shutting down",
             _ if !image.is_alive(removed) => "the broker is fenced",
             _ if image.offline_replicas(new).contains(&removed) => "the log dir is offline",
+            _ if image.is_slow_replica(new, removed) => "the disk is slow",
             _ => "the replica fell behind",
         };
         changes.push(PartitionChange::IsrShrank { removed, reason });

@@ -1,4 +1,4 @@
-//! Followers on a nearly full disk, and replicas that were moved away while their node was down.
+//! Replicas on a nearly full disk, and replicas that were moved away while their node was down.
 
 use super::health::await_problem;
 use super::nodes::{Cluster, wait_until};
@@ -9,14 +9,13 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A disk that reports less free space than the default reserve while `is_full` is set.
 #[derive(Debug, Default)]
 struct FillableDisk {
     disk: RealDisk,
     is_full: AtomicBool,
-    full_measurements: AtomicU64,
 }
 
 impl DiskWrapper for FillableDisk {
@@ -26,8 +25,6 @@ impl DiskWrapper for FillableDisk {
 
     fn disk_space(&self, _path: &Path) -> io::Result<DiskSpace> {
         let is_full = self.is_full.load(Ordering::Relaxed);
-        self.full_measurements
-            .fetch_add(u64::from(is_full), Ordering::Relaxed);
         Ok(DiskSpace {
             total_bytes: 1 << 40,
             usable_bytes: if is_full { 200 << 20 } else { 1 << 40 },
@@ -36,7 +33,7 @@ impl DiskWrapper for FillableDisk {
 }
 
 #[tokio::test]
-async fn follower_on_a_full_disk_leaves_the_isr_still_deletes_records_and_resumes() {
+async fn leader_on_a_full_disk_hands_over_leaves_the_isr_still_deletes_records_and_resumes() {
     // With this lag limit, `acks=all` succeeds only if the paused follower is removed from the ISR without it.
     let mut cluster = Cluster::start_with(
         "full-follower",
@@ -50,7 +47,7 @@ async fn follower_on_a_full_disk_leaves_the_isr_still_deletes_records_and_resume
     cluster.start_node_on_disk(3, Arc::clone(&disk) as Arc<dyn Disk>);
     let (cluster, client, producer) = setup_topic_and_producer(cluster, 1).await;
     let admin = Admin::new(client);
-    let assignments = BTreeMap::from([(0, vec![1, 2, 3])]);
+    let assignments = BTreeMap::from([(0, vec![3, 1, 2])]);
     let topic = NewTopic {
         name: "u".to_owned(),
         assignments,
@@ -63,8 +60,9 @@ async fn follower_on_a_full_disk_leaves_the_isr_still_deletes_records_and_resume
     produce(&producer, "u", 0..5).await;
     let bytes = cluster.log_bytes(3, "u-0");
     disk.is_full.store(true, Ordering::Relaxed);
-    wait_until("node 3 has measured its disk", async || {
-        disk.full_measurements.load(Ordering::Relaxed) > 1
+    wait_until("node 3 has handed over its leadership", async || {
+        let topic = admin.describe_topic("u").await;
+        topic.is_ok_and(|u| u.partitions[0].leader == 1)
     })
     .await;
     produce(&producer, "u", 5..10).await;

@@ -177,7 +177,7 @@ async fn assert_no_broker_fenced(mut cluster: Cluster, hangs: impl Fn(i32, i32) 
     assert_eq!(leader_epochs(&client).await, before);
 }
 
-fn format_three_node_cluster(
+pub(super) fn format_three_node_cluster(
     name: &str,
     voters: usize,
     configs: &[(&'static str, &'static str)],

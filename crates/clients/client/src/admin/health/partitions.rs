@@ -20,6 +20,10 @@ pub(super) struct ClusterFacts {
     pub(super) min_isr: BTreeMap<String, usize>,
     /// The broker and path of each log directory whose free space is below the disk reserve.
     pub(super) full_dirs: BTreeSet<(i32, String)>,
+    /// The broker and path of each log directory that the controller has demoted as slow.
+    pub(super) slow_dirs: BTreeSet<(i32, String)>,
+    /// For each broker, the topic and partition of its out-of-sync replicas in those directories.
+    pub(super) slow_replicas: BTreeMap<i32, BTreeSet<(String, i32)>>,
 }
 
 /// Why one replica is unavailable or out of sync.
@@ -184,6 +188,11 @@ impl ClusterFacts {
             .as_ref()
     }
 
+    fn is_slow(&self, topic: &str, partition: &PartitionMetadata, broker: i32) -> bool {
+        let replicas = self.slow_replicas.get(&broker);
+        replicas.is_some_and(|all| all.contains(&(topic.to_owned(), partition.partition)))
+    }
+
     /// Returns why the replica on `broker` is offline, or `None` if it is online.
     fn offline_cause(
         &self,
@@ -238,6 +247,14 @@ impl ClusterFacts {
         match replica {
             None => cause("has not opened its log"),
             Some(None) => cause("is out of sync and reports no cause"),
+            Some(Some(status))
+                if !status.state.is_stalled() && self.is_slow(topic, partition, broker) =>
+            {
+                ReplicaCause::new(
+                    format!("broker {broker} has a slow disk"),
+                    format!("check the disk of broker {broker}; it rejoins once the disk is fast"),
+                )
+            }
             Some(Some(status)) => {
                 let (reason, fix) = explain_state(status.state, broker, partition.leader);
                 ReplicaCause {

@@ -6,7 +6,7 @@ use crate::admin::Admin;
 use crate::error::Error;
 use crate::metadata::{BrokerNode, TopicMetadata};
 use network::{Channel, ChannelError, ChannelOptions};
-use protocol::custom_tagged_fields::{FULL_LOG_DIR_TAG, REPLICA_STATUS_TAG};
+use protocol::custom_tagged_fields::{FULL_LOG_DIR_TAG, REPLICA_STATUS_TAG, SLOW_LOG_DIR_TAG};
 use protocol::messages::describe_configs_request::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
@@ -15,7 +15,7 @@ use protocol::messages::describe_log_dirs_request::{
 };
 use protocol::replica_status::ReplicaStatus;
 use protocol::wire::UnknownTags;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
@@ -26,7 +26,7 @@ const MAX_TOPICS_PER_REQUEST: usize = 1_000;
 const TOPIC_RESOURCE_TYPE: i8 = 2;
 
 impl Admin {
-    /// Asks all unfenced brokers concurrently about their out-of-sync replicas, damaged replicas and full disks.
+    /// Asks all unfenced brokers concurrently about their out-of-sync replicas, damaged replicas and disks.
     pub(super) async fn collect_facts(
         &self,
         brokers: &[(BrokerNode, bool)],
@@ -77,11 +77,16 @@ impl Admin {
             facts.min_isr.extend(found);
         }
         for (id, report) in queries.join_all().await {
-            let statuses = report.map(|(statuses, full_dirs)| {
+            let statuses = report.map(|report| {
+                let with_broker = |dir: String| (id, dir);
                 facts
                     .full_dirs
-                    .extend(full_dirs.into_iter().map(|dir| (id, dir)));
-                statuses
+                    .extend(report.full_dirs.into_iter().map(with_broker));
+                facts
+                    .slow_dirs
+                    .extend(report.slow_dirs.into_iter().map(with_broker));
+                facts.slow_replicas.insert(id, report.slow_replicas);
+                report.statuses
             });
             facts.statuses.insert(id, statuses);
         }
@@ -154,37 +159,50 @@ fn status_request(partitions: BTreeMap<&str, Vec<i32>>) -> DescribeLogDirsReques
     }
 }
 
-/// Sends `request` on a connection of its own, so that an unresponsive broker delays no other request. Returns the
-/// statuses and the paths of the full log directories.
+/// What one broker reports about its replicas and log directories.
+#[derive(Default)]
+struct BrokerReport {
+    statuses: ReplicaStatuses,
+    full_dirs: Vec<String>,
+    slow_dirs: Vec<String>,
+    /// The listed replicas that are in one of `slow_dirs`, by topic and partition.
+    slow_replicas: BTreeSet<(String, i32)>,
+}
+
+/// Sends `request` on a connection of its own, so that an unresponsive broker delays no other request.
 async fn replica_statuses(
     address: String,
     options: ChannelOptions,
     request: DescribeLogDirsRequest<'static>,
-) -> Result<(ReplicaStatuses, Vec<String>), Error> {
+) -> Result<BrokerReport, Error> {
     let channel = Channel::connect(&address, options).await?;
     let version = channel.negotiate_version::<DescribeLogDirsRequest>(0..=i16::MAX)?;
     let frame = channel.send(&request, version).await?;
     let response = frame.decode()?;
     Error::check_error_code("cannot describe the log dirs", response.error_code, None)?;
-    let full_dirs = response
-        .results
-        .iter()
-        .filter(|dir| dir.unknown_tags.get(FULL_LOG_DIR_TAG).is_some());
-    let full_dirs: Vec<String> = full_dirs.map(|dir| dir.log_dir.to_string()).collect();
-    let mut statuses = ReplicaStatuses::new();
-    for topic in response.results.into_iter().flat_map(|dir| dir.topics) {
-        let partitions = statuses.entry(topic.name.into_owned()).or_default();
-        for replica in topic
-            .partitions
-            .iter()
-            .filter(|replica| !replica.is_future_key)
-        {
-            let status = replica
-                .unknown_tags
-                .get(REPLICA_STATUS_TAG)
-                .and_then(ReplicaStatus::decode);
-            partitions.insert(replica.partition_index, status);
+
+    let mut report = BrokerReport::default();
+    for dir in &response.results {
+        if dir.unknown_tags.get(FULL_LOG_DIR_TAG).is_some() {
+            report.full_dirs.push(dir.log_dir.to_string());
+        }
+        let is_slow = dir.unknown_tags.get(SLOW_LOG_DIR_TAG).is_some();
+        if is_slow {
+            report.slow_dirs.push(dir.log_dir.to_string());
+        }
+
+        for topic in &dir.topics {
+            let statuses = report.statuses.entry(topic.name.to_string()).or_default();
+            for replica in topic.partitions.iter().filter(|one| !one.is_future_key) {
+                let index = replica.partition_index;
+                let status = replica.unknown_tags.get(REPLICA_STATUS_TAG);
+                statuses.insert(index, status.and_then(ReplicaStatus::decode));
+
+                if is_slow {
+                    report.slow_replicas.insert((topic.name.to_string(), index));
+                }
+            }
         }
     }
-    Ok((statuses, full_dirs))
+    Ok(report)
 }
