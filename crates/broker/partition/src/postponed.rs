@@ -58,7 +58,9 @@ impl PartitionRegistry {
         let fits = self.dirs[dir]
             .space_budget
             .try_claim(writer, NEW_PARTITION_BYTES);
-        if !fits {
+        if fits {
+            self.dirs[dir].space_budget.record_new_partition();
+        } else {
             self.postpone_until_space(missing.id, dir, writer, NEW_PARTITION_BYTES);
         }
         !fits

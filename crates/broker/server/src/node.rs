@@ -473,7 +473,10 @@ impl Node {
             .drain(..)
             .for_each(|task| task.join());
         self.stop_cleaners();
-        self.broker.authorization.audit.flush(true);
+        self.broker
+            .authorization
+            .audit
+            .flush(true, &self.broker.replica_manager.log_dirs);
     }
 }
 

@@ -1,5 +1,7 @@
 //! The SQL server: an engine with its HTTP and Postgres listeners.
 
+mod disk_reserve;
+
 use auth::{AuthError, BearerToken, CredentialStore, ScramCredential, ScramHash, Secret};
 use authorizer::{Action, Operation, Principal, Resource};
 use cli_common::hardening::restrict_umask;
@@ -7,6 +9,7 @@ use cli_common::options::LogOptions;
 use cli_common::output::Failure;
 use cli_common::runtime::{announce_ready, serve_until_shutdown};
 use cli_common::sql::ServerArgs;
+use disk_reserve::DiskReserveGuard;
 use http_server::{Listener, ListenerOptions, RunningService};
 use network::TlsServer;
 use schema_registry::AuthConfig;
@@ -39,6 +42,9 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
         authorizer,
         &query_options(&child)?,
     )?;
+    let reserve_bytes = byte_setting(&child, "thalweg.disk.reserve.bytes")?;
+    let _reserve = DiskReserveGuard::start(&engine, Path::new(state_dir), reserve_bytes)?;
+
     let mut services = Vec::new();
     if let Some(listener) = child.take_listener(ServicePort::Sql, child.limits())? {
         let secret = child
@@ -70,14 +76,15 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     })
 }
 
+fn byte_setting(child: &SupervisedProcess, name: &str) -> Result<u64, Failure> {
+    let text = child.launch_config.settings.get(name);
+    let value = text.and_then(|text| text.trim().parse().ok());
+    value.ok_or_else(|| Failure::msg(format!("the node did not provide {name}")))
+}
+
 fn query_options(child: &SupervisedProcess) -> Result<QueryOptions, Failure> {
     let settings = &child.launch_config.settings;
-    let bytes = |name: &str| {
-        let value = settings
-            .get(name)
-            .and_then(|value| value.trim().parse::<u64>().ok());
-        value.ok_or_else(|| Failure::msg(format!("the node did not provide {name}")))
-    };
+    let bytes = |name: &str| byte_setting(child, name);
     Ok(QueryOptions {
         process_memory_bytes: child.launch_config.memory_bytes_max,
         statement_memory_bytes: usize::try_from(bytes("thalweg.sql.statement.memory.max.bytes")?)

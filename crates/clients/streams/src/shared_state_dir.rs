@@ -41,6 +41,12 @@ impl SharedStateDir {
         self.state_dir.path()
     }
 
+    /// Lets the stores write at most `available_bytes` until the next call. An application that needs more fails, as it
+    /// would on a full disk. There is no limit by default.
+    pub fn limit_disk_space(&self, available_bytes: u64) {
+        self.files.limit_disk_space(available_bytes);
+    }
+
     /// Deletes the state of an application that is no longer running.
     ///
     /// # Errors
@@ -77,6 +83,35 @@ mod tests {
     use streams_dsl::StoreChanges;
     use test_util::TempDir;
     use types::{Offset, Uuid};
+
+    #[test]
+    fn application_fails_instead_of_exceeding_the_disk_limit() {
+        let scratch = TempDir::new("disk-limit");
+        let shared_dir = SharedStateDir::open(&scratch).expect("the state directory should open");
+        shared_dir.limit_disk_space(1_500);
+
+        let write = |application: &str| {
+            let task = TaskId {
+                subtopology: 0,
+                partition: 0,
+            };
+            let stores = shared_dir.stores_for_application(application);
+            let mut store = stores
+                .open(task, "counts", Uuid(7), Offset(9))
+                .expect("the store should open");
+
+            let mut changes = StoreChanges::default();
+            changes.rows.insert(b"k", Some(&[0; 1_000]));
+            store.apply(changes, Offset(5));
+            stores.flush();
+            stores.check_disk_error()
+        };
+
+        assert!(write("a").is_ok());
+        assert!(write("b").is_err_and(|error| error.to_string().contains("nearly full")));
+        shared_dir.limit_disk_space(1_500);
+        assert!(write("b").is_ok());
+    }
 
     #[test]
     fn deleting_one_applications_state_leaves_other_applications_intact() {

@@ -47,7 +47,8 @@ const MAX_MERGE_FAN_IN: usize = 8;
 pub(crate) struct Budgets {
     memory: Arc<SharedMemory>,
     shared_env: Arc<RuntimeEnv>,
-    _spill_directory: Option<SpillDirectory>,
+    spill_directory: Option<SpillDirectory>,
+    max_spill_bytes: u64,
 }
 
 impl Budgets {
@@ -80,8 +81,21 @@ impl Budgets {
         Ok(Budgets {
             memory: Arc::new(SharedMemory::new(memory_limit_bytes)),
             shared_env,
-            _spill_directory: directory,
+            spill_directory: directory,
+            max_spill_bytes,
         })
+    }
+
+    /// Lets the spill files grow by at most `available_bytes`, and never beyond their configured limit.
+    pub(crate) fn limit_disk_space(&self, available_bytes: u64) {
+        if self.spill_directory.is_none() {
+            return;
+        }
+
+        let disk = &self.shared_env.disk_manager;
+        let limit_bytes = disk.used_disk_space().saturating_add(available_bytes);
+        disk.set_max_temp_directory_size(limit_bytes.min(self.max_spill_bytes))
+            .expect("a disk manager with a directory should accept any limit");
     }
 
     /// Returns the memory limit of a statement that asks for `requested_bytes`.
@@ -95,5 +109,26 @@ impl Budgets {
         RuntimeEnvBuilder::from_runtime_env(&self.shared_env)
             .with_memory_pool(Arc::new(pool))
             .build_arc()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Budgets;
+    use test_util::TempDir;
+
+    #[test]
+    fn spill_limit_follows_the_free_disk_space_up_to_its_maximum() {
+        let directory = TempDir::new("spill-limit");
+        let budgets = Budgets::new(1 << 20, Some(&directory), 1_000).unwrap();
+        let statement = budgets.runtime_env(1 << 20).unwrap();
+
+        for (available_bytes, limit_bytes) in [(10, 10), (0, 0), (u64::MAX, 1_000)] {
+            budgets.limit_disk_space(available_bytes);
+            assert_eq!(
+                statement.disk_manager.max_temp_directory_size(),
+                limit_bytes
+            );
+        }
     }
 }

@@ -76,6 +76,14 @@ impl BatchEngine {
         }
     }
 
+    /// Lets the spill files grow by at most `available_bytes` until the next call. A statement that needs more fails.
+    /// Has no effect before the first statement, so call it periodically.
+    pub fn limit_disk_space(&self, available_bytes: u64) {
+        if let Some(Ok(planner)) = self.planner.get() {
+            planner.budgets.limit_disk_space(available_bytes);
+        }
+    }
+
     /// Plans one `SELECT`, `WITH`, `VALUES` or `TABLE` statement, or `EXPLAIN` of one. Reads no records.
     ///
     /// # Errors

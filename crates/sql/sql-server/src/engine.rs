@@ -40,6 +40,7 @@ const QUERY_TIMEOUTS: QueryTimeouts = QueryTimeouts {
 pub struct Engine {
     shared: Arc<SharedEngineState>,
     requests: mpsc::Sender<EngineRequest>,
+    state_dir: SharedStateDir,
     /// The worker threads, which are joined when the engine is dropped.
     _threads: QueryThreadPool,
 }
@@ -85,7 +86,7 @@ impl Engine {
         let reporter = StatusReporter::new(state_dir.process_id());
         let shared = Arc::new(SharedEngineState {
             materialized_tables: MaterializedTables::new(
-                state_dir,
+                state_dir.clone(),
                 threads.spawner(),
                 threads.stop_signal(),
             )?,
@@ -110,8 +111,21 @@ impl Engine {
         Ok(Engine {
             shared,
             requests,
+            state_dir,
             _threads: threads,
         })
+    }
+
+    /// Returns a function that sets how many more bytes the state of queries and the spill files may each take on disk.
+    /// A query or statement that needs more fails. Call it periodically with a new measurement.
+    pub fn disk_space_limiter(&self) -> impl Fn(u64) + Send + use<> {
+        let state_dir = self.state_dir.clone();
+        let bounded = Arc::clone(&self.shared.bounded);
+
+        move |available_bytes| {
+            state_dir.limit_disk_space(available_bytes);
+            bounded.engine.limit_disk_space(available_bytes);
+        }
     }
 
     /// Returns a handle for creating sessions on other threads.

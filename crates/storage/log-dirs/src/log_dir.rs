@@ -262,12 +262,9 @@ impl LogDirHandle {
         }
         if let Some(space) = self.disk_space() {
             let now = self.clock.monotonic();
-            self.space_monitor.lock().on_measured(
-                now,
-                &self.dir,
-                &self.space_budget,
-                space.usable_bytes,
-            );
+            self.space_monitor
+                .lock()
+                .on_measured(now, &self.dir, &self.space_budget, space);
         }
     }
 

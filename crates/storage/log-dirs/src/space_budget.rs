@@ -6,6 +6,8 @@
 //! (`thalweg.disk.reserve.bytes`) it may use; see [`DiskWriter`]. The last eighth is left to the metadata log, indexes
 //! and checkpoints, which claim nothing.
 //!
+//! Inodes have a reserve of their own, which the writers share in the same way.
+//!
 //! A background task measures the free space periodically. Between measurements, each claim is subtracted from the last
 //! result.
 //!
@@ -15,9 +17,15 @@
 //! - Full to not full: a measurement finds the reserve plus a sixteenth of it. The margin keeps followers from leaving
 //!   and rejoining the ISR with every batch.
 
-use partition_log::WalGrowthLimit;
+use partition_log::{Inodes, WalGrowthLimit};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, Ordering};
 use types::{ApiError, ErrorCode};
+
+/// The inode reserve is a sixteenth of all inodes, but at most this many. It lets thousands of partitions roll a
+/// segment between two measurements.
+const MAX_RESERVED_INODES: u64 = 16_384;
+/// The inodes of a new partition: its directory, its first segment with indexes, and its small files.
+const NEW_PARTITION_INODES: i64 = 8;
 
 /// A component that writes to a log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,12 +55,14 @@ pub enum DiskWriter {
     MetadataSnapshot,
     /// A periodic checkpoint, which only shortens the next recovery. Leaves an eighth of the reserve free.
     PeriodicCheckpoint,
+    /// The audit log, if it is on the same file system. Leaves an eighth of the reserve free.
+    AuditLog,
 }
 
 impl DiskWriter {
     /// The writers whose pauses are logged, each with its name in the log. Producers have a message of their own, and
     /// nothing waits for the write-ahead file.
-    const LOGGED: [(DiskWriter, &'static str); 10] = [
+    const LOGGED: [(DiskWriter, &'static str); 11] = [
         (Self::Follower, "replication"),
         (Self::LogDirMove, "moves between log dirs"),
         (Self::Compaction, "compaction"),
@@ -63,6 +73,7 @@ impl DiskWriter {
         (Self::TieredState, "recovery from tiered storage"),
         (Self::MetadataSnapshot, "metadata snapshots"),
         (Self::PeriodicCheckpoint, "periodic checkpoints"),
+        (Self::AuditLog, "audit log"),
     ];
 
     /// Returns `n` if the writer must leave one `n`th of the reserve free.
@@ -75,7 +86,8 @@ impl DiskWriter {
             | Self::TransactionMarker
             | Self::TieredState
             | Self::MetadataSnapshot
-            | Self::PeriodicCheckpoint => 8,
+            | Self::PeriodicCheckpoint
+            | Self::AuditLog => 8,
         }
     }
 
@@ -93,6 +105,9 @@ pub struct DiskSpaceBudget {
     free_bytes: AtomicI64,
     /// The bytes of all [`SpaceReservation`]s that are not on the disk yet.
     unwritten_bytes: AtomicI64,
+    /// The last measured number of free inodes, minus those of the partitions created since.
+    free_inodes: AtomicI64,
+    reserved_inodes: AtomicI64,
     /// While this is set, even a batch that fits is rejected, so that a producer's batches stay in order.
     is_full: AtomicBool,
     /// One bit for each writer that was denied space since [`DiskSpaceBudget::take_paused_writers`] was last called.
@@ -114,6 +129,8 @@ impl DiskSpaceBudget {
             reserve_bytes,
             free_bytes: AtomicI64::new(i64::MAX),
             unwritten_bytes: AtomicI64::new(0),
+            free_inodes: AtomicI64::new(i64::MAX),
+            reserved_inodes: AtomicI64::new(0),
             is_full: AtomicBool::new(false),
             paused_writers: AtomicU16::new(0),
         }
@@ -124,6 +141,25 @@ impl DiskSpaceBudget {
         self.reserve_bytes.unsigned_abs()
     }
 
+    /// Updates the budget from a new measurement of inodes. Call [`DiskSpaceBudget::update`] afterward.
+    pub fn update_inodes(&self, inodes: Option<Inodes>) {
+        let (free, reserved) = match inodes {
+            Some(inodes) if self.reserve_bytes > 0 => {
+                (inodes.usable, MAX_RESERVED_INODES.min(inodes.total / 16))
+            }
+            _ => (u64::MAX, 0),
+        };
+        self.free_inodes.store(to_signed(free), Ordering::Relaxed);
+        self.reserved_inodes
+            .store(to_signed(reserved), Ordering::Relaxed);
+    }
+
+    /// Returns the number of inodes that are free beyond one `divisor`th of their reserve.
+    fn spare_inodes(&self, divisor: i64) -> i64 {
+        self.free_inodes.load(Ordering::Relaxed)
+            - self.reserved_inodes.load(Ordering::Relaxed) / divisor
+    }
+
     /// Updates the budget from a new measurement of free disk space.
     pub fn update(&self, usable_bytes: u64) {
         if self.reserve_bytes == 0 {
@@ -132,15 +168,19 @@ impl DiskSpaceBudget {
         let free_bytes =
             to_signed(usable_bytes).saturating_sub(self.unwritten_bytes.load(Ordering::Relaxed));
         self.free_bytes.store(free_bytes, Ordering::Relaxed);
-        let margin = if self.is_full() {
-            self.resume_margin_bytes()
+
+        let (margin_bytes, margin_inodes) = if self.is_full() {
+            (
+                self.resume_margin_bytes(),
+                self.reserved_inodes.load(Ordering::Relaxed) / 16,
+            )
         } else {
-            0
+            (0, 0)
         };
-        self.is_full.store(
-            free_bytes.saturating_sub(self.reserve_bytes) <= to_signed(margin),
-            Ordering::Relaxed,
-        );
+        let lacks_bytes = free_bytes.saturating_sub(self.reserve_bytes) <= to_signed(margin_bytes);
+        let lacks_inodes = self.spare_inodes(1) <= margin_inodes;
+        self.is_full
+            .store(lacks_bytes || lacks_inodes, Ordering::Relaxed);
     }
 
     /// Returns whether producers are rejected and followers pause.
@@ -151,7 +191,7 @@ impl DiskSpaceBudget {
     /// Returns how many bytes `writer` may write now.
     pub fn available_bytes(&self, writer: DiskWriter) -> u64 {
         let divisor = writer.reserve_divisor();
-        if divisor == 1 && self.is_full() {
+        if (divisor == 1 && self.is_full()) || self.spare_inodes(divisor) <= 0 {
             return 0;
         }
         u64::try_from(
@@ -203,12 +243,25 @@ impl DiskSpaceBudget {
         if self.try_claim(writer, bytes as u64) {
             return Ok(());
         }
+
+        if self.spare_inodes(writer.reserve_divisor()) <= 0 {
+            let reason = "not enough free inodes in the log dir; delete files or topics, or use larger segments";
+            return Err(ApiError::new(ErrorCode::KafkaStorageError, reason));
+        }
+
         let reason = format!(
             "not enough disk space in the log dir to write {bytes} bytes while keeping {} bytes free \
              (thalweg.disk.reserve.bytes); add disk space, or delete records that are no longer needed",
             self.reserve_bytes / writer.reserve_divisor()
         );
         Err(ApiError::new(ErrorCode::KafkaStorageError, reason))
+    }
+
+    /// Subtracts the inodes of a partition that is about to be created, so that one large topic cannot use them all
+    /// before the next measurement.
+    pub fn record_new_partition(&self) {
+        self.free_inodes
+            .fetch_sub(NEW_PARTITION_INODES, Ordering::Relaxed);
     }
 
     /// Subtracts `bytes` that were written after a call of [`DiskSpaceBudget::has_space`].
@@ -274,7 +327,10 @@ fn to_signed(bytes: u64) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::DiskSpaceBudget;
-    use super::DiskWriter::{Compaction, Follower, InternalTopic, MetadataSnapshot, Producer};
+    use super::DiskWriter::{
+        Compaction, Follower, InternalTopic, MetadataSnapshot, NewPartition, Producer,
+    };
+    use partition_log::Inodes;
     use types::ErrorCode;
 
     #[test]
@@ -330,6 +386,40 @@ mod tests {
             ["compaction"]
         );
         assert_eq!(budget.take_paused_writers().count(), 0);
+    }
+
+    #[test]
+    fn writers_pause_in_turn_as_inodes_run_out() {
+        let budget = DiskSpaceBudget::new(1_000);
+        let running = |usable: u64| {
+            budget.update_inodes(Some(Inodes {
+                total: 1_600,
+                usable,
+            }));
+            budget.update(1 << 30);
+            [Producer, NewPartition, MetadataSnapshot].map(|writer| budget.has_space(writer, 1))
+        };
+
+        assert_eq!(running(101), [true, true, true]);
+        assert_eq!(running(100), [false, true, true]);
+        assert!(
+            budget
+                .claim(Producer, 1)
+                .unwrap_err()
+                .message
+                .contains("inodes")
+        );
+        assert_eq!(running(50), [false, false, true]);
+        assert_eq!(running(12), [false, false, false]);
+        assert_eq!(
+            running(101),
+            [false, true, true],
+            "resuming should need a margin"
+        );
+        assert_eq!(running(110), [true, true, true]);
+
+        (0..8).for_each(|_| budget.record_new_partition());
+        assert!(!budget.has_space(NewPartition, 1));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! space (see [`partition_log::Disk::set_aside_space`]).
 
 use crate::{DiskSpaceBudget, DiskWriter};
-use partition_log::LogDir;
+use partition_log::{DiskSpace, LogDir};
 use types::MonotonicTime;
 
 /// The maximum emergency space of a log directory, in bytes. It is never more than a sixteenth of the reserve.
@@ -28,9 +28,13 @@ impl SpaceMonitor {
         now: MonotonicTime,
         dir: &LogDir,
         budget: &DiskSpaceBudget,
-        usable_bytes: u64,
+        space: DiskSpace,
     ) {
+        let usable_bytes = space.usable_bytes;
+        let usable_inodes = space.inodes.map(|inodes| inodes.usable);
+
         let was_full = budget.is_full();
+        budget.update_inodes(space.inodes);
         budget.update(usable_bytes);
         self.refill_emergency_space(dir, budget);
         let (dir, reserve_bytes) = (dir.path().display(), budget.reserve_bytes());
@@ -38,7 +42,7 @@ impl SpaceMonitor {
         {
             (self.is_logged_as_full, self.next_full_log_at) =
                 (true, now.plus_millis(FULL_LOG_INTERVAL_MS));
-            tracing::error!(%dir, usable_bytes, reserve_bytes, "disk nearly full; rejecting produce requests until space is freed");
+            tracing::error!(%dir, usable_bytes, reserve_bytes, usable_inodes, "disk nearly full; rejecting produce requests until space is freed");
         }
         if !budget.is_full() && std::mem::take(&mut self.is_logged_as_full) {
             tracing::info!(%dir, usable_bytes, "disk space available again; accepting produce requests and resuming replication");

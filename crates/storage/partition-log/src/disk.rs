@@ -11,7 +11,7 @@ mod open_file;
 mod real;
 mod wrapper;
 pub use open_file::{OpenFile, SegmentReader};
-pub use real::{RealDisk, segments_open_max};
+pub use real::{RealDisk, is_same_file_system, segments_open_max};
 pub use wrapper::{DiskFileWrapper, DiskWrapper};
 
 /// How a file is opened.
@@ -38,13 +38,33 @@ pub struct DirEntry {
     pub len: u64,
 }
 
-/// Disk space, in bytes.
+/// The capacity of a file system, within the quotas of this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// Total capacity.
+    /// Total capacity in bytes.
     pub total_bytes: u64,
-    /// Free space available to this process.
+    /// Free space available to this process, in bytes.
     pub usable_bytes: u64,
+    /// The inodes, or `None` if their number is not limited.
+    pub inodes: Option<Inodes>,
+}
+
+/// The number of files and directories that a file system can hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Inodes {
+    /// The number of used and free inodes.
+    pub total: u64,
+    /// The number of free inodes available to this process.
+    pub usable: u64,
+}
+
+/// Returns whether an operation failed for lack of blocks or inodes (`ENOSPC`), or because of a quota (`EDQUOT`).
+#[must_use]
+pub fn is_out_of_space(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
 }
 
 /// A file lock, held while a log directory is in use.
@@ -307,7 +327,7 @@ pub trait Disk: Send + Sync + Debug {
         let temporary = PathBuf::from(temporary);
         let file = self.open(&temporary, OpenMode::Truncate)?;
         if let Err(error) = file.write_all_at(&[bytes], 0) {
-            if error.kind() == io::ErrorKind::StorageFull {
+            if is_out_of_space(&error) {
                 // Return the space of the partial file. If that fails too, the write error is the one to report.
                 let _ = self.remove_file(&temporary);
             }

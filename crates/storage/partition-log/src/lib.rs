@@ -53,8 +53,8 @@ pub use dir::{
     parse_partition_dir,
 };
 pub use disk::{
-    DirEntry, Disk, DiskFile, DiskFileWrapper, DiskLock, DiskSpace, DiskWrapper, OpenFile,
-    OpenMode, RealDisk, SegmentReader, segments_open_max,
+    DirEntry, Disk, DiskFile, DiskFileWrapper, DiskLock, DiskSpace, DiskWrapper, Inodes, OpenFile,
+    OpenMode, RealDisk, SegmentReader, is_out_of_space, is_same_file_system, segments_open_max,
 };
 pub use epochs::{EpochEntry, LeaderEpochs};
 pub use error::{AppendError, DiskError, LogError, ReadError};

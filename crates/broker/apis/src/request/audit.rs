@@ -5,11 +5,13 @@
 //! as one more line with a count. A client that repeats a request a million times therefore produces two lines.
 //! If the file cannot be written for a long time, lines are dropped. The number of dropped lines is logged once writing
 //! works again.
+//! On the file system of a log directory, the file counts as unwritable once the disk reserve is almost used up.
 //! The file is reopened for each write, so you can rotate it by renaming it.
 
 use crate::request::caller::Caller;
 use authorizer::{AuthorizationResult, Operation, Resource};
 use config::NodeConfig;
+use log_dirs::{DiskWriter, LogDirHandle};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::HashMap;
@@ -181,9 +183,9 @@ impl AuditLog {
 
     /// Writes the buffered audit lines, and the repeat count of each entry whose deduplication window has ended. If
     /// `stops` is set, the node is shutting down and all repeat counts are written.
-    pub fn flush(&self, stops: bool) {
+    pub fn flush(&self, stops: bool, log_dirs: &[LogDirHandle]) {
         if let Some(on) = &self.0 {
-            on.flush(stops);
+            on.flush(stops, log_dirs);
         }
     }
 }
@@ -281,7 +283,7 @@ impl EnabledAuditLog {
         state.buffer_first_line(kind, written_at, line);
     }
 
-    fn flush(&self, stops: bool) {
+    fn flush(&self, stops: bool, log_dirs: &[LogDirHandle]) {
         let now = self.clock.wall_time();
         let waiting = {
             let mut state = self.state.lock();
@@ -308,11 +310,34 @@ impl EnabledAuditLog {
         if waiting.is_empty() {
             return;
         }
-        if let Err(error) = self.write(&waiting) {
+
+        let written = self
+            .claim_space(log_dirs, waiting.len())
+            .and_then(|()| self.write(&waiting));
+        if let Err(error) = written {
             tracing::error!(%error, path = %self.path.display(), "failed to write the audit log; buffering its entries");
             let mut state = self.state.lock();
             let since = std::mem::replace(&mut state.buffer, waiting);
             state.buffer.extend(since);
+        }
+    }
+
+    /// Claims space from the log directory that shares the file's disk, if there is one.
+    fn claim_space(&self, log_dirs: &[LogDirHandle], bytes: usize) -> std::io::Result<()> {
+        let mut online = log_dirs.iter().filter(|handle| !handle.is_offline());
+        let Some(handle) =
+            online.find(|handle| partition_log::is_same_file_system(handle.dir.path(), &self.path))
+        else {
+            return Ok(());
+        };
+
+        if handle
+            .space_budget
+            .try_claim(DiskWriter::AuditLog, bytes as u64)
+        {
+            Ok(())
+        } else {
+            Err(std::io::ErrorKind::StorageFull.into())
         }
     }
 
@@ -349,5 +374,43 @@ impl AuditBuffer {
         }
         self.buffer.extend_from_slice(line.as_bytes());
         self.buffer.push(b'\n');
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{EnabledAuditLog, LogDirHandle, Mutex, RandomState};
+    use partition_log::{Disk, FaultyMemDisk, LogDir, WriteAheadLog};
+    use serde_json::json;
+    use std::sync::Arc;
+    use test_util::{ManualClock, TempDir};
+    use types::SeededRng;
+
+    #[test]
+    fn lines_stay_buffered_while_the_log_directory_on_the_same_disk_has_no_space() {
+        let path = TempDir::new("audit-reserve");
+        let clock = Arc::new(ManualClock::default());
+        let disk: Arc<dyn Disk> = Arc::new(FaultyMemDisk::new(1));
+        let wal = WriteAheadLog::new(Arc::clone(&disk), &path, &mut SeededRng::new(1));
+        let dir = LogDir::offline_placeholder(disk, &path, "cluster", 1);
+        let log_dirs = [LogDirHandle::new(dir, clock.clone(), wal, 800)];
+
+        let audit = EnabledAuditLog {
+            path: path.join("audit.log"),
+            logs_changes: true,
+            logs_reads: false,
+            hasher: RandomState::new(),
+            clock,
+            state: Mutex::default(),
+        };
+        audit.state.lock().buffer_line(&json!("line"));
+
+        log_dirs[0].space_budget.update(100);
+        audit.flush(false, &log_dirs);
+        assert!(!audit.path.exists());
+
+        log_dirs[0].space_budget.update(200);
+        audit.flush(false, &log_dirs);
+        assert_eq!(std::fs::read_to_string(&audit.path).unwrap(), "\"line\"\n");
     }
 }

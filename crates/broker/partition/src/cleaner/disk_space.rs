@@ -10,7 +10,6 @@ use parking_lot::Mutex;
 use partition_log::{CleanedSegment, CompactionRun, CompactionThrottle, ReadError};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
 use types::{MonotonicTime, TopicPartition};
 
 /// How long (ms) a log is skipped if no space is freed. It is then tried again, because newer records may have made its
@@ -101,7 +100,7 @@ impl<'a> CleanerDiskSpace<'a> {
         self.reservation.take();
         match written {
             // Another program has taken the space. The partial segment is removed, and the log is unchanged.
-            Err(ReadError::Disk(error)) if error.source.kind() == ErrorKind::StorageFull => {
+            Err(ReadError::Disk(error)) if partition_log::is_out_of_space(&error.source) => {
                 self.handle.measure_free_space();
                 Ok(self.pause(budget.available_bytes(writer).saturating_add(needed_bytes)))
             }

@@ -152,7 +152,10 @@ impl HousekeepingState {
         if !creatable.is_empty() {
             self.broker.context.quorum.republish_topics(creatable);
         }
-        self.broker.authorization.audit.flush(false);
+        self.broker
+            .authorization
+            .audit
+            .flush(false, &self.broker.replica_manager.log_dirs);
         if !self.is_starting && self.broker.sample_history.is_due(wall.0) {
             self.broker
                 .sample_history

@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use store::{ChangelogProgress, DiskStore};
 use streams_dsl::{RowIter, StateStore, StoreChanges};
 use types::{Offset, Uuid};
@@ -31,6 +32,8 @@ pub(crate) struct StateDatabase {
     database: Database,
     dir: PathBuf,
     budget: Arc<StoreMemoryBudget>,
+    /// The bytes that the stores may still write.
+    available_disk_bytes: Arc<AtomicU64>,
 }
 
 impl StateDatabase {
@@ -43,7 +46,13 @@ impl StateDatabase {
             database,
             dir: dir.to_owned(),
             budget: Arc::new(StoreMemoryBudget::new(memory.rows_bytes())),
+            available_disk_bytes: Arc::new(AtomicU64::new(u64::MAX)),
         })
+    }
+
+    pub(crate) fn limit_disk_space(&self, available_bytes: u64) {
+        self.available_disk_bytes
+            .store(available_bytes, Ordering::Relaxed);
     }
 
     /// Deletes all stores whose names start with `prefix`.
@@ -129,6 +138,7 @@ impl DiskStores {
             rows,
             progress,
             budget.clone(),
+            Arc::clone(&self.files.available_disk_bytes),
             self.disk_error.clone(),
         ));
         budget.register_store(store.downgrade());

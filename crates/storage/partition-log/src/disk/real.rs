@@ -1,9 +1,12 @@
 //! The disk implementation backed by the operating system's file system.
 
 mod cachestat;
+mod capacity;
 mod emergency_space;
 mod removal;
 mod write_back;
+
+pub use capacity::is_same_file_system;
 
 use super::{DirEntry, Disk, DiskFile, DiskLock, DiskSpace, OpenMode, io_slices};
 use rustix::fs::Advice;
@@ -140,7 +143,8 @@ impl DiskFile for RealFile {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(n) => done += n,
                 Err(rustix::io::Errno::INTR) => {}
-                Err(rustix::io::Errno::NOSPC) if emergency_space::release_for_file(&self.file) => {}
+                Err(rustix::io::Errno::NOSPC | rustix::io::Errno::DQUOT)
+                    if emergency_space::release_for_file(&self.file) => {}
                 Err(error) => return Err(error.into()),
             }
         }
@@ -371,11 +375,7 @@ impl Disk for RealDisk {
     }
 
     fn disk_space(&self, path: &Path) -> io::Result<DiskSpace> {
-        let stat = rustix::fs::statvfs(path)?;
-        Ok(DiskSpace {
-            total_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
-            usable_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
-        })
+        capacity::measure(path)
     }
 
     fn set_aside_space(&self, dir: &Path, bytes: u64) -> io::Result<()> {

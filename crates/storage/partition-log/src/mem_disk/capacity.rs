@@ -50,6 +50,7 @@ impl DiskState {
         DiskSpace {
             total_bytes: self.capacity.total_bytes.unwrap_or(DEFAULT_FREE_BYTES * 2),
             usable_bytes: self.free_bytes.min(self.unused_bytes()),
+            inodes: None,
         }
     }
 

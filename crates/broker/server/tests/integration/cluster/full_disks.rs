@@ -28,6 +28,7 @@ impl DiskWrapper for FillableDisk {
         Ok(DiskSpace {
             total_bytes: 1 << 40,
             usable_bytes: if is_full { 200 << 20 } else { 1 << 40 },
+            inodes: None,
         })
     }
 }

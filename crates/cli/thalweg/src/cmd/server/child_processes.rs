@@ -16,7 +16,7 @@ use server::{Node, ServiceHost};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use supervisor::{
@@ -115,14 +115,16 @@ pub(super) fn start_service_processes(
                 non_empty_config_value(&config, name)?.to_owned(),
             ))
         };
-        let state_dir = (
-            "thalweg.sql.state.dir".to_owned(),
-            create_sql_state_dir(&config)?,
+        let state_dir = create_sql_state_dir(&config)?;
+        let reserve = (
+            "thalweg.disk.reserve.bytes".to_owned(),
+            sql_reserve_bytes(&config, Path::new(&state_dir)).to_string(),
         );
+        let state_dir = ("thalweg.sql.state.dir".to_owned(), state_dir);
         let sql_settings = names
             .into_iter()
             .filter_map(setting)
-            .chain([state_dir, secret.clone()])
+            .chain([state_dir, reserve, secret.clone()])
             .collect();
         let spec = SQL_SERVER.process_spec(
             cli_common::sql::executable_path()?,
@@ -240,6 +242,16 @@ fn current_executable() -> Result<PathBuf, Failure> {
 
 fn non_empty_config_value<'c>(config: &'c NodeConfig, name: &str) -> Option<&'c str> {
     config.value(name).filter(|value| !value.is_empty())
+}
+
+/// Returns the disk reserve that the SQL server must respect, which is 0 if its state shares no disk with a log.
+fn sql_reserve_bytes(config: &NodeConfig, state_dir: &Path) -> i64 {
+    let mut log_dirs = config.log_dirs.iter().chain([&config.metadata_log_dir]);
+    if log_dirs.any(|dir| partition_log::is_same_file_system(dir, state_dir)) {
+        config.disk_reserve_bytes
+    } else {
+        0
+    }
 }
 
 fn create_sql_state_dir(config: &NodeConfig) -> Result<String, Failure> {

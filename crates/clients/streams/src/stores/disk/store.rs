@@ -10,6 +10,7 @@ use fjall::{Keyspace, Slice};
 use std::borrow::Cow;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use streams_dsl::{Bytes, RowIter, RowMap, StateStore, StoreChanges, overlay};
 use types::{Offset, Uuid};
 
@@ -92,6 +93,8 @@ pub(super) struct DiskStore {
     /// The memory use last reported to the budget, in bytes.
     memory_bytes: usize,
     budget: Arc<StoreMemoryBudget>,
+    /// The bytes that all stores of the database may still write.
+    available_disk_bytes: Arc<AtomicU64>,
     disk_error: DiskErrorSlot,
 }
 
@@ -100,6 +103,7 @@ impl DiskStore {
         rows: Keyspace,
         progress: ChangelogProgress,
         budget: Arc<StoreMemoryBudget>,
+        available_disk_bytes: Arc<AtomicU64>,
         disk_error: DiskErrorSlot,
     ) -> DiskStore {
         DiskStore {
@@ -113,6 +117,7 @@ impl DiskStore {
             read_cache: RowMap::default(),
             memory_bytes: 0,
             budget,
+            available_disk_bytes,
             disk_error,
         }
     }
@@ -179,7 +184,20 @@ impl DiskStore {
         }
     }
 
+    /// Claims disk space for `bytes`. Returns false if they do not fit.
+    fn try_claim(&self, bytes: u64) -> bool {
+        let subtract = |available: u64| available.checked_sub(bytes);
+        self.available_disk_bytes
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract)
+            .is_ok()
+    }
+
     fn ingest_unflushed(&self) -> fjall::Result<()> {
+        if !self.try_claim(self.applied_bytes as u64) {
+            let reason = "its disk is nearly full; free some space";
+            return Err(std::io::Error::new(std::io::ErrorKind::StorageFull, reason).into());
+        }
+
         // Skip deletions of keys that exceed the maximum key length. Such a key can never have been written to disk, so
         // it needs no tombstone.
         let counts = |(key, value): &(&[u8], Option<_>)| {
@@ -204,7 +222,11 @@ impl DiskStore {
         }
         files.write(CHANGELOG_PROGRESS_KEY, self.progress.to_bytes())?;
         files.finish()?;
-        if self.rows.l0_table_count() >= MAX_UNCOMPACTED_FILES {
+
+        // A major compaction copies the whole store. Without space for that, a later flush tries again.
+        if self.rows.l0_table_count() >= MAX_UNCOMPACTED_FILES
+            && self.try_claim(self.rows.disk_space())
+        {
             self.rows.major_compact()
         } else {
             Ok(())

@@ -4,9 +4,11 @@
 //! record that a topic is deleted. The file shrinks in small steps, so that the other program cannot take all of the
 //! released space.
 //!
-//! Repeating an operation that failed with `ENOSPC` is safe, because the kernel has not accepted its data. A failed
-//! sync is different, and is never repeated.
+//! Repeating an operation that failed with `ENOSPC` or `EDQUOT` is safe, because the kernel has not accepted its data.
+//! A failed sync is different, and is never repeated.
 
+use super::capacity::device_of;
+use crate::disk::is_out_of_space;
 use rustix::fs::FallocateFlags;
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -50,15 +52,9 @@ pub(super) fn retry_if_full<T>(
     path: &Path,
     operation: impl Fn() -> io::Result<T>,
 ) -> io::Result<T> {
-    let device = || {
-        path.ancestors()
-            .find_map(|existing| std::fs::metadata(existing).ok())
-            .map(|found| found.dev())
-    };
     loop {
         match operation() {
-            Err(error)
-                if error.kind() == io::ErrorKind::StorageFull && device().is_some_and(release) => {}
+            Err(error) if is_out_of_space(&error) && device_of(path).is_some_and(release) => {}
             done => return done,
         }
     }
@@ -107,7 +103,7 @@ mod tests {
         assert_eq!(steps_left(), 3, "other errors should release nothing");
         retry_if_full(&path, || {
             if steps_left() > 1 {
-                Err(ErrorKind::StorageFull.into())
+                Err(ErrorKind::QuotaExceeded.into())
             } else {
                 Ok(())
             }

@@ -62,6 +62,7 @@ impl Disk for CallRecorder {
             DiskSpace {
                 total_bytes: 0,
                 usable_bytes: 0,
+                inodes: None,
             },
         )
     }
