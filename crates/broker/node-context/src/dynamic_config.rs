@@ -47,9 +47,9 @@ impl<'a> DynamicConfig<'a> {
         self.get("thalweg.balancer.throttle.bytes.per.second")
     }
 
-    /// Returns `min.insync.replicas`, which applies to the topics that do not set it.
-    pub fn default_min_isr(self) -> usize {
-        self.get("min.insync.replicas")
+    /// Returns `log.segment.bytes`, which applies to the topics that do not set `segment.bytes`.
+    pub fn default_segment_bytes(self) -> u64 {
+        self.get("log.segment.bytes")
     }
 
     /// Returns `log.cleaner.backoff.ms`.

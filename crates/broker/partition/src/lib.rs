@@ -594,6 +594,7 @@ impl PartitionRegistry {
             partition_epoch,
             replicas,
             isr,
+            min_isr_cap: registration.min_isr_cap(),
         };
         partition.apply_leader_and_isr(
             self.clock.monotonic(),

@@ -24,11 +24,13 @@ use super::{FoundPartitionDir, LeftoverFutureLog, PartitionRegistry};
 use crate::TopicAndLogConfig;
 use crate::lifecycle::{ReplicaEvent, ReplicaState};
 use crate::partition::Partition;
+use balancer::DiskUsage;
 use controller::VersionedRecord;
 use log_dirs::LogDirHandle;
 use metadata::{MetadataImage, PartitionRegistration};
-use partition_log::{PartitionDirOwner, read_dir_owner};
+use partition_log::{DiskSpace, PartitionDirOwner, read_dir_owner};
 use raft_runtime::LogDirAssigner;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use types::{NodeId, Offset, TopicPartition, Uuid};
@@ -236,7 +238,7 @@ impl PartitionRegistry {
         counts: &[usize],
     ) -> Result<usize, OfflineLogDirId> {
         self.assigned_dir(missing, counts).or_else(|offline_dir| {
-            let at = self.least_loaded_dir(counts).filter(|_| self.can_recreate_replica(missing.registration)).ok_or(offline_dir)?;
+            let at = self.least_loaded_dir(missing, counts).filter(|_| self.can_recreate_replica(missing.registration)).ok_or(offline_dir)?;
             tracing::info!(partition = %missing.tp, "the replica's log directory is missing; re-creating the replica and replicating it from the leader");
             // Send the assignment even if the metadata already names this directory, because an earlier report that the
             // replica is lost may still be on its way to the controller.
@@ -245,27 +247,38 @@ impl PartitionRegistry {
         })
     }
 
-    pub(super) fn least_loaded_dir(&self, counts: &[usize]) -> Option<usize> {
-        let cordoned = self.cordoned.lock();
-        let is_cordoned = |at: usize| {
-            self.dirs[at]
-                .dir
-                .meta()
-                .directory_id
-                .is_some_and(|id| cordoned.contains(&id))
+    /// Returns the best log directory for a new replica. A replica that a reassignment adds is about to grow to the
+    /// size of its leader, so it goes where the most space is free, as the balancer expects. Any other replica goes to
+    /// the directory with the fewest partitions.
+    pub(super) fn least_loaded_dir(
+        &self,
+        missing: &UnopenedPartition<'_>,
+        counts: &[usize],
+    ) -> Option<usize> {
+        let cordoned = self.cordoned.lock().clone();
+        let is_reassigned = missing.registration.adding.contains(&self.node);
+
+        let rank = |at: &usize| {
+            let handle = &self.dirs[*at];
+            let id = handle.dir.meta().directory_id;
+            let space = if is_reassigned {
+                handle.disk_space()
+            } else {
+                None
+            };
+            LogDirRank {
+                is_cordoned: id.is_some_and(|id| cordoned.contains(&id)),
+                is_full: handle.space_budget.is_full(),
+                free_bytes: Reverse(space.map(bytes_below_ceiling)),
+                partitions: counts[*at],
+            }
         };
         (0..self.dirs.len())
             .filter(|at| self.is_usable(*at))
-            .min_by_key(|at| {
-                (
-                    is_cordoned(*at),
-                    self.dirs[*at].space_budget.is_full(),
-                    counts[*at],
-                )
-            })
+            .min_by_key(rank)
     }
 
-    /// Returns the log directory named in the metadata, or else the one with the fewest partitions.
+    /// Returns the log directory named in the metadata, or else the least loaded one.
     fn assigned_dir(
         &self,
         missing: &UnopenedPartition<'_>,
@@ -292,7 +305,9 @@ impl PartitionRegistry {
             id if id.is_reserved_dir() && preferred.is_some() => {
                 preferred.ok_or(OfflineLogDirId(id))
             }
-            id if id.is_reserved_dir() => self.least_loaded_dir(counts).ok_or(OfflineLogDirId(id)),
+            id if id.is_reserved_dir() => self
+                .least_loaded_dir(missing, counts)
+                .ok_or(OfflineLogDirId(id)),
             id => self
                 .dir_index_by_id(id)
                 .filter(|at| !self.dirs[*at].is_offline())
@@ -379,6 +394,21 @@ impl LogDirAssigner for PartitionRegistry {
     }
 }
 
+/// How well a log directory suits a new replica. The lowest rank is the best, and earlier fields matter more.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct LogDirRank {
+    is_cordoned: bool,
+    is_full: bool,
+    /// `None` if the space does not matter or cannot be measured.
+    free_bytes: Reverse<Option<i128>>,
+    partitions: usize,
+}
+
+/// Returns how many bytes reassignments may add to a disk.
+fn bytes_below_ceiling(space: DiskSpace) -> i128 {
+    DiskUsage::from_free_space(space.total_bytes, space.usable_bytes).bytes_below_ceiling()
+}
+
 /// Returns whether the metadata may previously have assigned the partition to another log directory.
 /// A leader change increments both the leader epoch and the partition epoch, whereas a directory change increments only
 /// the partition epoch. If the two epochs are equal, the directory has never changed.
@@ -415,4 +445,32 @@ pub(crate) struct UnopenedPartition<'i> {
     pub(crate) id: Uuid,
     pub(crate) registration: &'i PartitionRegistration,
     pub(crate) settings: TopicAndLogConfig,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{DiskSpace, LogDirRank, Reverse, bytes_below_ceiling};
+
+    #[test]
+    fn free_space_outranks_the_number_of_partitions() {
+        let rank = |total_bytes: u64, usable_bytes: u64, partitions: usize| {
+            let space = DiskSpace {
+                total_bytes,
+                usable_bytes,
+                inodes: None,
+            };
+            LogDirRank {
+                is_cordoned: false,
+                is_full: false,
+                free_bytes: Reverse(Some(bytes_below_ceiling(space))),
+                partitions,
+            }
+        };
+
+        assert!(rank(2_000, 1_000, 9) < rank(100, 100, 0));
+        assert!(
+            rank(100, 90, 9) < rank(2_000, 110, 0),
+            "the last 5% should not count"
+        );
+    }
 }

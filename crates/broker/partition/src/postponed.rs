@@ -44,7 +44,7 @@ impl PartitionRegistry {
 
         let dir = match missing.registration.directory_of(self.node) {
             Uuid::LOST_DIR => None,
-            id if id.is_reserved_dir() => self.least_loaded_dir(counts),
+            id if id.is_reserved_dir() => self.least_loaded_dir(missing, counts),
             id => self
                 .dir_index_by_id(id)
                 .filter(|at| !self.dirs[*at].is_offline()),

@@ -57,6 +57,9 @@ pub struct LeaderAndIsr {
     pub replicas: Vec<NodeId>,
     /// The in-sync replicas.
     pub isr: Vec<NodeId>,
+    /// The number at which `min.insync.replicas` is capped. During a reassignment it can be below the number of
+    /// replicas.
+    pub min_isr_cap: usize,
 }
 
 /// A follower, identified by node ID and broker epoch. The epoch is included because a follower may lose data in a
@@ -151,6 +154,8 @@ struct PeerReplicas {
     replicas: Vec<NodeId>,
     /// The in-sync replicas, including this node.
     isr: Vec<NodeId>,
+    /// See [`LeaderAndIsr::min_isr_cap`].
+    min_isr_cap: usize,
     /// The followers' progress, as known to the leader in the current epoch.
     progress: Vec<FollowerProgress>,
     /// The proposed ISR, until the controller responds.
@@ -285,6 +290,7 @@ impl Replica {
             for progress in &mut others.progress {
                 progress.is_awaited = false;
             }
+            others.min_isr_cap = decision.min_isr_cap;
             others.pending_isr = None;
         }
         (self.leader, self.leader_epoch) = (decision.leader, decision.leader_epoch);
@@ -455,13 +461,8 @@ impl Replica {
     }
 
     fn effective_min_isr(&self) -> usize {
-        let replicas = self
-            .peers
-            .as_ref()
-            .map_or(1, |others| others.replicas.len());
-        usize::try_from(self.isr_min)
-            .unwrap_or(usize::MAX)
-            .min(replicas)
+        let cap = self.peers.as_ref().map_or(1, |others| others.min_isr_cap);
+        usize::try_from(self.isr_min).unwrap_or(usize::MAX).min(cap)
     }
 
     /// Applies new values of the durability setting and `min.insync.replicas`. Returns true if the high watermark

@@ -15,6 +15,7 @@ mod reassignment;
 mod replicas;
 pub(crate) mod streams_reset;
 mod tokens;
+mod topic_limits;
 mod topics;
 mod transactions;
 mod users;

@@ -2,17 +2,11 @@
 //!
 //! Brokers and partitions are identified by their index. Sums are `i128`, so no reported size can overflow them.
 
-use crate::model::{ClusterLoad, DISK_CEILING_PERCENT, PlannedReassignment, Reason};
+use crate::model::{ClusterLoad, Location, PlannedReassignment, Reason};
+use crate::space::{BrokerSpace, DiskLimits, FreeSpace};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Replicas move off a broker whose disks are fuller than this.
-const DISK_LIMIT_PERCENT: i128 = 80;
-/// The disk limit is at least this far above the cluster's mean, so that a nearly full cluster can still be balanced.
-const DISK_MARGIN_PERCENT: i128 = 5;
-/// Goals below [`Reason::DiskSpace`] stop filling a disk this far below the limit. Without that gap, a disk whose usage
-/// varies around the limit would gain and lose replicas in turn.
-const DISK_HEADROOM_PERCENT: i128 = 3;
 /// The bytes on a broker may differ from the mean by this share, or by [`MIN_TOLERANCE_BYTES`] if that is more.
 const TOLERANCE_PERCENT: i128 = 10;
 const MIN_TOLERANCE_BYTES: i128 = 16 << 20;
@@ -33,10 +27,20 @@ const GOALS: [Reason; 5] = [
 pub(crate) struct MoveCost([i128; 5]);
 
 impl MoveCost {
-    /// Returns whether the move improves `goal` and affects no goal of a higher priority.
+    /// Returns whether the move improves `goal` and affects no goal of a higher priority. A better spread over racks is
+    /// no obstacle, because the rack goal does not make every move that would improve it.
     pub(crate) fn improves(&self, goal: Reason) -> bool {
-        let first = self.0.iter().zip(GOALS).find(|(cost, _)| **cost != 0);
-        first.is_some_and(|(cost, affected)| *cost < 0 && affected == goal)
+        for (cost, affected) in self.0.into_iter().zip(GOALS) {
+            if affected == goal {
+                return cost < 0;
+            }
+
+            let is_rack_gain = affected == Reason::Racks && cost < 0;
+            if cost != 0 && !is_rack_gain {
+                return false;
+            }
+        }
+        false
     }
 }
 
@@ -47,29 +51,29 @@ pub(crate) struct BrokerState {
     pub(crate) replicas: i128,
     /// The number of replicas of the topic that was last passed to [`Layout::select_topic`].
     pub(crate) topic_replicas: i128,
-    /// The bytes that fit below the disk limit. Negative if the broker is above the limit.
-    pub(crate) bytes_to_limit: i128,
-    /// The part of `bytes_to_limit` that [`DISK_HEADROOM_PERCENT`] reserves.
-    headroom_bytes: i128,
-    /// The bytes that fit below [`DISK_CEILING_PERCENT`].
-    bytes_to_ceiling: i128,
-    /// The index of the first broker in the same rack.
-    rack: usize,
-}
-
-impl BrokerState {
-    /// Returns whether `bytes` can be added without using the headroom below the disk limit.
-    pub(crate) fn has_spare_space(&self, bytes: i128) -> bool {
-        bytes <= (self.bytes_to_limit - self.headroom_bytes).max(0)
-    }
+    space: BrokerSpace,
+    /// The index of the first broker in the same rack, or `None` if the rack is unknown.
+    rack: Option<usize>,
 }
 
 pub(crate) struct PartitionState {
     pub(crate) replicas: Vec<usize>,
     pub(crate) size_bytes: i128,
     pub(crate) is_pinned: bool,
+    /// The brokers that have a replica before the plan, each with its location.
+    locations: Vec<(usize, Location)>,
     /// The most important goal for which a replica has moved.
     reason: Option<Reason>,
+}
+
+impl PartitionState {
+    /// Returns where `broker` stores its replica, or would store a new one.
+    pub(crate) fn location_on(&self, broker: usize) -> Location {
+        match self.locations.iter().find(|(host, _)| *host == broker) {
+            Some((_, location)) => *location,
+            None => Location::ChosenByBroker,
+        }
+    }
 }
 
 pub(crate) struct Layout {
@@ -79,6 +83,8 @@ pub(crate) struct Layout {
     pub(crate) eligible: Vec<usize>,
     /// The bytes that each eligible broker would have in a perfectly balanced cluster.
     mean_bytes: i128,
+    /// How far the bytes on a broker may differ from `mean_bytes`.
+    tolerance_bytes: i128,
 }
 
 impl Layout {
@@ -91,41 +97,44 @@ impl Layout {
                 .flat_map(|assignment| assignment.replicas.iter().copied()),
         );
         let index: BTreeMap<i32, usize> = ids.iter().copied().zip(0..).collect();
-        let (limit_percent, fill_percent) = disk_limits_percent(cluster);
-        let mut racks: BTreeMap<Option<&str>, usize> = BTreeMap::new();
+        let limits = DiskLimits::for_cluster(cluster);
+
+        let mut racks: BTreeMap<&str, usize> = BTreeMap::new();
         let mut brokers = Vec::new();
         for (at, id) in ids.into_iter().enumerate() {
             let known = cluster.brokers.get(&id);
-            let bytes_to = |percent: i128| match known.and_then(|broker| broker.disk) {
-                Some(disk) => disk.bytes_below(percent),
-                None => i128::from(u64::MAX),
-            };
+            let rack = known.and_then(|broker| broker.rack.as_deref());
             brokers.push(BrokerState {
                 id,
                 is_eligible: known.is_some_and(|broker| broker.is_eligible) && drained != Some(id),
                 bytes: 0,
                 replicas: 0,
                 topic_replicas: 0,
-                bytes_to_limit: bytes_to(limit_percent),
-                headroom_bytes: bytes_to(limit_percent) - bytes_to(fill_percent),
-                bytes_to_ceiling: bytes_to(i128::from(DISK_CEILING_PERCENT)),
-                rack: known.map_or(at, |broker| {
-                    *racks.entry(broker.rack.as_deref()).or_insert(at)
-                }),
+                space: match known {
+                    Some(broker) => BrokerSpace::new(broker, limits),
+                    None => BrokerSpace::unlimited(),
+                },
+                rack: rack.map(|name| *racks.entry(name).or_insert(at)),
             });
         }
+
         let mut partitions = Vec::new();
         for (at, assignment) in cluster.assignments.iter().enumerate() {
             let replicas: Vec<usize> = assignment.replicas.iter().map(|id| index[id]).collect();
             let size_bytes = i128::from(assignment.size_bytes);
+            let mut locations = Vec::new();
             for broker in &replicas {
                 brokers[*broker].bytes += size_bytes;
                 brokers[*broker].replicas += 1;
+                if let Some(known) = cluster.brokers.get(&brokers[*broker].id) {
+                    locations.push((*broker, known.location_of(assignment)));
+                }
             }
             partitions.push(PartitionState {
                 replicas,
                 size_bytes,
                 is_pinned: cluster.pinned.contains(&at),
+                locations,
                 reason: None,
             });
         }
@@ -137,11 +146,15 @@ impl Layout {
             .filter(|broker| broker.is_eligible || drained == Some(broker.id));
         let mean_bytes =
             movable.map(|broker| broker.bytes).sum::<i128>() / eligible.len().max(1) as i128;
+        let tolerance_bytes = (mean_bytes * TOLERANCE_PERCENT / 100).max(MIN_TOLERANCE_BYTES)
+            + retention_noise_bytes(cluster, eligible.len());
+
         Self {
             brokers,
             partitions,
             eligible,
             mean_bytes,
+            tolerance_bytes,
         }
     }
 
@@ -157,46 +170,100 @@ impl Layout {
         }
     }
 
-    /// Returns whether the eligible brokers are in more than one rack.
+    /// Returns whether the eligible brokers are known to be in more than one rack.
     pub(crate) fn has_racks(&self) -> bool {
-        self.eligible
-            .windows(2)
-            .any(|pair| self.brokers[pair[0]].rack != self.brokers[pair[1]].rack)
+        let racks = self
+            .eligible
+            .iter()
+            .filter_map(|broker| self.brokers[*broker].rack);
+        racks.collect::<BTreeSet<usize>>().len() > 1
     }
 
-    /// Returns the number of replicas of partition `at` in the rack of `broker`, not counting the one on `except`.
-    pub(crate) fn replicas_in_rack(&self, at: usize, broker: usize, except: usize) -> i128 {
+    /// Returns whether another replica of partition `at` is known to be in the rack of `broker`.
+    pub(crate) fn shares_rack(&self, at: usize, broker: usize) -> bool {
         let rack = self.brokers[broker].rack;
-        let replicas = self.partitions[at].replicas.iter();
-        replicas
-            .filter(|other| **other != except && self.brokers[**other].rack == rack)
-            .count() as i128
+        let is_neighbor = |other: &usize| *other != broker && self.brokers[*other].rack == rack;
+        rack.is_some() && self.partitions[at].replicas.iter().any(is_neighbor)
+    }
+
+    /// Returns the number of pairs of `replicas` that share a rack in the worst case, in which the brokers without a
+    /// rack are all in the rack that has the most replicas.
+    fn rack_conflicts(&self, replicas: impl Iterator<Item = usize> + Clone) -> i128 {
+        let racks = replicas.map(|broker| self.brokers[broker].rack);
+
+        let mut conflicts = 0;
+        let mut unknown = 0;
+        let mut most_in_one_rack = 0;
+        for (position, rack) in racks.clone().enumerate() {
+            if rack.is_none() {
+                unknown += 1;
+                continue;
+            }
+            let earlier = racks
+                .clone()
+                .take(position)
+                .filter(|other| *other == rack)
+                .count() as i128;
+            conflicts += earlier;
+            most_in_one_rack = most_in_one_rack.max(earlier + 1);
+        }
+
+        conflicts + unknown * most_in_one_rack + unknown * (unknown - 1) / 2
+    }
+
+    /// Returns how many bytes the disk that holds the replica of partition `at` on `broker` is above the limit, or 0.
+    pub(crate) fn excess_bytes(&self, at: usize, broker: usize) -> i128 {
+        let location = self.partitions[at].location_on(broker);
+        (-self.brokers[broker].space.at(location).below_limit).max(0)
+    }
+
+    /// Returns whether the disk that would take partition `at` on broker `to` can grow by `bytes` without using the
+    /// headroom below the limit.
+    pub(crate) fn has_spare_space(&self, at: usize, to: usize, bytes: i128) -> bool {
+        bytes <= self.available_space(at, to).below_headroom.max(0)
+    }
+
+    fn available_space(&self, at: usize, to: usize) -> FreeSpace {
+        let location = self.partitions[at].location_on(to);
+        self.brokers[to].space.available_at(location)
     }
 
     /// Returns the effect on the rack goal of moving a replica of partition `at`, or `None` if the partition is pinned,
     /// or if broker `to` already has a replica or has no space for one.
     pub(crate) fn rack_cost(&self, at: usize, from: usize, to: usize) -> Option<i128> {
         let partition = &self.partitions[at];
-        let fits = partition.size_bytes <= self.brokers[to].bytes_to_ceiling.max(0);
-        (fits && !partition.is_pinned && !partition.replicas.contains(&to))
-            .then(|| self.replicas_in_rack(at, to, from) - self.replicas_in_rack(at, from, from))
+        if partition.is_pinned || partition.replicas.contains(&to) {
+            return None;
+        }
+        if partition.size_bytes > self.available_space(at, to).below_ceiling.max(0) {
+            return None;
+        }
+        if self.brokers[from].rack == self.brokers[to].rack {
+            return Some(0);
+        }
+
+        let before = partition.replicas.iter().copied();
+        let after = before
+            .clone()
+            .map(|broker| if broker == from { to } else { broker });
+        Some(self.rack_conflicts(after) - self.rack_conflicts(before))
     }
 
     /// Returns the effect of moving a replica of partition `at`, or `None` if the move is impossible.
     pub(crate) fn move_cost(&self, at: usize, from: usize, to: usize) -> Option<MoveCost> {
         let racks = self.rack_cost(at, from, to)?;
-        let (source, target, size) = (
-            &self.brokers[from],
-            &self.brokers[to],
-            self.partitions[at].size_bytes,
-        );
+        let source = &self.brokers[from];
+        let target = &self.brokers[to];
+        let size = self.partitions[at].size_bytes;
+
         // Relieving one disk never justifies filling another beyond the limit.
-        let overflow = size - target.bytes_to_limit.max(0);
+        let overflow = size - self.available_space(at, to).below_limit.max(0);
         let disk = if overflow > 0 {
             overflow
         } else {
-            source.bytes_to_limit.clamp(-size, 0)
+            -self.excess_bytes(at, from).min(size)
         };
+
         let topic = target.topic_replicas + 1 - source.topic_replicas;
         Some(MoveCost([
             racks,
@@ -222,8 +289,7 @@ impl Layout {
 
     /// Returns how far a broker with `bytes` is outside the tolerance around the mean.
     pub(crate) fn byte_imbalance(&self, bytes: i128) -> i128 {
-        let tolerance = (self.mean_bytes * TOLERANCE_PERCENT / 100).max(MIN_TOLERANCE_BYTES);
-        ((bytes - self.mean_bytes).abs() - tolerance).max(0)
+        ((bytes - self.mean_bytes).abs() - self.tolerance_bytes).max(0)
     }
 
     /// Moves a replica of partition `at`. The new replica takes the old one's position in the replica list.
@@ -240,12 +306,12 @@ impl Layout {
                 .map_or(reason, |earlier| earlier.min(reason)),
         );
         for (broker, sign) in [(from, -1_i128), (to, 1)] {
+            let location = partition.location_on(broker);
             let (broker, bytes) = (&mut self.brokers[broker], sign * partition.size_bytes);
             broker.replicas += sign;
             broker.topic_replicas += sign;
             broker.bytes += bytes;
-            broker.bytes_to_limit -= bytes;
-            broker.bytes_to_ceiling -= bytes;
+            broker.space.add(location, bytes);
         }
     }
 
@@ -300,22 +366,24 @@ pub(crate) fn group_by_topic(cluster: &ClusterLoad) -> Vec<Vec<usize>> {
     topics
 }
 
-/// Returns the usage above which replicas move off a disk, and the usage up to which the lower goals may fill it.
-fn disk_limits_percent(cluster: &ClusterLoad) -> (i128, i128) {
-    let (mut used, mut total) = (0_i128, 0_i128);
-    for disk in cluster
-        .brokers
-        .values()
-        .filter(|broker| broker.is_eligible)
-        .filter_map(|broker| broker.disk)
-    {
-        used += i128::from(disk.used_bytes);
-        total += i128::from(disk.total_bytes);
+/// Returns how far the bytes on one of `brokers` brokers can stray from the mean only because its replicas lose their
+/// oldest segments at different times.
+///
+/// Each replica's size varies evenly over the range of one segment. The result is the root of the sum of the squared
+/// ranges on an average broker, which is about three standard deviations. Adding up the ranges instead would hide real
+/// differences between brokers with many replicas.
+fn retention_noise_bytes(cluster: &ClusterLoad, brokers: usize) -> i128 {
+    let mut squares = 0_u128;
+    for assignment in &cluster.assignments {
+        let Some(segment_bytes) = cluster.segment_bytes.get(&assignment.topic) else {
+            continue;
+        };
+
+        // Segments that roll by time stay smaller. On average, a replica is at least half as large as they are.
+        let range = u128::from(assignment.size_bytes.saturating_mul(2).min(*segment_bytes));
+        let replicas = assignment.replicas.len() as u128;
+        squares = squares.saturating_add((range * range).saturating_mul(replicas));
     }
-    let limit = (used * 100 / total.max(1) + DISK_MARGIN_PERCENT).max(DISK_LIMIT_PERCENT);
-    let ceiling = i128::from(DISK_CEILING_PERCENT);
-    (
-        limit.min(ceiling),
-        (limit - DISK_HEADROOM_PERCENT).min(ceiling),
-    )
+
+    (squares / brokers.max(1) as u128).isqrt().cast_signed()
 }

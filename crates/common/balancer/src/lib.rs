@@ -10,6 +10,7 @@ mod leaders;
 mod model;
 mod replicas;
 mod schedule;
+mod space;
 #[cfg(test)]
 mod tests;
 
@@ -79,17 +80,22 @@ pub fn plan_drain(cluster: &ClusterLoad, node: i32) -> Result<Vec<PlannedReassig
     Ok(layout.into_plan(cluster))
 }
 
-/// Plans the reassignments that replace the replicas on brokers missing from [`ClusterLoad::brokers`]. A replica that
-/// no eligible broker can take stays where it is.
+/// Plans only the [urgent](Reason::is_urgent) reassignments. They replace the replicas on brokers missing from
+/// [`ClusterLoad::brokers`], and relieve the disks that are above the limit. A replica that no eligible broker can take
+/// stays where it is.
 #[must_use]
-pub fn plan_replacement(cluster: &ClusterLoad) -> Vec<PlannedReassignment> {
+pub fn plan_urgent(cluster: &ClusterLoad) -> Vec<PlannedReassignment> {
     let mut layout = Layout::new(cluster, None);
-    for topic in layout::group_by_topic(cluster) {
-        layout.select_topic(&topic);
+    let topics = layout::group_by_topic(cluster);
+
+    for topic in &topics {
+        layout.select_topic(topic);
         for at in topic {
-            replace_missing_brokers(&mut layout, cluster, at, Reason::DeadBroker);
+            replace_missing_brokers(&mut layout, cluster, *at, Reason::DeadBroker);
         }
     }
+
+    replicas::relieve_disks(&mut layout, &topics);
     layout.into_plan(cluster)
 }
 

@@ -51,6 +51,32 @@ pub(crate) fn balance(layout: &mut Layout, topics: &[Vec<usize>]) {
     }
 }
 
+/// Moves replicas off the disks that are above the limit, also those of brokers that are not eligible.
+pub(crate) fn relieve_disks(layout: &mut Layout, topics: &[Vec<usize>]) {
+    for topic in topics {
+        layout.select_topic(topic);
+        for at in topic.iter().copied() {
+            for from in layout.partitions[at].replicas.clone() {
+                if layout.excess_bytes(at, from) == 0 {
+                    continue;
+                }
+
+                // The best target for the racks may be too full, so this is not simply the move with the lowest cost.
+                let costs = layout
+                    .eligible
+                    .iter()
+                    .filter_map(|to| Some((layout.move_cost(at, from, *to)?, *to)));
+                let best = costs
+                    .filter(|(cost, _)| cost.improves(Reason::DiskSpace))
+                    .min();
+                if let Some((_, to)) = best {
+                    layout.move_replica(at, from, to, Reason::DiskSpace);
+                }
+            }
+        }
+    }
+}
+
 /// Makes the best move for `goal` in each partition. Returns whether any replica moved.
 fn sweep(layout: &mut Layout, topics: &[Vec<usize>], goal: Reason, sources: Sources) -> bool {
     if (goal == Reason::Racks && !layout.has_racks())
@@ -100,9 +126,9 @@ fn best_move(layout: &Layout, at: usize, goal: Reason, threshold: i128) -> Optio
     let is_source = |from: usize| {
         let broker = &layout.brokers[from];
         if goal == Reason::Racks {
-            layout.replicas_in_rack(at, from, from) > 0
+            layout.shares_rack(at, from)
         } else if goal == Reason::DiskSpace {
-            broker.bytes_to_limit < 0
+            layout.excess_bytes(at, from) > 0
         } else {
             load(broker, goal) > threshold
         }
@@ -111,9 +137,8 @@ fn best_move(layout: &Layout, at: usize, goal: Reason, threshold: i128) -> Optio
     let sources = replicas.filter(|from| layout.brokers[*from].is_eligible && is_source(*from));
     let moves = sources.flat_map(|from| layout.eligible.iter().map(move |to| (from, *to)));
     let size_bytes = layout.partitions[at].size_bytes;
-    let moves = moves.filter(|(_, to)| {
-        goal <= Reason::DiskSpace || layout.brokers[*to].has_spare_space(size_bytes)
-    });
+    let moves = moves
+        .filter(|(_, to)| goal <= Reason::DiskSpace || layout.has_spare_space(at, *to, size_bytes));
     let costs = moves.filter_map(|(from, to)| Some((layout.move_cost(at, from, to)?, from, to)));
     costs
         .filter(|(cost, _, _)| cost.improves(goal))
@@ -196,7 +221,24 @@ fn best_swap(
     let swaps = pairs.filter_map(|(large, small)| {
         let bytes = layout.partitions[large].size_bytes - layout.partitions[small].size_bytes;
         let cost = layout.byte_cost(from, to, bytes);
-        (cost < 0 && layout.brokers[to].has_spare_space(bytes)).then_some((cost, large, small))
+        (cost < 0 && swap_fits(layout, large, small, from, to)).then_some((cost, large, small))
     });
     swaps.min().map(|(_, large, small)| (large, small))
+}
+
+/// Returns whether partition `large` can move from broker `from` to broker `to`, and partition `small` the other way,
+/// without using the headroom of a disk. The replica that leaves a broker may not free the disk that the other one
+/// fills.
+fn swap_fits(layout: &Layout, large: usize, small: usize, from: usize, to: usize) -> bool {
+    let fits = |arriving: usize, leaving: usize, broker: usize| {
+        let mut bytes = layout.partitions[arriving].size_bytes;
+        if layout.partitions[arriving].location_on(broker)
+            == layout.partitions[leaving].location_on(broker)
+        {
+            bytes -= layout.partitions[leaving].size_bytes;
+        }
+        layout.has_spare_space(arriving, broker, bytes)
+    };
+
+    fits(large, small, to) && fits(small, large, from)
 }

@@ -1,9 +1,13 @@
 //! Splits a plan into batches that fit on the brokers' disks.
 //!
 //! A plan guarantees only that the final assignment fits. A broker may have to lose replicas before it can gain others,
-//! so a copy is deferred until its targets have space below [`DISK_CEILING_PERCENT`].
+//! so a copy is deferred until its targets have space below [`crate::DISK_CEILING_PERCENT`].
+//!
+//! A broker creates all replicas of a batch before they have any data, so it may choose the same disk for all of them.
+//! A batch therefore adds no more to a broker than fits on one of its disks.
 
-use crate::model::{ClusterLoad, DISK_CEILING_PERCENT, PlannedReassignment};
+use crate::model::{Broker, ClusterLoad, Location, PlannedReassignment};
+use crate::space::{BrokerSpace, DiskLimits};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The batch size for reassignments that copy no data.
@@ -15,8 +19,8 @@ pub struct Schedule {
     /// The reassignments that add no replica.
     reorders: VecDeque<PlannedReassignment>,
     copies: VecDeque<PlannedReassignment>,
-    /// The bytes that fit below the ceiling, for each broker whose disk usage is known.
-    free_bytes: BTreeMap<i32, i128>,
+    /// Each broker as the plan found it, and its space after the batches so far.
+    brokers: BTreeMap<i32, (Broker, BrokerSpace)>,
 }
 
 impl Schedule {
@@ -26,17 +30,17 @@ impl Schedule {
         let (copies, reorders) = plan
             .into_iter()
             .partition(|planned| planned.added_replicas().next().is_some());
-        let disks = cluster
-            .brokers
-            .iter()
-            .filter_map(|(id, broker)| Some((*id, broker.disk?)));
-        let free_bytes = disks
-            .map(|(id, disk)| (id, disk.bytes_below(i128::from(DISK_CEILING_PERCENT))))
-            .collect();
+
+        let limits = DiskLimits::for_cluster(cluster);
+        let mut brokers = BTreeMap::new();
+        for (id, broker) in &cluster.brokers {
+            brokers.insert(*id, (broker.clone(), BrokerSpace::new(broker, limits)));
+        }
+
         Self {
             reorders,
             copies,
-            free_bytes,
+            brokers,
         }
     }
 
@@ -53,22 +57,34 @@ impl Schedule {
             let count = self.reorders.len().min(MAX_REORDERS_PER_BATCH);
             return self.reorders.drain(..count).collect();
         }
-        let (mut batch, mut deferred) = (Vec::new(), Vec::new());
+
+        let mut batch = Vec::new();
+        let mut deferred = Vec::new();
+        let mut batch_bytes: BTreeMap<i32, i128> = BTreeMap::new();
         while batch.len() < max_copies {
             let Some(planned) = self.copies.pop_front() else {
                 break;
             };
+
             let size = i128::from(planned.current.size_bytes);
             let fits = |broker: i32| {
-                self.free_bytes
-                    .get(&broker)
-                    .is_none_or(|free| size <= (*free).max(0))
+                let taken = batch_bytes.get(&broker).copied().unwrap_or(0);
+                self.has_space(broker, taken + size)
             };
-            if planned.added_replicas().all(fits) {
-                self.add_free_bytes(planned.added_replicas(), -size);
-                batch.push(planned);
-            } else {
+            if size > 0 && !planned.added_replicas().all(fits) {
                 deferred.push(planned);
+                continue;
+            }
+
+            for broker in planned.added_replicas() {
+                *batch_bytes.entry(broker).or_default() += size;
+            }
+            batch.push(planned);
+        }
+
+        for (id, bytes) in batch_bytes {
+            if let Some((_, space)) = self.brokers.get_mut(&id) {
+                space.add(Location::ChosenByBroker, bytes);
             }
         }
         for planned in deferred.into_iter().rev() {
@@ -79,20 +95,20 @@ impl Schedule {
 
     /// Releases the disk space of the replicas that a completed reassignment has removed.
     pub fn complete(&mut self, planned: &PlannedReassignment) {
-        let removed = planned
-            .current
-            .replicas
-            .iter()
-            .copied()
-            .filter(|id| !planned.target_replicas.contains(id));
-        self.add_free_bytes(removed, i128::from(planned.current.size_bytes));
+        let current = &planned.current;
+        for id in &current.replicas {
+            if !planned.target_replicas.contains(id)
+                && let Some((broker, space)) = self.brokers.get_mut(id)
+            {
+                space.add(broker.location_of(current), -i128::from(current.size_bytes));
+            }
+        }
     }
 
-    fn add_free_bytes(&mut self, brokers: impl Iterator<Item = i32>, bytes: i128) {
-        for broker in brokers {
-            if let Some(free) = self.free_bytes.get_mut(&broker) {
-                *free += bytes;
-            }
+    fn has_space(&self, broker: i32, bytes: i128) -> bool {
+        match self.brokers.get(&broker) {
+            Some((_, space)) => bytes <= space.at(Location::ChosenByBroker).below_ceiling,
+            None => true,
         }
     }
 }

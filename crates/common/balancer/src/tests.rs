@@ -1,20 +1,27 @@
 //! Tests of each goal, and of the properties of plans for random clusters.
 
+mod disks;
+mod racks;
+mod retention;
+
 use crate::{
-    Broker, ClusterLoad, DiskUsage, PlannedReassignment, Reason, ReplicaAssignment, Schedule,
-    plan_balance, plan_drain, plan_replacement,
+    Broker, ClusterLoad, DiskUsage, OnlineLogDir, PlannedReassignment, Reason, ReplicaAssignment,
+    Schedule, plan_balance, plan_drain, plan_urgent,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use types::SeededRng;
 
 const GIB: u64 = 1 << 30;
 
-/// Builds one broker for each letter of `racks`, with IDs starting at 1. The letter names the broker's rack.
+/// Builds one broker for each letter of `racks`, with IDs starting at 1. The letter names the broker's rack,
+/// and `-` stands for none.
 fn cluster_with_racks(racks: &str) -> ClusterLoad {
-    let broker = |rack: char| Broker {
-        rack: Some(rack.to_string()),
-        is_eligible: true,
-        disk: None,
+    let broker = |rack: char| {
+        let dir = OnlineLogDir {
+            disk: None,
+            is_cordoned: false,
+        };
+        Broker::from_log_dirs((rack != '-').then(|| rack.to_string()), &[dir])
     };
     ClusterLoad {
         brokers: (1..).zip(racks.chars().map(broker)).collect(),
@@ -41,7 +48,7 @@ fn ring(partitions: i32, brokers: i32) -> Vec<Vec<i32>> {
 }
 
 fn set_disk(cluster: &mut ClusterLoad, broker: i32, used_gib: u64) {
-    cluster.brokers.get_mut(&broker).unwrap().disk = Some(DiskUsage {
+    cluster.brokers.get_mut(&broker).unwrap().log_dirs[0].disk = Some(DiskUsage {
         total_bytes: 100 * GIB,
         used_bytes: used_gib * GIB,
     });
@@ -63,7 +70,7 @@ fn apply(cluster: &ClusterLoad, plan: &[PlannedReassignment]) -> ClusterLoad {
             continue;
         };
         for (id, broker) in &mut next.brokers {
-            if let Some(disk) = &mut broker.disk {
+            if let Some(disk) = &mut broker.log_dirs[0].disk {
                 disk.used_bytes += assignment.size_bytes * u64::from(target.contains(id));
                 disk.used_bytes -=
                     assignment.size_bytes * u64::from(assignment.replicas.contains(id));
@@ -212,7 +219,7 @@ fn replacement_moves_the_replicas_of_missing_brokers_where_possible() {
     let mut cluster = cluster_with_racks("aa");
     add_topic(&mut cluster, "t", 0, &[vec![1, 2, 9], vec![9, 1], vec![1]]);
     assert_eq!(
-        summary(&plan_replacement(&cluster)),
+        summary(&plan_urgent(&cluster)),
         [(vec![2, 1], Reason::DeadBroker)]
     );
 }
@@ -373,7 +380,7 @@ fn random_cluster(rng: &mut SeededRng, is_constrained: bool) -> ClusterLoad {
             .iter()
             .filter(|assignment| assignment.replicas.contains(id));
         let used_bytes: u64 = hosted.map(|assignment| assignment.size_bytes).sum();
-        broker.disk = is_constrained.then(|| DiskUsage {
+        broker.log_dirs[0].disk = is_constrained.then(|| DiskUsage {
             total_bytes: used_bytes + rng.below(10 * GIB),
             used_bytes,
         });
@@ -411,7 +418,7 @@ fn plans_for_random_clusters_are_safe_and_converge() {
         }
         let next = apply(&cluster, &plan);
         for (before, after) in cluster.brokers.values().zip(next.brokers.values()) {
-            if let (Some(before), Some(after)) = (before.disk, after.disk) {
+            if let (Some(before), Some(after)) = (before.log_dirs[0].disk, after.log_dirs[0].disk) {
                 assert!(
                     after.used_bytes <= before.used_bytes.max(after.total_bytes * 95 / 100),
                     "seed {seed}"

@@ -60,7 +60,8 @@ pub const LOG_REPORTS_TAG: u32 = 10_020;
 
 /// The tag of an AssignReplicasToDirs request in which a broker reports its disk space and replica sizes to the
 /// controller, for automatic balancing. The encoding is defined in crates/kraft/controller/src/load_report.rs.
-pub const LOAD_REPORT_TAG: u32 = 10_025;
+/// Development builds used the tag 10025 for a format without a version.
+pub const LOAD_REPORT_TAG: u32 = 10_120;
 
 /// The tag with which the leader of a compacted partition reports its compaction state in a Fetch response to a
 /// follower. The value is two `int64`: the leader's tombstone removal offset, and its wall-clock time in milliseconds.

@@ -3,13 +3,16 @@
 //! It runs on the active controller but outside the quorum's lock, on a copy of the metadata image.
 //! [`crate::Controller::apply_balancer_changes`] validates its output under the lock.
 //!
-//! - Waiting to planning: the wait has ended and every online broker has reported its load since it started.
+//! - Waiting to planning: the wait has ended, and every online broker has reported its load or is overdue.
 //! - Planning to waiting: nothing has changed since the last plan, or the new plan is empty.
-//! - Planning to moving: the plan replaces dead brokers if that is possible, and otherwise balances the cluster.
+//! - Planning to moving: the plan has the urgent moves, which replace dead brokers and relieve full disks. If none is
+//!   possible and the brokers have been stable for a while, it balances the cluster.
 //! - Moving to moving: the next batch starts when the previous one is complete.
 //! - Moving to waiting: the plan is complete or too old, a move was canceled, or a broker's status changed.
-//! - Any state to paused: a broker is offline but not yet dead, or another reassignment is in progress. A batch in
-//!   progress continues. The pause ends in a new wait.
+//! - Any state to paused: another reassignment is in progress. A batch in progress continues. The pause ends in a new
+//!   wait.
+//!
+//! A broker that restarts or does not report pauses only the balancing. It neither stops nor postpones urgent moves.
 //!
 //! The balancer writes no state to the metadata, because brokers throttle added replicas by themselves while it is
 //! enabled. A new controller treats the reassignments of its predecessor like an operator's.
@@ -21,15 +24,18 @@ use crate::load_report::{LoadReport, LoadSummary};
 use balancer::{PlannedReassignment, Reason, Schedule};
 use changes::{can_start, find_partition, target_replicas};
 use metadata::{MetadataImage, PartitionCondition, PartitionRegistration, Topics};
-use std::collections::BTreeMap;
+use planning::{PlanInput, Scope};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use types::{BrokerEpoch, MonotonicTime, NodeId};
 
 pub use changes::BalancerChange;
 
-/// The number of intervals to wait after a broker's status has changed or a pause has ended. This bridges the gaps
-/// within a rolling restart, and between an operator's reassignments.
+/// The number of intervals for which balancing waits after a broker's status has changed or a pause has ended. This
+/// bridges the gaps within a rolling restart, and between an operator's reassignments.
 const QUIET_INTERVALS: i64 = 4;
+/// A broker's load report is overdue after this many intervals.
+const OVERDUE_INTERVALS: i64 = 8;
 /// The wait after a plan starts at one interval, and doubles up to this limit until a plan is empty.
 const MAX_BACKOFF_INTERVALS: i64 = 16;
 /// The rest of a plan is discarded after this time, because its sizes and disk space are out of date.
@@ -51,8 +57,15 @@ pub struct BalancerSettings {
     pub max_concurrent_moves: usize,
     /// `thalweg.balancer.dead.broker.timeout.ms`.
     pub dead_broker_timeout_ms: i64,
-    /// The `min.insync.replicas` of topics that do not set it.
-    pub default_min_isr: usize,
+    /// The `segment.bytes` of topics that do not set it.
+    pub default_segment_bytes: u64,
+}
+
+impl BalancerSettings {
+    /// Returns the time that is a number of intervals after `start`.
+    fn after(&self, start: MonotonicTime, intervals: i64) -> MonotonicTime {
+        start.plus_millis(self.interval_ms.saturating_mul(intervals))
+    }
 }
 
 /// The result of [`AutoBalancer::step`].
@@ -79,13 +92,13 @@ pub enum BalancerEvent {
     Abandoned(PlannedReassignment),
     /// A move has been in progress for an hour.
     Slow(PlannedReassignment),
-    /// The balancer starts no moves for this reason.
+    /// The balancer is paused for this reason.
     Paused(PauseReason),
     /// The pause has ended.
     Resumed,
 }
 
-/// The reason why the balancer starts no moves.
+/// The reason why the balancer does not balance. Only [`PauseReason::OtherReassignment`] also stops urgent moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PauseReason {
     /// This broker is fenced or shutting down, but does not count as dead yet.
@@ -122,15 +135,62 @@ enum BrokerStatus {
     Dead,
 }
 
+/// The problems that have appeared since the previous step.
+struct NewProblems {
+    has_dead_broker: bool,
+    /// The brokers on which a log directory has become full.
+    full_brokers: BTreeSet<NodeId>,
+}
+
+impl NewProblems {
+    /// Returns whether a move in progress must give way, because it would delay the urgent moves or cannot complete.
+    fn interrupts(&self, planned: &PlannedReassignment) -> bool {
+        if planned.reason.is_urgent() {
+            planned
+                .added_replicas()
+                .any(|id| self.full_brokers.contains(&NodeId(id)))
+        } else {
+            self.has_dead_broker || !self.full_brokers.is_empty()
+        }
+    }
+}
+
+/// A summary of what a plan was based on.
+#[derive(Debug)]
+struct LastInput {
+    scope: Scope,
+    topics: Topics,
+    loads: BTreeMap<NodeId, LoadSummary>,
+}
+
+impl LastInput {
+    /// Returns whether a new plan would be almost the same.
+    fn is_close_to(&self, input: &PlanInput<'_>, scope: Scope) -> bool {
+        let is_close = |(node, report): (&NodeId, &LoadReport)| {
+            self.loads
+                .get(node)
+                .is_some_and(|load| report.summary.is_close_to(load))
+        };
+
+        let covers_scope = self.scope == scope || self.scope == Scope::Full;
+        covers_scope && input.reports.iter().all(is_close) && self.topics == *input.image.topics()
+    }
+}
+
 /// The automatic balancer of one controller epoch.
 #[derive(Debug, Default)]
 pub struct AutoBalancer {
     /// The status of each registered broker.
     brokers: BTreeMap<NodeId, BrokerStatus>,
-    /// The latest report of each broker since `wait_started_at`.
+    /// The time at which the status of a broker last changed.
+    brokers_changed_at: MonotonicTime,
+    /// The latest report of each online broker, unless a move or a change of its status has made it obsolete.
     reports: BTreeMap<NodeId, LoadReport>,
-    /// The input of the last plan.
-    last_input: Option<(Topics, BTreeMap<NodeId, LoadSummary>)>,
+    /// The time at which each registered broker last reported or changed its status.
+    heard_at: BTreeMap<NodeId, MonotonicTime>,
+    /// The brokers whose latest report has a full log directory.
+    full_brokers: BTreeSet<NodeId>,
+    last_input: Option<LastInput>,
     /// The rest of the current plan, and the time at which it expires.
     plan: Option<(Schedule, MonotonicTime)>,
     /// The moves in progress.
@@ -158,18 +218,20 @@ impl AutoBalancer {
         reports: BTreeMap<NodeId, LoadReport>,
     ) -> BalancerOutput {
         let mut out = BalancerOutput::default();
-        self.reports.extend(reports);
-        let has_new_dead_broker = self.observe_brokers(now, image, settings);
-        // Balancing gives way to the replacement of a dead broker.
-        let is_wanted = |reason: Reason| {
-            settings.is_enabled && (reason == Reason::DeadBroker || !has_new_dead_broker)
+        let problems = NewProblems {
+            full_brokers: self.observe_reports(now, reports),
+            has_dead_broker: self.observe_brokers(now, image, settings),
         };
+
+        let is_wanted =
+            |planned: &PlannedReassignment| settings.is_enabled && !problems.interrupts(planned);
         self.check_batch(now, image, is_wanted, &mut out);
         if !settings.is_enabled || !out.changes.is_empty() {
             return out;
         }
-        let blocker = self.blocker(image);
-        if blocker.is_some() {
+
+        let pause = self.find_pause(now, image, settings);
+        if pause == Some(PauseReason::OtherReassignment) {
             self.drop_plan_and_wait(now, QUIET_INTERVALS);
         } else if self.batch.is_empty() {
             if self.plan.is_none() && self.is_plan_due(now, settings) {
@@ -177,10 +239,7 @@ impl AutoBalancer {
             }
             self.start_batch(now, image, settings, &mut out);
         }
-        let pause = blocker.or_else(|| {
-            self.overdue_report(now, settings)
-                .map(PauseReason::MissingReport)
-        });
+
         if pause != self.pause {
             self.pause = pause;
             out.events
@@ -205,7 +264,27 @@ impl AutoBalancer {
         self.pause
     }
 
-    /// Updates the brokers' statuses, and starts over if any has changed. Returns whether a broker is newly dead.
+    /// Stores new reports. Returns the brokers that have a full log directory and had none before.
+    fn observe_reports(
+        &mut self,
+        now: MonotonicTime,
+        reports: BTreeMap<NodeId, LoadReport>,
+    ) -> BTreeSet<NodeId> {
+        let mut newly_full = BTreeSet::new();
+        for (node, report) in reports {
+            if !report.summary.has_full_dir() {
+                self.full_brokers.remove(&node);
+            } else if self.full_brokers.insert(node) {
+                newly_full.insert(node);
+            }
+
+            self.heard_at.insert(node, now);
+            self.reports.insert(node, report);
+        }
+        newly_full
+    }
+
+    /// Updates the brokers' statuses, and drops the plan if any has changed. Returns whether a broker is newly dead.
     fn observe_brokers(
         &mut self,
         now: MonotonicTime,
@@ -229,15 +308,33 @@ impl AutoBalancer {
                 Some(unchanged @ (BrokerStatus::Offline { .. } | BrokerStatus::Dead)) => unchanged,
                 Some(BrokerStatus::Online { .. }) | None => BrokerStatus::Offline { since: now },
             };
+            if self.brokers.get(&broker.node()) != Some(&status) {
+                self.reports.remove(&broker.node());
+                self.heard_at.insert(broker.node(), now);
+            }
             brokers.insert(broker.node(), status);
         }
         let is_unregistered = |(node, status): (&NodeId, &BrokerStatus)| {
             *status != BrokerStatus::Dead && !brokers.contains_key(node)
         };
         has_new_dead_broker |= self.brokers.iter().any(is_unregistered);
+
+        self.reports
+            .retain(|node, _| matches!(brokers.get(node), Some(BrokerStatus::Online { .. })));
+        self.heard_at.retain(|node, _| brokers.contains_key(node));
+        self.full_brokers.retain(|node| brokers.contains_key(node));
+
         if brokers != self.brokers {
-            (self.brokers, self.last_input, self.backoff_intervals) = (brokers, None, 0);
-            self.drop_plan_and_wait(now, QUIET_INTERVALS);
+            self.brokers = brokers;
+            self.brokers_changed_at = now;
+            self.last_input = None;
+            self.backoff_intervals = 0;
+
+            // The wait does not start again, or a broker that keeps restarting would postpone urgent moves forever.
+            self.wait_intervals = self.wait_intervals.min(1);
+            if self.plan.is_some() {
+                self.drop_plan_and_wait(now, 1);
+            }
         }
         has_new_dead_broker
     }
@@ -247,7 +344,7 @@ impl AutoBalancer {
         &mut self,
         now: MonotonicTime,
         image: &MetadataImage,
-        is_wanted: impl Fn(Reason) -> bool,
+        is_wanted: impl Fn(&PlannedReassignment) -> bool,
         out: &mut BalancerOutput,
     ) {
         if self.batch.is_empty() {
@@ -269,9 +366,7 @@ impl AutoBalancer {
                     self.on_completed(now, &planned);
                     out.events.push(BalancerEvent::Completed(planned));
                 }
-                Some(partition)
-                    if !is_wanted(planned.reason) || self.is_blocked(image, partition) =>
-                {
+                Some(partition) if !is_wanted(&planned) || self.is_blocked(image, partition) => {
                     is_interrupted = true;
                     out.changes.push(BalancerChange::Cancel(planned));
                 }
@@ -318,22 +413,38 @@ impl AutoBalancer {
             .any(|node| is_awaited(node) && !may_return(node))
     }
 
-    /// Returns the condition that forbids new moves, if there is one.
-    fn blocker(&self, image: &MetadataImage) -> Option<PauseReason> {
-        let offline = self
-            .brokers
-            .iter()
-            .find(|(_, status)| matches!(status, BrokerStatus::Offline { .. }));
-        if let Some((node, _)) = offline {
-            return Some(PauseReason::BrokerOffline(*node));
-        }
+    /// Returns the strictest reason to pause, if there is one.
+    fn find_pause(
+        &self,
+        now: MonotonicTime,
+        image: &MetadataImage,
+        settings: &BalancerSettings,
+    ) -> Option<PauseReason> {
         // A blocked reassignment is not awaited, because only the replacement of a dead broker may be able to end it.
         let mut reassigning = image
             .topics()
             .partitions_in(PartitionCondition::Reassigning);
-        let has_others = self.batch.is_empty()
-            && reassigning.any(|(_, _, partition)| !self.is_blocked(image, partition));
-        has_others.then_some(PauseReason::OtherReassignment)
+        if self.batch.is_empty()
+            && reassigning.any(|(_, _, partition)| !self.is_blocked(image, partition))
+        {
+            return Some(PauseReason::OtherReassignment);
+        }
+
+        if let Some(node) = self.offline_broker() {
+            return Some(PauseReason::BrokerOffline(node));
+        }
+
+        let overdue = self
+            .online_brokers()
+            .find(|node| self.is_overdue(*node, now, settings));
+        overdue.map(PauseReason::MissingReport)
+    }
+
+    /// Returns a broker that is offline but not yet dead.
+    fn offline_broker(&self) -> Option<NodeId> {
+        let mut brokers = self.brokers.iter();
+        let offline = brokers.find(|(_, status)| matches!(status, BrokerStatus::Offline { .. }));
+        offline.map(|(node, _)| *node)
     }
 
     fn online_brokers(&self) -> impl Iterator<Item = NodeId> {
@@ -344,31 +455,34 @@ impl AutoBalancer {
         online.map(|(node, _)| *node)
     }
 
-    fn has_waited(
-        &self,
-        now: MonotonicTime,
-        settings: &BalancerSettings,
-        extra_intervals: i64,
-    ) -> bool {
-        let wait_ms = settings
-            .interval_ms
-            .saturating_mul(self.wait_intervals + extra_intervals);
-        now >= self.wait_started_at.plus_millis(wait_ms)
+    fn is_overdue(&self, node: NodeId, now: MonotonicTime, settings: &BalancerSettings) -> bool {
+        let heard_at = self.heard_at.get(&node);
+        heard_at.is_some_and(|at| now >= settings.after(*at, OVERDUE_INTERVALS))
     }
 
     fn is_plan_due(&self, now: MonotonicTime, settings: &BalancerSettings) -> bool {
-        self.has_waited(now, settings, 0)
+        let is_awaited = |node: NodeId| {
+            !self.reports.contains_key(&node) && !self.is_overdue(node, now, settings)
+        };
+
+        now >= settings.after(self.wait_started_at, self.wait_intervals)
             && now >= self.deletions_done_at
-            && self
-                .online_brokers()
-                .all(|node| self.reports.contains_key(&node))
+            && !self.online_brokers().any(is_awaited)
     }
 
-    /// Returns a broker whose load report has delayed the next plan for too long.
-    fn overdue_report(&self, now: MonotonicTime, settings: &BalancerSettings) -> Option<NodeId> {
-        let is_late = self.pending_moves() == 0 && self.has_waited(now, settings, QUIET_INTERVALS);
-        self.online_brokers()
-            .find(|node| is_late && !self.reports.contains_key(node))
+    /// Returns the goals that a plan may serve now.
+    fn scope(&self, now: MonotonicTime, settings: &BalancerSettings) -> Scope {
+        let is_stable = self.offline_broker().is_none()
+            && now >= settings.after(self.brokers_changed_at, QUIET_INTERVALS);
+        let has_all_reports = self
+            .online_brokers()
+            .all(|node| self.reports.contains_key(&node));
+
+        if is_stable && has_all_reports {
+            Scope::Full
+        } else {
+            Scope::Urgent
+        }
     }
 
     /// Computes a plan, unless its input would be almost the same as that of the last one.
@@ -379,36 +493,47 @@ impl AutoBalancer {
         settings: &BalancerSettings,
         out: &mut BalancerOutput,
     ) {
-        let mut reports = std::mem::take(&mut self.reports);
-        reports
-            .retain(|node, _| matches!(self.brokers.get(node), Some(BrokerStatus::Online { .. })));
+        let scope = self.scope(now, settings);
+        let reports = std::mem::take(&mut self.reports);
         self.drop_plan_and_wait(now, 1);
-        let is_unchanged = self.last_input.as_ref().is_some_and(|(topics, loads)| {
-            let mut current = reports.iter();
-            current.all(|(node, report)| {
-                loads
-                    .get(node)
-                    .is_some_and(|load| report.summary.is_close_to(load))
-            }) && topics == image.topics()
-        });
-        if is_unchanged {
+
+        let input = PlanInput {
+            image,
+            brokers: &self.brokers,
+            reports: &reports,
+            default_segment_bytes: settings.default_segment_bytes,
+        };
+        if self
+            .last_input
+            .as_ref()
+            .is_some_and(|last| last.is_close_to(&input, scope))
+        {
             return;
         }
+
+        let plan = planning::plan(&input, scope);
         let loads = reports
-            .iter()
-            .map(|(node, report)| (*node, report.summary))
-            .collect();
-        self.last_input = Some((image.topics().clone(), loads));
-        let (schedule, irreplaceable) = planning::plan(image, &reports, settings.default_min_isr);
-        out.events
-            .push(BalancerEvent::Planned(schedule.remaining()));
-        if irreplaceable > 0 {
-            out.events.push(BalancerEvent::Irreplaceable(irreplaceable));
+            .into_iter()
+            .map(|(node, report)| (node, report.summary));
+        self.last_input = Some(LastInput {
+            scope,
+            topics: image.topics().clone(),
+            loads: loads.collect(),
+        });
+
+        let moves = plan.schedule.remaining();
+        if moves > 0 || scope == Scope::Full {
+            out.events.push(BalancerEvent::Planned(moves));
         }
-        if schedule.remaining() == 0 {
+        if plan.irreplaceable > 0 {
+            out.events
+                .push(BalancerEvent::Irreplaceable(plan.irreplaceable));
+        }
+
+        if moves == 0 {
             self.backoff_intervals = 0;
         } else {
-            self.plan = Some((schedule, now.plus_millis(PLAN_LIFETIME_MS)));
+            self.plan = Some((plan.schedule, now.plus_millis(PLAN_LIFETIME_MS)));
         }
     }
 

@@ -50,7 +50,7 @@ pub use directories::assign_replica_dirs;
 pub use disk_report::{DiskReport, LogDirReport};
 pub use elections::MAX_ELECTIONS_PER_PASS;
 pub use internal_topics::is_internal_topic;
-pub use load_report::LoadReport;
+pub use load_report::{LoadReport, ReplicaLoad};
 pub use log_report::{LogCondition, LogReport, MAX_REPORTED_EPOCHS, MAX_REPORTS_PER_REQUEST};
 pub use metadata::{is_thalweg_incarnation, new_incarnation_id};
 pub use mirrors::merged_mirror_settings;

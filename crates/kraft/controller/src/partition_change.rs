@@ -150,6 +150,14 @@ pub(crate) fn compute_partition_change(
         may_be_elected,
     );
 
+    // A leader from the ELR may be enough to commit again, and the other members then fall behind.
+    if spec
+        .min_isr
+        .is_some_and(|min_isr| has_min_isr(&next, min_isr))
+    {
+        next.elr.clear();
+    }
+
     let has_new_leader = next.leader != NodeId::NONE && next.leader != partition.leader;
     if has_new_leader {
         assert_valid_election(partition, &next, spec.isr.as_deref());
@@ -239,8 +247,7 @@ fn update_elr(
         }
         return;
     };
-    // The effective `min.insync.replicas` is capped at the partition's number of replicas.
-    if next.isr.len() >= min_isr.min(next.replicas.len()) {
+    if has_min_isr(next, min_isr) {
         next.elr.clear();
         return;
     }
@@ -253,6 +260,11 @@ fn update_elr(
     elr.sort_unstable();
     elr.dedup();
     next.elr = elr;
+}
+
+/// Returns whether the ISR is large enough to commit records. See [`PartitionRegistration::min_isr_cap`].
+fn has_min_isr(partition: &PartitionRegistration, min_isr: usize) -> bool {
+    partition.isr.len() >= min_isr.min(partition.original_replication_factor())
 }
 
 fn elect(
@@ -428,6 +440,57 @@ mod tests {
             (next.leader, next.isr, record.leader_recovery_state),
             (NodeId(2), nodes(&[2]), 1)
         );
+    }
+
+    /// Two replicas with `min.insync.replicas=3` are moving to brokers 3 and 4, of which only 3 has caught up.
+    #[test]
+    fn replicas_being_added_do_not_raise_the_minimum_isr() {
+        let moving = PartitionRegistration {
+            adding: nodes(&[3, 4]),
+            removing: nodes(&[1, 2]),
+            ..partition(&[3, 4, 1, 2], &[1, 2, 3], 1)
+        };
+        let lose = |before: &PartitionRegistration, node: i32| {
+            let spec = PartitionChangeSpec {
+                offline: nodes(&[node]),
+                min_isr: Some(3),
+                ..PartitionChangeSpec::default()
+            };
+            compute_partition_change(before, spec, |other| other.0 != node)
+                .unwrap()
+                .0
+        };
+
+        let committing = lose(&moving, 3);
+        assert_eq!((committing.min_isr_cap(), &committing.elr), (2, &vec![]));
+
+        let stopped = lose(&committing, 2);
+        assert_eq!(stopped.elr, nodes(&[2]));
+
+        let by_kafka_controller = PartitionRegistration {
+            elr: nodes(&[3]),
+            ..committing
+        };
+        assert_eq!(
+            by_kafka_controller.min_isr_cap(),
+            4,
+            "the leader should not commit past an eligible replica"
+        );
+    }
+
+    #[test]
+    fn elr_is_cleared_if_its_elected_member_can_commit_alone() {
+        let offline = PartitionRegistration {
+            elr: nodes(&[1, 2]),
+            ..partition(&[1, 2], &[], -1)
+        };
+        let spec = PartitionChangeSpec {
+            min_isr: Some(1),
+            ..PartitionChangeSpec::default()
+        };
+
+        let (next, _) = compute_partition_change(&offline, spec, |node| node.0 == 1).unwrap();
+        assert_eq!((next.leader, next.elr), (NodeId(1), vec![]));
     }
 
     /// The expected states are those observed in Kafka 4.4.0 with three replicas and `min.insync.replicas=2`.

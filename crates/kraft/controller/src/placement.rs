@@ -73,16 +73,10 @@ struct RingEntry<'a> {
 
 /// Builds the ring by taking one broker from each rack in turn.
 fn interleave_by_rack<'a>(usable: &'a [UsableBroker], rng: &mut SeededRng) -> Vec<RingEntry<'a>> {
-    let mut racks: BTreeMap<Option<&str>, Vec<&UsableBroker>> = BTreeMap::new();
-    for broker in usable {
-        racks
-            .entry(broker.rack.as_deref())
-            .or_default()
-            .push(broker);
-    }
+    let racks = group_by_rack(usable);
     let has_racks = racks.len() > 1;
     let mut ring = Vec::new();
-    for (rack, mut members) in racks.into_values().enumerate() {
+    for (rack, mut members) in racks.into_iter().enumerate() {
         // The extra brokers of a large rack are neighbors at the end of the ring. Vary which brokers those are.
         if has_racks {
             let first = rng.below(members.len() as u64) as usize;
@@ -101,6 +95,26 @@ fn interleave_by_rack<'a>(usable: &'a [UsableBroker], rng: &mut SeededRng) -> Ve
     }
     ring.sort_by_key(|entry| (entry.depth, entry.rack));
     ring
+}
+
+/// Groups the brokers by rack. Each broker without a rack joins the smallest one. Kafka makes those brokers a rack of
+/// their own, so that a single one gets a replica of every partition, although it may be next to another replica.
+fn group_by_rack(usable: &[UsableBroker]) -> Vec<Vec<&UsableBroker>> {
+    let mut by_name: BTreeMap<&str, Vec<&UsableBroker>> = BTreeMap::new();
+    for broker in usable {
+        if let Some(rack) = &broker.rack {
+            by_name.entry(rack).or_default().push(broker);
+        }
+    }
+
+    let mut racks: Vec<Vec<&UsableBroker>> = by_name.into_values().collect();
+    for broker in usable.iter().filter(|broker| broker.rack.is_none()) {
+        match racks.iter_mut().min_by_key(|members| members.len()) {
+            Some(smallest) => smallest.push(broker),
+            None => racks.push(vec![broker]),
+        }
+    }
+    racks
 }
 
 /// Returns up to `limit` brokers that can host the next replica of a partition, in ring order after the last of the
@@ -189,6 +203,19 @@ mod tests {
                 .iter()
                 .all(|replicas| replicas[2] == 4)
         );
+    }
+
+    #[test]
+    fn broker_without_a_rack_gets_only_its_share() {
+        let mut usable = brokers_from_racks("ababab");
+        usable[5].rack = None;
+
+        let assignments = assign_replicas(&usable, 600, 3, &mut SeededRng::new(1));
+        let hosted = assignments
+            .iter()
+            .filter(|replicas| replicas.contains(&NodeId(5)))
+            .count();
+        assert!((270..=330).contains(&hosted), "{hosted}");
     }
 
     #[test]

@@ -147,7 +147,7 @@ impl Controller {
             return;
         }
         let can_commit =
-            after.isr.len() >= self.min_isr(topic).unwrap_or(1).min(after.replicas.len());
+            after.isr.len() >= self.min_isr(topic).unwrap_or(1).min(after.min_isr_cap());
         // A new leader from outside the ISR and the ELR may have a log that differs from the witnesses' logs.
         let is_recovered = after.leader != NodeId::NONE && !was_candidate(&after.leader);
         if can_commit && after.leader != NodeId::NONE || is_recovered {

@@ -61,6 +61,26 @@ impl PartitionRegistration {
 
         awaited.contains(&node) && !self.removing.contains(&node)
     }
+
+    /// Returns the number of replicas, without those that an ongoing reassignment is adding.
+    #[must_use]
+    pub fn original_replication_factor(&self) -> usize {
+        self.replicas.len().saturating_sub(self.adding.len())
+    }
+
+    /// Returns the number at which the leader caps `min.insync.replicas`.
+    ///
+    /// Kafka counts the replicas that a reassignment is adding, and so rejects `acks=all` until they have caught up. We
+    /// count them only while there are eligible leader replicas (KIP-966). A Kafka controller lists those by its own
+    /// cap, and they are safe to elect only if the leader commits nothing meanwhile.
+    #[must_use]
+    pub fn min_isr_cap(&self) -> usize {
+        if self.elr.is_empty() {
+            self.original_replication_factor()
+        } else {
+            self.replicas.len()
+        }
+    }
 }
 
 /// A topic.

@@ -82,6 +82,7 @@ pub(crate) fn elect_leader(
         partition_epoch: partition.lock().replica.partition_epoch() + 1,
         replicas: (1..=replicas).map(NodeId).collect(),
         isr: (1..=isr).map(NodeId).collect(),
+        min_isr_cap: (1..=replicas).count(),
     };
     partition.apply_leader_and_isr(MonotonicTime(0), &decision, &ReplicaMetrics::default());
 }

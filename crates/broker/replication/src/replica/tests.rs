@@ -13,6 +13,7 @@ fn leader_and_isr(partition_epoch: i32, isr: &[i32]) -> LeaderAndIsr {
         partition_epoch,
         replicas: vec![NodeId(1), NodeId(2), NodeId(3)],
         isr: isr.iter().copied().map(NodeId).collect(),
+        min_isr_cap: 3,
     }
 }
 
@@ -27,6 +28,7 @@ fn sole_replica(fsync: bool) -> Replica {
         partition_epoch,
         replicas: only.clone(),
         isr: only,
+        min_isr_cap: 1,
     };
     assert!(replica.apply_leader_and_isr(MonotonicTime(0), &decision));
     assert_eq!(
@@ -459,4 +461,21 @@ fn lone_leader_stops_waiting_for_a_slow_follower_after_the_maximum_lag() {
     replica.await_slow_followers(at_ms(LAG_MAX_MS), LAG_MAX_MS, |_| true);
 
     assert_eq!(replica.high_watermark(), Offset(30));
+}
+
+#[test]
+fn sole_replica_keeps_committing_while_it_is_reassigned() {
+    for (min_isr_cap, high_watermark) in [(1, Offset(20)), (3, Offset(10))] {
+        let mut replica = sole_replica(false);
+        replica.reconfigure(false, 2);
+        let moving = LeaderAndIsr {
+            min_isr_cap,
+            ..leader_and_isr(2, &[1])
+        };
+        assert!(replica.apply_leader_and_isr(at_ms(0), &moving));
+
+        replica.on_appended(Offset(20));
+        assert_eq!(replica.check_min_isr().is_ok(), min_isr_cap == 1);
+        assert_eq!(replica.high_watermark(), high_watermark);
+    }
 }

@@ -7,8 +7,11 @@ use apis::Broker;
 use balancer::{DiskUsage, OnlineLogDir, PlannedReassignment};
 use controller::{
     AutoBalancer, BalancerChange, BalancerEvent, BalancerSettings, LoadReport, PauseReason,
+    ReplicaLoad,
 };
+use log_dirs::LogDirHandle;
 use node_context::{DynamicConfig, NodeContext};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -33,7 +36,7 @@ fn current_settings(context: &NodeContext) -> BalancerSettings {
         interval_ms: config.balancer_interval_ms(),
         max_concurrent_moves: config.balancer_max_concurrent_moves(),
         dead_broker_timeout_ms: config.balancer_dead_broker_timeout_ms(),
-        default_min_isr: config.default_min_isr(),
+        default_segment_bytes: config.default_segment_bytes(),
     }
 }
 
@@ -104,39 +107,60 @@ impl LoadReporter {
 }
 
 fn measure_load(broker: &Broker) -> LoadReport {
-    let (manager, mut dirs) = (&broker.replica_manager, Vec::new());
+    let manager = &broker.replica_manager;
     let cordoned = manager.cordoned_dirs();
-    for handle in manager
-        .log_dirs
-        .iter()
-        .filter(|handle| !handle.is_offline())
-    {
+
+    let mut dirs = Vec::new();
+    let mut reported_indexes = BTreeMap::new();
+    for (index, handle) in manager.log_dirs.iter().enumerate() {
         // A separate metadata log directory holds no replicas.
-        if broker
+        let holds_replicas = broker
             .context
             .config
             .log_dirs
             .iter()
-            .any(|path| path == handle.dir.path())
-        {
-            dirs.push(OnlineLogDir {
-                disk: handle
-                    .disk_space()
-                    .map(|space| DiskUsage::from_free_space(space.total_bytes, space.usable_bytes)),
-                is_cordoned: handle
-                    .dir
-                    .meta()
-                    .directory_id
-                    .is_some_and(|id| cordoned.contains(&id)),
+            .any(|path| path == handle.dir.path());
+        if !holds_replicas || handle.is_offline() {
+            continue;
+        }
+
+        reported_indexes.insert(index, u16::try_from(dirs.len()).unwrap_or(u16::MAX));
+        dirs.push(OnlineLogDir {
+            disk: measure_disk(handle),
+            is_cordoned: handle
+                .dir
+                .meta()
+                .directory_id
+                .is_some_and(|id| cordoned.contains(&id)),
+        });
+    }
+
+    let mut replicas = Vec::new();
+    for ((topic, index), partition) in manager.partitions.all_with_keys() {
+        if let Some(dir) = reported_indexes.get(&partition.log_dir_index()) {
+            replicas.push(ReplicaLoad {
+                topic,
+                partition: index,
+                dir: *dir,
+                size_bytes: partition.size_bytes(),
             });
         }
     }
-    let sizes = manager
-        .partitions
-        .all_with_keys()
-        .into_iter()
-        .map(|(key, partition)| (key, partition.size_bytes()));
-    LoadReport::new(&dirs, sizes.collect())
+
+    LoadReport::new(&dirs, replicas)
+}
+
+/// Measures a disk as a replica sees it: the reserve is not free, and nothing is free while writes are paused.
+fn measure_disk(handle: &LogDirHandle) -> Option<DiskUsage> {
+    let space = handle.disk_space()?;
+    let budget = &handle.space_budget;
+    let free_bytes = if budget.is_full() {
+        0
+    } else {
+        space.usable_bytes.saturating_sub(budget.reserve_bytes())
+    };
+
+    Some(DiskUsage::from_free_space(space.total_bytes, free_bytes))
 }
 
 /// Runs the balancer while it is enabled and this node is the active controller.

@@ -310,7 +310,7 @@ fn leader_partitions<'i>(
             isr_size: registration.isr.len(),
             min_isr: partition
                 .effective_min_isr()
-                .min(registration.replicas.len()),
+                .min(registration.min_isr_cap()),
             bytes: partition.size_bytes(),
         });
     }

@@ -4,6 +4,7 @@
 mod execution;
 mod throttle;
 
+use super::topic_limits::MAX_TOPICS_PER_REQUEST;
 use super::{Admin, LogDirDescription};
 use crate::error::Error;
 pub use balancer::{
@@ -11,7 +12,7 @@ pub use balancer::{
     Reason, ReplicaAssignment, Schedule, plan_balance, plan_drain,
 };
 pub use execution::ExecutionOptions;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 impl Admin {
     /// Returns the brokers with their disk space, and the partitions with their sizes. A broker is eligible for new
@@ -41,9 +42,20 @@ impl Admin {
             let size = sizes.get(&(assignment.topic.clone(), assignment.partition));
             assignment.size_bytes = size.map_or(0, |size| size.unsigned_abs());
         }
+
+        let topics: BTreeSet<&str> = assignments
+            .iter()
+            .map(|assignment| assignment.topic.as_str())
+            .collect();
+        let mut segment_bytes = BTreeMap::new();
+        for topics in Vec::from_iter(topics).chunks(MAX_TOPICS_PER_REQUEST) {
+            segment_bytes.extend(self.topic_limits::<u64>(topics, "segment.bytes").await?);
+        }
+
         Ok(ClusterLoad {
             brokers,
             assignments,
+            segment_bytes,
             ..ClusterLoad::default()
         })
     }
@@ -87,7 +99,8 @@ impl Admin {
 }
 
 fn broker_from_log_dirs(rack: Option<String>, dirs: &[LogDirDescription]) -> Broker {
-    let online = dirs.iter().filter(|dir| dir.error.is_none()).map(|dir| {
+    let online: Vec<&LogDirDescription> = dirs.iter().filter(|dir| dir.error.is_none()).collect();
+    let spaces = online.iter().map(|dir| {
         let space = u64::try_from(dir.total_bytes)
             .ok()
             .zip(u64::try_from(dir.usable_bytes).ok());
@@ -97,7 +110,14 @@ fn broker_from_log_dirs(rack: Option<String>, dirs: &[LogDirDescription]) -> Bro
             is_cordoned: dir.is_cordoned,
         }
     });
-    Broker::from_log_dirs(rack, &online.collect::<Vec<_>>())
+    let mut broker = Broker::from_log_dirs(rack, &spaces.collect::<Vec<_>>());
+
+    for (index, dir) in online.iter().enumerate() {
+        for replica in dir.replicas.iter().filter(|replica| !replica.is_future) {
+            broker.locate_replica(&replica.topic, replica.partition, index);
+        }
+    }
+    broker
 }
 
 #[cfg(test)]
@@ -128,18 +148,20 @@ mod tests {
         };
         let dirs = [offline, cordoned, log_dir(100, 70)];
         let broker = broker_from_log_dirs(None, &dirs);
-        assert_eq!(
-            (broker.is_eligible, broker.disk),
-            (
-                true,
-                Some(DiskUsage {
-                    total_bytes: 110,
-                    used_bytes: 40
-                })
-            )
-        );
+        let disks: Vec<_> = broker
+            .log_dirs
+            .iter()
+            .map(|dir| (dir.disk, dir.is_cordoned))
+            .collect();
+        let disk = |free_bytes| Some(DiskUsage::from_free_space(100, free_bytes));
+        assert!(broker.is_eligible);
+        assert_eq!(disks, [(disk(90), true), (disk(70), false)]);
+
         assert!(!broker_from_log_dirs(None, &dirs[..2]).is_eligible);
         let unreported = broker_from_log_dirs(None, &[log_dir(-1, -1)]);
-        assert_eq!((unreported.is_eligible, unreported.disk), (true, None));
+        assert_eq!(
+            (unreported.is_eligible, unreported.log_dirs[0].disk),
+            (true, None)
+        );
     }
 }

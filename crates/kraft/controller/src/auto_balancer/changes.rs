@@ -6,7 +6,7 @@
 use crate::load_report::LoadReport;
 use crate::partition_change::LeaderElectionType;
 use crate::{Controller, ControllerResult, VersionedRecord};
-use balancer::{PlannedReassignment, Reason};
+use balancer::PlannedReassignment;
 use metadata::{MetadataImage, PartitionCondition, PartitionRegistration};
 use protocol::messages::alter_partition_reassignments_request::ReassignablePartition;
 use std::collections::BTreeMap;
@@ -124,7 +124,8 @@ pub(super) fn is_fully_replicated(partition: &PartitionRegistration) -> bool {
 /// Returns whether a reassignment still matches the metadata and is safe to start.
 pub(super) fn can_start(image: &MetadataImage, planned: &PlannedReassignment) -> bool {
     let is_ready = find_partition(image, planned).is_some_and(|partition| {
-        let is_repair = planned.reason == Reason::DeadBroker && partition.leader != NodeId::NONE;
+        // A full disk or a dead broker is itself a cause of under-replication, so an urgent move needs only a leader.
+        let is_repair = planned.reason.is_urgent() && partition.leader != NodeId::NONE;
         target_replicas(partition) == planned.current.replicas
             && (is_repair || is_fully_replicated(partition))
     });

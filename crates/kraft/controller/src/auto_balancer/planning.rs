@@ -1,96 +1,129 @@
 //! Builds the planner's input from the metadata and the load reports, and chooses the plan.
 
+use super::BrokerStatus;
 use super::changes::{can_start, find_partition, is_fully_replicated, target_replicas};
-use crate::load_report::{LoadReport, LoadSummary};
-use balancer::{Broker, ClusterLoad, ReplicaAssignment, Schedule, plan_balance, plan_replacement};
-use metadata::MetadataImage;
+use crate::load_report::LoadReport;
+use balancer::{
+    Broker, ClusterLoad, PlannedReassignment, Reason, ReplicaAssignment, Schedule, plan_balance,
+    plan_urgent,
+};
+use metadata::{MetadataImage, TopicImage};
 use std::collections::{BTreeMap, BTreeSet};
 use types::{NodeId, Uuid};
 
 /// The config resource type for topics.
 const TOPIC_CONFIGS: i8 = 2;
 
-/// Plans the replacement of dead brokers if any of their replicas can move, and otherwise the balancing of the cluster.
-/// A broker is dead if it has no entry in `reports`. Also returns the number of partitions that have a replica on a
-/// dead broker and cannot be reassigned.
-pub(super) fn plan(
-    image: &MetadataImage,
-    reports: &BTreeMap<NodeId, LoadReport>,
-    default_min_isr: usize,
-) -> (Schedule, usize) {
-    let (mut cluster, not_balanced) = cluster_load(image, reports, default_min_isr);
-    let is_dead = |id: &i32| !cluster.brokers.contains_key(id);
-    let affected = cluster
-        .assignments
-        .iter()
-        .filter(|assignment| assignment.replicas.iter().any(is_dead))
-        .count();
-    let mut moves = if affected == 0 {
-        Vec::new()
-    } else {
-        plan_replacement(&cluster)
-    };
-    moves.retain(|planned| can_start(image, planned));
-    // The partitions with the fewest in-sync replicas are most at risk.
-    moves.sort_by_cached_key(|planned| {
-        find_partition(image, planned).map(|partition| partition.isr.len())
-    });
-    let irreplaceable = affected - moves.len();
-    if moves.is_empty() {
-        cluster.pinned = not_balanced;
-        moves = plan_balance(&cluster);
-    }
-    (Schedule::new(&cluster, moves), irreplaceable)
+/// The goals that a plan may serve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// Only the replacement of dead brokers and the relief of full disks.
+    Urgent,
+    /// All goals.
+    Full,
 }
 
-/// Returns the planner's input, in which partitions without a leader are pinned, and the partitions that balancing must
-/// not change.
-fn cluster_load(
-    image: &MetadataImage,
-    reports: &BTreeMap<NodeId, LoadReport>,
-    default_min_isr: usize,
-) -> (ClusterLoad, BTreeSet<usize>) {
-    let (mut cluster, mut not_balanced) = (ClusterLoad::default(), BTreeSet::new());
-    let mut sizes: BTreeMap<(Uuid, i32), u64> = BTreeMap::new();
-    for (node, report) in reports {
-        let rack = image
-            .broker(*node)
-            .and_then(|broker| broker.record.rack.as_deref())
-            .map(str::to_owned);
-        let LoadSummary {
-            is_eligible, disk, ..
-        } = report.summary;
-        cluster.brokers.insert(
-            node.0,
-            Broker {
-                rack,
-                is_eligible,
-                disk,
-            },
-        );
-        for (key, size_bytes) in report.sizes() {
-            // A replica that is catching up will grow to the size of the largest one.
-            let largest = sizes.entry(key).or_default();
-            *largest = size_bytes.max(*largest);
+/// The state of the cluster that a plan is based on.
+pub(super) struct PlanInput<'a> {
+    pub(super) image: &'a MetadataImage,
+    pub(super) brokers: &'a BTreeMap<NodeId, BrokerStatus>,
+    /// The reports of online brokers. A broker without one neither gains nor loses replicas, unless it is dead.
+    pub(super) reports: &'a BTreeMap<NodeId, LoadReport>,
+    pub(super) default_segment_bytes: u64,
+}
+
+/// The result of [`plan`].
+pub(super) struct Plan {
+    pub(super) schedule: Schedule,
+    /// The number of partitions that have a replica on a dead broker and cannot be reassigned.
+    pub(super) irreplaceable: usize,
+}
+
+/// Plans the urgent moves. If none is possible and `scope` allows it, plans the balancing of the cluster instead.
+pub(super) fn plan(input: &PlanInput<'_>, scope: Scope) -> Plan {
+    let (mut cluster, at_risk) = cluster_load(input);
+
+    let mut moves = plan_urgent(&cluster);
+    moves.retain(|planned| can_start(input.image, planned));
+    moves.sort_by_cached_key(|planned| urgency(input.image, planned));
+
+    let has_dead_replica = |assignment: &&ReplicaAssignment| {
+        assignment
+            .replicas
+            .iter()
+            .any(|id| !cluster.brokers.contains_key(id))
+    };
+    let affected = cluster.assignments.iter().filter(has_dead_replica).count();
+    let replaced = moves
+        .iter()
+        .filter(|planned| planned.reason == Reason::DeadBroker)
+        .count();
+
+    if moves.is_empty() && scope == Scope::Full {
+        cluster.pinned = at_risk;
+        moves = plan_balance(&cluster);
+    }
+
+    Plan {
+        schedule: Schedule::new(&cluster, moves),
+        irreplaceable: affected - replaced,
+    }
+}
+
+/// The order of urgent moves.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Urgency {
+    /// The move replaces a dead replica of a partition that has only one in-sync replica left.
+    LastCopy,
+    /// The move relieves a disk. It must not wait for the replacement of a whole broker, which can take hours.
+    FullDisk,
+    /// The move replaces a dead replica of a partition with this many in-sync replicas.
+    InSync(usize),
+}
+
+fn urgency(image: &MetadataImage, planned: &PlannedReassignment) -> Urgency {
+    if planned.reason == Reason::DiskSpace {
+        return Urgency::FullDisk;
+    }
+
+    match find_partition(image, planned).map_or(0, |partition| partition.isr.len()) {
+        0 | 1 => Urgency::LastCopy,
+        in_sync => Urgency::InSync(in_sync),
+    }
+}
+
+/// Returns the planner's input for urgent moves, and the partitions that the other goals must not change.
+fn cluster_load(input: &PlanInput<'_>) -> (ClusterLoad, BTreeSet<usize>) {
+    let mut cluster = ClusterLoad::default();
+    for (node, status) in input.brokers {
+        if *status != BrokerStatus::Dead {
+            cluster.brokers.insert(node.0, broker_load(input, *node));
         }
     }
-    for topic in image.topics().iter() {
-        let config = image
-            .configs(TOPIC_CONFIGS, topic.name())
-            .find(|(name, _)| *name == "min.insync.replicas");
-        let min_isr = config
-            .and_then(|(_, value)| value.trim().parse::<usize>().ok())
-            .unwrap_or(default_min_isr);
+
+    let mut sizes: BTreeMap<(Uuid, i32), u64> = BTreeMap::new();
+    for replica in input.reports.values().flat_map(LoadReport::replicas) {
+        // A replica that is catching up will grow to the size of the largest one.
+        let largest = sizes.entry((replica.topic, replica.partition)).or_default();
+        *largest = replica.size_bytes.max(*largest);
+    }
+
+    let mut at_risk = BTreeSet::new();
+    for topic in input.image.topics().iter() {
+        cluster
+            .segment_bytes
+            .insert(topic.name().to_string(), segment_bytes(input, topic));
+
         for (index, partition) in topic.partitions_from(0) {
             let at = cluster.assignments.len();
-            if partition.leader == NodeId::NONE {
+            // Without a report from a leader, the partition's size is unknown or there is nothing to copy from.
+            if !input.reports.contains_key(&partition.leader) {
                 cluster.pinned.insert(at);
             }
-            // The effective min ISR is capped at the number of replicas, including added ones. If that cap applies, the
-            // partition would reject acks=all until the added replica has caught up.
-            if !is_fully_replicated(partition) || partition.replicas.len() < min_isr {
-                not_balanced.insert(at);
+            if !is_fully_replicated(partition) {
+                at_risk.insert(at);
             }
+
             cluster.assignments.push(ReplicaAssignment {
                 topic: topic.name().to_string(),
                 partition: index,
@@ -99,5 +132,33 @@ fn cluster_load(
             });
         }
     }
-    (cluster, not_balanced)
+
+    at_risk.extend(&cluster.pinned);
+    (cluster, at_risk)
+}
+
+fn broker_load(input: &PlanInput<'_>, node: NodeId) -> Broker {
+    let registration = input.image.broker(node);
+    let rack = registration
+        .and_then(|broker| broker.record.rack.as_deref())
+        .map(str::to_owned);
+    let Some(report) = input.reports.get(&node) else {
+        return Broker::from_log_dirs(rack, &[]);
+    };
+
+    let mut broker = Broker::from_log_dirs(rack, &report.summary.dirs);
+    for replica in report.replicas() {
+        if let Some(topic) = input.image.topics().by_id(replica.topic) {
+            broker.locate_replica(topic.name(), replica.partition, usize::from(replica.dir));
+        }
+    }
+    broker
+}
+
+fn segment_bytes(input: &PlanInput<'_>, topic: &TopicImage) -> u64 {
+    let mut configs = input.image.configs(TOPIC_CONFIGS, topic.name());
+    match configs.find(|(name, _)| *name == "segment.bytes") {
+        Some((_, value)) => value.trim().parse().unwrap_or(input.default_segment_bytes),
+        None => input.default_segment_bytes,
+    }
 }

@@ -4,7 +4,7 @@ use super::{ControllerFixture, creatable_topic, heartbeat_request};
 use crate::partition_change::PartitionChangeSpec;
 use crate::{
     AutoBalancer, BalancerChange, BalancerEvent, BalancerOutput, BalancerSettings,
-    ControllerResult, LoadReport, PauseReason,
+    ControllerResult, LoadReport, PauseReason, ReplicaLoad,
 };
 use balancer::{DiskUsage, OnlineLogDir, PlannedReassignment, Reason, ReplicaAssignment};
 use metadata::{MetadataImage, PartitionRegistration};
@@ -51,7 +51,7 @@ impl Rig {
             interval_ms: 1_000,
             max_concurrent_moves: 10,
             dead_broker_timeout_ms: 30_000,
-            default_min_isr: 1,
+            default_segment_bytes: 1 << 20,
         };
         let (balancer, disk_percent) = (AutoBalancer::default(), vec![10; usize::from(brokers)]);
         Rig {
@@ -183,7 +183,12 @@ impl Rig {
                 let hosted = topic
                     .partitions_from(0)
                     .filter(move |(_, one)| one.replicas.contains(&broker.node()));
-                hosted.map(move |(index, _)| ((topic.id(), index), 1_u64 << 30))
+                hosted.map(move |(partition, _)| ReplicaLoad {
+                    topic: topic.id(),
+                    partition,
+                    dir: 0,
+                    size_bytes: 1 << 30,
+                })
             });
             let report = LoadReport::new(
                 &[OnlineLogDir {
@@ -434,13 +439,6 @@ fn disk_usage_that_varies_around_the_limit_causes_no_move_back() {
 #[test]
 fn partitions_at_risk_are_not_moved() {
     let mut rig = Rig::new(4, &[vec![1, 2], vec![1, 2]]);
-    rig.settings.default_min_isr = 3;
-    assert_eq!(
-        rig.run(10).events,
-        [BalancerEvent::Planned(0)],
-        "a move would make acks=all fail"
-    );
-    rig.settings.default_min_isr = 1;
     rig.set_isr(0, vec![NodeId(1)]);
     rig.run(20);
     assert_eq!(
@@ -449,6 +447,55 @@ fn partitions_at_risk_are_not_moved() {
         "an under-replicated partition should not move"
     );
     assert_ne!(rig.replicas()[1], [1, 2]);
+}
+
+#[test]
+fn full_broker_is_relieved_of_under_replicated_partitions() {
+    let mut rig = Rig::new(3, &[vec![1, 2]]);
+    rig.disk_percent[1] = 100;
+    rig.set_isr(0, vec![NodeId(1)]);
+
+    assert_eq!(started(&rig.run(10)), [Reason::DiskSpace]);
+    assert_eq!(rig.replicas(), [[1, 3]]);
+}
+
+#[test]
+fn full_broker_is_relieved_while_another_is_offline_or_does_not_report() {
+    let disturbances: [fn(&mut Rig); 2] = [|rig| rig.fence(4), |rig| rig.disk_percent.truncate(3)];
+    for disturb in disturbances {
+        let mut rig = Rig::new(4, &[vec![1, 4], vec![3], vec![3]]);
+        rig.disk_percent[0] = 90;
+        disturb(&mut rig);
+
+        assert_eq!(started(&rig.run(DEAD_STEPS - 1)), [Reason::DiskSpace]);
+        assert_eq!(rig.replicas(), [vec![2, 4], vec![3], vec![3]]);
+    }
+}
+
+#[test]
+fn dead_broker_is_replaced_while_another_keeps_restarting() {
+    let mut rig = Rig::new(4, &[vec![1, 3]]);
+    rig.fence(3);
+    for _ in 0..DEAD_STEPS {
+        rig.fence(4);
+        rig.run(1);
+        rig.unfence(4);
+        rig.run(1);
+    }
+
+    assert_eq!(rig.replicas(), [[1, 2]]);
+}
+
+#[test]
+fn move_is_canceled_when_its_target_fills_up() {
+    let mut rig = Rig::with_move_in_progress();
+    rig.disk_percent[1] = 100;
+
+    assert!(matches!(
+        rig.run(20).changes[..],
+        [BalancerChange::Cancel(_)]
+    ));
+    assert_eq!(rig.replicas(), [[1], [1]]);
 }
 
 #[test]

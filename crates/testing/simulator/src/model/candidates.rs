@@ -79,7 +79,7 @@ impl ReplicationInvariants {
                 self.partitions
                     .entry((topic.id(), index))
                     .or_default()
-                    .had_single_replica |= partition.replicas.len() == 1;
+                    .had_single_replica |= partition.original_replication_factor() == 1;
                 if !has_valid_elr(partition) || !leader_candidates_are_replicas(partition) {
                     return Err(format!(
                         "I8: the replicas, ISR and ELR of {}-{index} are inconsistent: {partition:?}",
@@ -212,7 +212,7 @@ impl ReplicationInvariants {
 
 /// Returns whether ISR and ELR are disjoint, and the ELR is empty while the ISR is large enough.
 fn has_valid_elr(partition: &PartitionRegistration) -> bool {
-    let has_enough = partition.isr.len() >= MIN_ISR.min(partition.replicas.len());
+    let has_enough = partition.isr.len() >= MIN_ISR.min(partition.original_replication_factor());
     partition
         .elr
         .iter()

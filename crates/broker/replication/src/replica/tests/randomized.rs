@@ -99,6 +99,7 @@ impl Simulation {
             leader_epoch: LeaderEpoch(0),
             partition_epoch: 0,
             replicas: all.clone(),
+            min_isr_cap: all.len(),
             isr: all,
         };
         let mut world = Simulation {

@@ -348,3 +348,34 @@ async fn execution_does_not_override_a_cluster_wide_throttle_rate() {
         );
     }
 }
+
+/// Regression test: the replica being added raised the effective `min.insync.replicas` from 1 to 2.
+#[tokio::test]
+async fn single_replica_stays_writable_while_it_is_reassigned() {
+    let mut cluster = Cluster::start_with("move-single", 2, 1, &[("min.insync.replicas", "2")]);
+    cluster.wait_ready().await;
+    let client = crate::cluster::connect_client(&cluster).await;
+    let admin = Admin::new(client.clone());
+    let producer = create_topic(&client, vec![vec![1]]).await;
+
+    // The reassignment cannot complete while its target is stopped.
+    cluster.stop(2).await;
+    let failures = admin
+        .reassign(&[("t".to_owned(), 0, Some(vec![2]))])
+        .await
+        .expect("the request should succeed");
+    assert!(failures.is_empty(), "{failures:?}");
+
+    super::health::await_problem(&admin, "t-0", "is under-replicated: broker 2 is offline").await;
+    crate::cluster::produce(&producer, "t", 0..3).await;
+
+    cluster.start_node(2);
+    wait_until("broker 2 has the only replica", async || {
+        replica_counts(&cluster, 1) == [(2, 1)]
+    })
+    .await;
+    assert_eq!(
+        crate::cluster::consume_values(&client, "t", 3).await,
+        [0, 1, 2]
+    );
+}

@@ -62,6 +62,8 @@ pub(super) async fn balance_or_drain(
     if args.execute {
         admin.check_plan_can_start(&cluster, drained).await?;
     }
+
+    let has_racks = cluster.brokers.values().any(|broker| broker.rack.is_some());
     for (id, broker) in cluster
         .brokers
         .iter()
@@ -71,11 +73,13 @@ pub(super) async fn balance_or_drain(
             eprintln!(
                 "thalweg: the plan skips broker {id}: it is offline, or has no usable log directory"
             );
-        } else if broker.disk.is_some_and(|disk| {
-            disk.used_bytes / u64::from(DISK_CEILING_PERCENT) > disk.total_bytes / 100
-        }) {
+        } else if broker.is_full() {
             eprintln!(
                 "thalweg: broker {id} can take no more data: its disks are over {DISK_CEILING_PERCENT}% full"
+            );
+        } else if has_racks && broker.rack.is_none() {
+            eprintln!(
+                "thalweg: broker {id} has no rack, so it may get fewer replicas than the others: set its broker.rack"
             );
         }
     }

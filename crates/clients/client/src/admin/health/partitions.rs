@@ -18,6 +18,9 @@ pub(super) struct ClusterFacts {
     pub(super) statuses: BTreeMap<i32, Result<ReplicaStatuses, String>>,
     /// `min.insync.replicas` of the topics for which it is known.
     pub(super) min_isr: BTreeMap<String, usize>,
+    /// The number of replicas that do not count toward the cap of `min.insync.replicas` because a reassignment is
+    /// adding them, by topic and partition. Omits partitions with an Apache Kafka leader, which counts them.
+    pub(super) uncounted_replicas: BTreeMap<(String, i32), usize>,
     /// The broker and path of each log directory whose free space is below the disk reserve.
     pub(super) full_dirs: BTreeSet<(i32, String)>,
     /// The broker and path of each log directory that the controller has demoted as slow.
@@ -139,15 +142,9 @@ impl ClusterFacts {
                 .unwrap_or_else(|| self.reported_cause(topic, partition, *broker))
         };
         let causes: Vec<_> = brokers.iter().map(cause).collect();
-        let min_isr = self
-            .min_isr
-            .get(topic)
-            .copied()
-            .unwrap_or(1)
-            .min(partition.replicas.len());
         let (severity, condition) = if causes.is_empty() {
             return None;
-        } else if partition.isr.len() < min_isr {
+        } else if self.is_below_min_isr(topic, partition) {
             (
                 HealthSeverity::UnderMinIsr,
                 "is below min.insync.replicas, so acks=all writes fail",
@@ -171,6 +168,16 @@ impl ClusterFacts {
                 .reduce(add_progress),
             ..HealthProblem::new(severity, "", format!("{condition}: {reason}"), fix)
         })
+    }
+
+    /// Returns whether the partition's leader rejects `acks=all` writes because the ISR is too small.
+    pub(super) fn is_below_min_isr(&self, topic: &str, partition: &PartitionMetadata) -> bool {
+        let configured = self.min_isr.get(topic).copied().unwrap_or(1);
+        let key = (topic.to_owned(), partition.partition);
+        let uncounted = self.uncounted_replicas.get(&key).copied().unwrap_or(0);
+        let cap = partition.replicas.len().saturating_sub(uncounted);
+
+        partition.isr.len() < configured.min(cap)
     }
 
     fn status(

@@ -3,13 +3,11 @@
 
 use super::partitions::{ClusterFacts, ReplicaStatuses, out_of_sync};
 use crate::admin::Admin;
+use crate::admin::topic_limits::MAX_TOPICS_PER_REQUEST;
 use crate::error::Error;
 use crate::metadata::{BrokerNode, TopicMetadata};
 use network::{Channel, ChannelError, ChannelOptions};
 use protocol::custom_tagged_fields::{FULL_LOG_DIR_TAG, REPLICA_STATUS_TAG, SLOW_LOG_DIR_TAG};
-use protocol::messages::describe_configs_request::{
-    DescribeConfigsRequest, DescribeConfigsResource,
-};
 use protocol::messages::describe_log_dirs_request::{
     DescribableLogDirTopic, DescribeLogDirsRequest,
 };
@@ -21,9 +19,6 @@ use tokio::task::JoinSet;
 
 /// The timeout for connecting to a broker, and for each request.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
-/// The maximum number of topics in one DescribeConfigs request.
-const MAX_TOPICS_PER_REQUEST: usize = 1_000;
-const TOPIC_RESOURCE_TYPE: i8 = 2;
 
 impl Admin {
     /// Asks all unfenced brokers concurrently about their out-of-sync replicas, damaged replicas and disks.
@@ -69,13 +64,19 @@ impl Admin {
         }
         for topics in affected.chunks(MAX_TOPICS_PER_REQUEST) {
             // Without the config, a partition below its minimum ISR is still reported as under-replicated.
-            let Ok(Ok(found)) =
-                tokio::time::timeout(QUERY_TIMEOUT, self.min_insync_replicas(topics)).await
-            else {
+            let query = self.topic_limits(topics, "min.insync.replicas");
+            let Ok(Ok(found)) = tokio::time::timeout(QUERY_TIMEOUT, query).await else {
                 break;
             };
             facts.min_isr.extend(found);
         }
+
+        // Without the reassignments, all replicas count toward the minimum ISR, which errs on the side of an alarm.
+        let query = self.uncounted_replicas(&facts, topics);
+        if let Ok(Ok(found)) = tokio::time::timeout(QUERY_TIMEOUT, query).await {
+            facts.uncounted_replicas = found;
+        }
+
         for (id, report) in queries.join_all().await {
             let statuses = report.map(|report| {
                 let with_broker = |dir: String| (id, dir);
@@ -118,30 +119,42 @@ impl Admin {
         }
     }
 
-    /// Returns `min.insync.replicas` of those `topics` whose configs the user may describe.
-    async fn min_insync_replicas(&self, topics: &[&str]) -> Result<Vec<(String, usize)>, Error> {
-        let mut request = DescribeConfigsRequest::default();
+    /// Returns [`ClusterFacts::uncounted_replicas`] for the partitions that would otherwise be below their minimum ISR.
+    async fn uncounted_replicas(
+        &self,
+        facts: &ClusterFacts,
+        topics: &[TopicMetadata],
+    ) -> Result<BTreeMap<(String, i32), usize>, Error> {
+        let mut leaders = BTreeMap::new();
         for topic in topics {
-            request.resources.push(DescribeConfigsResource {
-                resource_type: TOPIC_RESOURCE_TYPE,
-                resource_name: (*topic).to_owned().into(),
-                configuration_keys: Some(vec!["min.insync.replicas".into()]),
-                ..DescribeConfigsResource::default()
-            });
+            for partition in &topic.partitions {
+                if partition.leader >= 0 && facts.is_below_min_isr(&topic.name, partition) {
+                    leaders.insert((topic.name.clone(), partition.partition), partition.leader);
+                }
+            }
         }
-        let frame = self
-            .client
-            .send(&self.client.any_channel().await?, &request)
-            .await?;
-        let mut found = Vec::new();
-        for result in frame.decode()?.results {
-            let value = result
-                .configs
-                .first()
-                .and_then(|config| config.value.as_deref()?.parse::<usize>().ok());
-            found.extend(value.map(|value| (result.resource_name.to_string(), value)));
+
+        let mut uncounted = BTreeMap::new();
+        if leaders.is_empty() {
+            return Ok(uncounted);
         }
-        Ok(found)
+
+        let mut runs_thalweg: BTreeMap<i32, bool> = BTreeMap::new();
+        for reassignment in self.reassignments().await? {
+            let key = (reassignment.topic, reassignment.partition);
+            let Some(leader) = leaders.get(&key) else {
+                continue;
+            };
+
+            if !runs_thalweg.contains_key(leader) {
+                let status = self.broker_status(*leader, 0).await?;
+                runs_thalweg.insert(*leader, status.version.is_some());
+            }
+            if runs_thalweg[leader] {
+                uncounted.insert(key, reassignment.adding.len());
+            }
+        }
+        Ok(uncounted)
     }
 }
 

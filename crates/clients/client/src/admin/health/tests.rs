@@ -239,3 +239,17 @@ fn mirror_is_reported_for_problems_and_failures_until_its_cutover() {
         assert!(report(state, progress).is_empty(), "{state}");
     }
 }
+
+#[test]
+fn replicas_being_added_do_not_put_a_partition_below_its_minimum_isr() {
+    let mut facts = facts_with(None);
+    facts.min_isr.insert("t".to_owned(), 3);
+    let severity = |facts: &ClusterFacts, isr: &[i32]| {
+        facts.diagnose("t", &partition(0, 1, isr)).unwrap().severity
+    };
+    assert_eq!(severity(&facts, &[1, 2]), HealthSeverity::UnderMinIsr);
+
+    facts.uncounted_replicas.insert(("t".to_owned(), 0), 1);
+    assert_ne!(severity(&facts, &[1, 2]), HealthSeverity::UnderMinIsr);
+    assert_eq!(severity(&facts, &[1]), HealthSeverity::UnderMinIsr);
+}
