@@ -75,6 +75,8 @@ pub struct DisabledSafetyChecks {
     /// Allows a replica whose log directory is missing to be re-created empty, even though the partition still depends
     /// on that replica's data.
     pub allow_unsafe_replica_recreate: types::NegativeControl,
+    /// Lets a voter with an empty or incomplete metadata log vote like any other.
+    pub skip_voter_catch_up: types::NegativeControl,
 }
 
 /// A partition directory found at startup.

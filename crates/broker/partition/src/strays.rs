@@ -7,8 +7,8 @@
 //! - It is deleted if this node has replayed the record that deletes its topic ID, or a record that removed this
 //!   replica while the node was fenced and after the last leader epoch in the directory. An assignment to other brokers
 //!   is no such proof by itself, because restored metadata may predate the move of the partition to this node.
-//! - It is renamed to `TOPIC-N.ID-stray`, as in Kafka, and kept indefinitely if the metadata looks wrong: it knows none
-//!   of the topics on this node, or it has an older leader epoch than the directory.
+//! - It is renamed to `TOPIC-N.ID-stray`, as in Kafka, and kept indefinitely if the metadata looks wrong: it does not
+//!   know the directory's topic ID or partition, has an older leader epoch than the directory, or has been recovered.
 //! - Otherwise it is renamed in the same way, and deleted after `thalweg.stray.replica.retention.ms`.
 //!
 //! Only a directory that was marked in the last case ever expires. Any other stray directory may be the only copy of
@@ -23,6 +23,7 @@ use partition_log::{
     DelayedDeletion, Disk, DiskError, LeaderEpochs, LogError, OpenMode, ReleasedFiles,
     RemovalReason,
 };
+use raft_runtime::recoveries_before;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -254,7 +255,10 @@ impl PartitionRegistry {
             .zip(id)
             .and_then(|(image, id)| image.topics().by_id(id)?.partition(tp.partition.0));
         let Some(partition) = partition else {
-            return StrayAction::DeleteAfterRetention;
+            return match id {
+                Some(_) => StrayAction::Keep("the metadata may have forgotten its partition"),
+                None => StrayAction::DeleteAfterRetention,
+            };
         };
         let last_assigned = id.and_then(|id| self.strays.last_assigned_epoch((id, tp.partition.0)));
         match LeaderEpochs::load(self.dirs[dir].dir.disk().as_ref(), path)
@@ -265,6 +269,14 @@ impl PartitionRegistry {
             }
             Ok(last) if last_assigned.is_some() && last <= last_assigned => {
                 StrayAction::Delete(RemovalReason::Reassigned)
+            }
+            // A recovery raises the leader epochs, which hides that the directory is newer than the metadata.
+            _ if image
+                .is_some_and(|image| recoveries_before(image.provenance().offset.plus(1)) > 0) =>
+            {
+                StrayAction::Keep(
+                    "the metadata was recovered, and may have forgotten a reassignment",
+                )
             }
             Ok(_) | Err(_) => StrayAction::DeleteAfterRetention,
         }

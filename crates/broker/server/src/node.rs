@@ -580,6 +580,10 @@ fn close_logs_cleanly(broker: &Arc<Broker>) -> Result<(), StartError> {
             ] {
                 write_offset_checkpoint(&broker.replica_manager, at, name)?;
             }
+            broker
+                .context
+                .quorum
+                .checkpoint_position(handle.dir.path())?;
             handle
                 .dir
                 .mark_clean_shutdown(CleanShutdownMarker { broker_epoch })?;

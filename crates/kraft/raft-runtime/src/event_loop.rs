@@ -7,7 +7,9 @@
 use super::{LockedQuorumState, MetadataLogEntry, MetadataQuorum};
 use crate::batches::encode_records;
 use crate::executed_requests::ExecutedRequests;
+use crate::local_state::{QUORUM_STATE_FILE, mark_caught_up};
 use crate::publisher::CommittedEntries;
+use crate::recovery::recoveries_before;
 use crate::snapshot_file::{LoadedSnapshot, PartialSnapshotFile, SnapshotLoader};
 use crate::wire;
 use log_dirs::DiskWriter;
@@ -16,17 +18,18 @@ use network::{PeerAddress, PeerError, ProgressCallback};
 use parking_lot::{Condvar, Mutex};
 use partition_log::{DiskError, LogError};
 use protocol::metadata_record::MetadataRecord;
-use raft::{QuorumStateVersion, RaftInput, RaftOutput, Request, RequestId, Response, SnapshotId};
+use raft::{
+    EpochEnd, QuorumStateVersion, RaftInput, RaftOutput, Request, RequestId, Response, SnapshotId,
+};
 use record::Batches;
 use std::collections::VecDeque;
+use std::path::Path;
 use std::sync::Arc;
 use telemetry::{HardLimit, Metrics};
 use types::{AwaitedOffset, LeaderEpoch, MonotonicTime, NodeId, Offset};
 
 /// Maximum number of queued events. Further events are dropped, and their senders retry.
 const MAX_QUEUED_EVENTS: usize = 10_000;
-/// Maximum number of log bytes in one response, however many the replica requests.
-const FETCH_BYTES_MAX: usize = 1 << 20;
 /// Maximum decompressed size of a metadata log batch, in bytes.
 const MAX_DECOMPRESSED_BYTES: usize = 64 << 20;
 /// Maximum snapshot size in bytes. Larger metadata would not fit in memory.
@@ -324,7 +327,7 @@ impl MetadataQuorum {
                 RaftOutput::PersistElectionState(_)
                     if matches!(out.peek(), Some(RaftOutput::PersistElectionState(_))) => {}
                 RaftOutput::PersistElectionState(state) => {
-                    let path = self.dir.join("quorum-state");
+                    let path = self.dir.join(QUORUM_STATE_FILE);
                     let is_dynamic = inner.quorum.voter_history().latest().kraft_version > 0;
                     let layout = if is_dynamic {
                         QuorumStateVersion::Dynamic
@@ -351,6 +354,10 @@ impl MetadataQuorum {
                         )));
                 }
                 RaftOutput::HighWatermark(offset) => self.enqueue_committed(inner, offset),
+                RaftOutput::CaughtUp => mark_caught_up(self.disk.as_ref(), &self.dir)?,
+                RaftOutput::MetadataLost(position) => {
+                    return Err(self.metadata_loss_error(position));
+                }
                 RaftOutput::SendRequest { to, request } => self.send_request(inner, to, request),
                 RaftOutput::Respond { request, response } => {
                     respond_to_request(inner, request, response, None)
@@ -366,7 +373,14 @@ impl MetadataQuorum {
                         .filter(|(offset, _)| *offset == start_offset)
                     {
                         Some((_, records)) => records,
-                        None => Arc::new(self.read_batches(inner, start_offset)?),
+                        None => match self.read_batches(inner, start_offset)? {
+                            Some(bytes) => Arc::new(bytes),
+                            None => {
+                                // The replica gets an error, and retries after a backoff.
+                                inner.pending_responses.remove(&request);
+                                continue;
+                            }
+                        },
                     };
                     last_read = Some((start_offset, Arc::clone(&records)));
                     inner.quorum.on_records_sent(to, records.len());
@@ -392,6 +406,8 @@ impl MetadataQuorum {
     }
 
     fn update_status(&self, inner: &mut LockedQuorumState) {
+        *self.committed_position.lock() = inner.quorum.committed_position();
+
         let status = super::QuorumStatus::from_quorum(&inner.quorum, self.node, &inner.nodes);
         let leader = status.leader;
         let previous_leader = self.status.swap(status.into()).leader;
@@ -432,28 +448,31 @@ impl MetadataQuorum {
         Ok(())
     }
 
-    /// Reads complete batches starting at `from`.
-    fn read_batches(
-        &self,
-        inner: &mut LockedQuorumState,
-        from: Offset,
-    ) -> Result<Vec<u8>, DiskError> {
-        let end = inner.quorum.log_end().min(inner.log.log_end());
-        let slice =
-            inner
-                .log
-                .read(from, end, FETCH_BYTES_MAX, true)
-                .map_err(|error| match error {
-                    partition_log::ReadError::Disk(error) => error,
-                    other => self.read_error(other),
-                })?;
-        let mut bytes = inner.log.read_slice(&slice)?;
-        let complete_bytes: usize = Batches::new(&bytes)
-            .map_while(Result::ok)
-            .map(|batch| batch.bytes().len())
-            .sum();
-        bytes.truncate(complete_bytes);
-        Ok(bytes)
+    /// Returns the error that stops this node because the quorum lacks the committed record at `position`. Stores the
+    /// position first, so that a restart does not make the node forget.
+    fn metadata_loss_error(&self, position: EpochEnd) -> DiskError {
+        if let Err(error) = self.store_position(self.log_dir(), position) {
+            tracing::error!(%error, "failed to store the metadata position");
+        }
+
+        self.stop_error(format!(
+            "this node has seen committed metadata up to epoch {}, offset {}, which the quorum lacks. The controllers \
+             have lost metadata, so this node keeps its data and does not serve. If a controller's disk is only \
+             unmounted or outdated, put the right one back. Otherwise stop all nodes, and compare their copies with \
+             `thalweg storage recover-metadata --dry-run`",
+            position.epoch, position.end
+        ))
+    }
+
+    fn stop_error(&self, reason: String) -> DiskError {
+        DiskError::context("cannot use", &self.dir)(std::io::Error::other(reason))
+    }
+
+    /// Returns the log directory that holds the metadata partition.
+    fn log_dir(&self) -> &Path {
+        self.dir
+            .parent()
+            .expect("the metadata partition should be inside a log directory")
     }
 
     fn send_request(&self, inner: &LockedQuorumState, to: NodeId, request: Request) {
@@ -655,6 +674,15 @@ impl MetadataQuorum {
             .log
             .truncate_fully(snapshot.end_offset)
             .map_err(|error| self.to_disk_error(error))?;
+
+        // A running broker would treat the partitions that a recovery has forgotten as deleted. Startup keeps them.
+        let follows_recovery =
+            recoveries_before(snapshot.end_offset) > recoveries_before(inner.quorum.log_end());
+        if follows_recovery && self.publisher.has_started_publishing() {
+            let reason = "the cluster's metadata was recovered while this node was running; start the node again";
+            return Err(self.stop_error(reason.to_owned()));
+        }
+
         inner.pending.clear();
         inner.executed_requests = ExecutedRequests::starting_at(snapshot.end_offset);
         let commit_position = AwaitedOffset {
@@ -673,11 +701,7 @@ impl MetadataQuorum {
     /// Removes the metadata log's entry from the recovery point checkpoint. Must be called before the log is fully
     /// truncated.
     fn remove_recovery_point(&self) -> Result<(), DiskError> {
-        let root = self
-            .dir
-            .parent()
-            .expect("the metadata partition should be inside a log directory");
-        crate::load::remove_recovery_point(self.disk.as_ref(), root)
+        crate::load::remove_recovery_point(self.disk.as_ref(), self.log_dir())
             .map_err(|error| self.to_disk_error(error))
     }
 

@@ -492,6 +492,9 @@ impl MetadataQuorum {
         let bytes_max = usize::try_from(request.max_bytes)
             .unwrap_or(0)
             .min(MAX_SNAPSHOT_CHUNK_BYTES);
+        if requested.position == 0 {
+            self.damage.on_snapshot_requested();
+        }
         match self.read_snapshot_chunk(snapshot_id, requested.position, bytes_max) {
             Ok((size, bytes)) => {
                 if requested.current_leader_epoch == status.epoch.0 {

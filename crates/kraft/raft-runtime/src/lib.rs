@@ -4,7 +4,7 @@
 //! For each metadata change, the controller generates records. They are appended to the log, applied to the
 //! controller's state, synced to disk and committed by the quorum. The publisher then applies them to the published
 //! image, after which the response is sent. Work that grows with the cluster is done in batches, between which the lock
-//! is released. A disk error is fatal, because a controller must not run without its metadata log.
+//! is released. A failed write is fatal, because a controller must not run without its metadata log.
 //!
 //! Generating the records does no disk I/O. They are written to disk later, by the quorum thread or by the log
 //! directory's disk sync thread, whichever runs first.
@@ -16,13 +16,18 @@ mod batches;
 mod bootstrap;
 mod config_check;
 mod controller_client;
+mod damage;
 mod event_loop;
 mod executed_requests;
 mod handlers;
 mod load;
+mod local_state;
 mod nodes;
 mod peer_failures;
+mod position;
 mod publisher;
+mod recovery;
+mod replay;
 mod sessions;
 mod snapshot;
 mod snapshot_file;
@@ -32,6 +37,7 @@ mod voters;
 mod wire;
 
 use crate::batches::encode_records;
+use crate::damage::LogDamage;
 use crate::event_loop::{EventQueue, ResponseCallback, SnapshotDownload};
 use crate::executed_requests::ExecutedRequests;
 use crate::peer_failures::PeerFailures;
@@ -45,7 +51,7 @@ use metadata::MetadataImage;
 use network::PeerTransport;
 use parking_lot::Mutex;
 use partition_log::{Disk, DiskError, Log, PendingLogSync, WriteAheadLog};
-use raft::{Quorum, RaftInput, RaftOutput, RequestId};
+use raft::{EpochEnd, Quorum, RaftInput, RaftOutput, RequestId};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Deref;
 use std::path::PathBuf;
@@ -64,6 +70,7 @@ pub use handlers::ResponseFuture;
 pub use load::{LoadedMetadata, MetadataDirState, load};
 pub use nodes::NodeAddressBook;
 pub use publisher::MetadataListener;
+pub use recovery::{MetadataCopy, recoveries_before};
 pub use snapshot::SnapshotConfig;
 pub use status::{QuorumStatus, ReplicaStatus};
 
@@ -140,6 +147,11 @@ pub struct MetadataQuorum {
     leader_changed: Notify,
     peer_failures: PeerFailures,
     failed: OnceLock<DiskError>,
+    damage: LogDamage,
+    /// A copy of [`Quorum::committed_position`] that can be read without the quorum lock.
+    committed_position: Mutex<EpochEnd>,
+    /// The committed position that this process last wrote to each log directory.
+    stored_positions: Mutex<BTreeMap<PathBuf, EpochEnd>>,
     deps: QuorumDependencies,
     node: NodeId,
     cluster_id: String,
@@ -202,6 +214,9 @@ impl MetadataQuorum {
             leader_changed: Notify::new(),
             peer_failures: PeerFailures::default(),
             failed: OnceLock::new(),
+            damage: LogDamage::default(),
+            committed_position: Mutex::new(EpochEnd::EMPTY),
+            stored_positions: Mutex::default(),
             deps,
             node: loaded.node,
             cluster_id,

@@ -1,8 +1,14 @@
 //! Loads the metadata log at startup: the bootstrap records, the latest snapshot, then the log.
 
 use super::{METADATA_DIR, METADATA_TOPIC};
+use crate::local_state::{
+    StoredElectionState, is_catching_up, mark_catching_up, read_election_state, set_log_aside,
+    unused_epoch_after,
+};
 use crate::nodes::NodeAddressBook;
-use crate::snapshot_file::{LoadedSnapshot, load_snapshot, remove_partial_snapshots};
+use crate::position::load_position;
+use crate::replay::{LoadError, LogReplay, load_checked_snapshot};
+use crate::snapshot_file::{LoadedSnapshot, remove_partial_snapshots};
 use config::NodeConfig;
 use controller::{Controller, VersionedRecord};
 use log_dirs::RecoveryProgress;
@@ -14,20 +20,14 @@ use partition_log::{
 use protocol::metadata_record::MetadataRecord;
 use raft::{
     ElectionState, EpochEnd, LogEpochs, Quorum, QuorumTimeouts, Settings, SnapshotId,
-    SnapshotReader, VoterHistory, VoterSet,
+    SnapshotReader, VoterSet,
 };
-use record::Batches;
-use record::control::{ControlType, Voter, VoterEndpoint, Voters};
+use record::control::{Voter, VoterEndpoint, Voters};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use types::{LeaderEpoch, NodeId, Offset, TopicPartition, Uuid};
-
-/// Maximum decompressed size of a metadata log batch, in bytes.
-const MAX_DECOMPRESSED_BYTES: usize = 64 << 20;
-/// Number of bytes to read from the log at a time.
-const READ_BYTES: usize = 1 << 20;
+use types::{LeaderEpoch, NegativeControl, NodeId, Offset, TopicPartition, Uuid};
 
 /// The contents of the bootstrap files that `format` wrote for a new cluster.
 #[derive(Clone, Debug, Default)]
@@ -94,7 +94,7 @@ fn decode_snapshot_records(
 
 /// Reads the bootstrap records. Since Kafka 4.4 they are in a snapshot in the metadata directory (KIP-1170); earlier
 /// versions use a file in the log directory.
-fn read_bootstrap_records(
+pub(crate) fn read_bootstrap_records(
     disk: &dyn Disk,
     root: &Path,
     dir: &Path,
@@ -128,48 +128,171 @@ pub struct MetadataDirState {
     pub was_clean_shutdown: bool,
 }
 
-/// Loads the metadata log from a formatted directory.
+/// The snapshot and the log in the metadata directory.
+struct StoredLog {
+    bootstrap: Vec<VersionedRecord>,
+    settings: Settings,
+    newest: Option<SnapshotId>,
+    image: MetadataImage,
+    log: Log,
+    replay: LogReplay,
+}
+
+fn read_stored_log(
+    disk: &Arc<dyn Disk>,
+    config: &NodeConfig,
+    found: &MetadataDirState,
+    progress: &RecoveryProgress,
+) -> Result<StoredLog, LoadError> {
+    let root = &config.metadata_log_dir;
+    let dir = root.join(METADATA_DIR);
+    let bootstrap = read_bootstrap_records(disk.as_ref(), root, &dir)?;
+    let settings = raft_settings(config, found.directory_id, bootstrap.voters, &dir)
+        .map_err(LoadError::Other)?;
+
+    remove_partial_snapshots(disk.as_ref(), &dir)?;
+    let newest = super::snapshot::list_snapshot_ids(disk.as_ref(), &dir)?.pop();
+    let snapshot = match newest {
+        Some(id) => load_checked_snapshot(disk.as_ref(), &dir, id)?,
+        None => LoadedSnapshot::default(),
+    };
+
+    let mut log = open_log(disk, config, &dir, found, progress)?;
+    align_log_with_snapshot(&mut log, newest, disk.as_ref(), root)?;
+
+    let start = newest.map_or(Offset::ZERO, |id| id.end_offset);
+    let mut replay = LogReplay::new(start, snapshot.voters, &settings.voters);
+    replay.run(&mut log, &dir)?;
+
+    if log.read_topic_id()?.is_none() {
+        log.write_topic_id(Uuid::METADATA_TOPIC)?;
+    }
+
+    Ok(StoredLog {
+        bootstrap: bootstrap.records,
+        settings,
+        newest,
+        image: snapshot.image,
+        log,
+        replay,
+    })
+}
+
+/// Reads the log. If it is damaged and other nodes have a copy, moves it aside and starts an empty one.
+fn read_or_replace_log(
+    disk: &Arc<dyn Disk>,
+    config: &NodeConfig,
+    found: &MetadataDirState,
+    progress: &RecoveryProgress,
+) -> Result<StoredLog, LogError> {
+    let mut read = read_stored_log(disk, config, found, progress);
+    if let Err(LoadError::Damaged(LogError::Disk(error))) = &read {
+        tracing::warn!(%error, "failed to read the metadata log; reading it once more");
+        read = read_stored_log(disk, config, found, progress);
+    }
+    let damage = match read {
+        Ok(stored) => return Ok(stored),
+        Err(LoadError::Other(error)) => return Err(error),
+        Err(LoadError::Damaged(error)) => error,
+    };
+
+    let root = &config.metadata_log_dir;
+    let dir = root.join(METADATA_DIR);
+    if !has_other_controllers(config) {
+        let reason = format!(
+            "{damage}. No other controller is configured that could repair it. `thalweg storage recover-metadata \
+             --dry-run` shows what is left; a broker may have a complete copy"
+        );
+        return Err(LogError::malformed(dir, reason));
+    }
+
+    mark_catching_up(disk.as_ref(), &dir)?;
+    let old_files = set_log_aside(disk.as_ref(), root, "damaged", None)?;
+    tracing::error!(%damage, old_files = %old_files.display(), "the metadata log is damaged; fetching it again from the other controllers");
+
+    let emptied = MetadataDirState {
+        recovery_point: Offset::ZERO,
+        ..found.clone()
+    };
+    read_stored_log(disk, config, &emptied, progress).map_err(|error| match error {
+        LoadError::Damaged(error) | LoadError::Other(error) => error,
+    })
+}
+
+/// Returns whether the configuration names a controller besides this node. A damaged log cannot be asked.
+fn has_other_controllers(config: &NodeConfig) -> bool {
+    let servers = bootstrap_servers(config);
+    !config.roles.controller || servers.iter().any(|server| *server != servers[0])
+}
+
+/// Restricts the votes of a node whose log may lack records that it has acknowledged. `is_new_voter` tells whether a
+/// voter has never used this metadata directory, which may therefore replace a lost one.
+fn restrict_votes(
+    quorum: &mut Quorum,
+    disk: &dyn Disk,
+    dir: &Path,
+    is_new_voter: bool,
+) -> Result<(), DiskError> {
+    if !is_catching_up(disk, dir)? {
+        let may_lack_records = is_new_voter || !quorum.has_committed_records();
+        if !may_lack_records || quorum.is_sole_voter() {
+            return Ok(());
+        }
+        mark_catching_up(disk, dir)?;
+    }
+
+    if !is_new_voter {
+        tracing::warn!(
+            "the metadata log may be incomplete; until it has caught up, this node votes only if all controllers are running"
+        );
+    }
+    quorum.start_catching_up();
+    Ok(())
+}
+
+/// Loads the metadata log from a formatted directory. A damaged log is replaced if other nodes have a copy.
+///
+/// # Errors
+/// Returns an error if a disk operation fails, no quorum is configured, or the only controller's log is damaged.
 pub fn load(
     disk: &Arc<dyn Disk>,
     config: &NodeConfig,
     found: &MetadataDirState,
     controller: Controller,
     progress: &RecoveryProgress,
+    skip_voter_catch_up: NegativeControl,
 ) -> Result<LoadedMetadata, LogError> {
     let dir = config.metadata_log_dir.join(METADATA_DIR);
     disk.create_dir(&dir)
         .map_err(DiskError::context("create", &dir))?;
-    let bootstrap = read_bootstrap_records(disk.as_ref(), &config.metadata_log_dir, &dir)?;
-    remove_partial_snapshots(disk.as_ref(), &dir)?;
-    let newest = super::snapshot::list_snapshot_ids(disk.as_ref(), &dir)?.pop();
-    let LoadedSnapshot { image, voters } = newest
-        .map(|id| load_snapshot(disk.as_ref(), &dir, id))
-        .transpose()?
-        .unwrap_or_default();
-    let start = newest.map_or(Offset::ZERO, |id| id.end_offset);
-    let mut log = open_log(disk, config, &dir, found, progress)?;
-    align_log_with_snapshot(&mut log, newest, disk.as_ref(), &config.metadata_log_dir)?;
-    let mut settings = raft_settings(config, found.directory_id, bootstrap.voters, &dir)?;
+    let StoredLog {
+        bootstrap,
+        mut settings,
+        newest,
+        image,
+        log,
+        replay,
+    } = read_or_replace_log(disk, config, found, progress)?;
+
     if settings.auto_join {
         let joined = dir.join(super::AUTO_JOINED_MARKER_FILE);
-        settings.auto_join = disk
-            .read(&joined)
-            .map_err(DiskError::context("read", &joined))?
-            .is_none();
+        settings.auto_join = read_file(disk.as_ref(), &joined)?.is_none();
     }
-    let first = match voters {
-        Some(voters) => VoterHistory::new(Offset(start.0 - 1), voters),
-        None => VoterHistory::new(Offset::NONE, settings.voters.clone()),
-    };
-    let mut replay = LogReplay {
-        uncommitted_records: Vec::new(),
-        voters: first,
-    };
-    replay.run(&mut log, start, &dir)?;
-    if log.read_topic_id()?.is_none() {
-        log.write_topic_id(Uuid::METADATA_TOPIC)?;
-    }
-    let mut state = election_state(disk.as_ref(), &dir, log.last_epoch())?;
+
+    let floor = epoch_before_log_start(disk.as_ref(), &dir, &log, newest)?;
+    let epochs = log_epochs(&log, floor);
+    let committed = load_position(disk.as_ref(), config, &found.cluster_id);
+    let is_voter = replay
+        .voters
+        .latest()
+        .contains_replica(NodeId(config.node_id), found.directory_id);
+
+    let stored_state = read_election_state(disk.as_ref(), &dir)?;
+    let has_empty_log = log.log_end() == Offset::ZERO;
+    let is_new_voter =
+        is_voter && has_empty_log && !matches!(stored_state, StoredElectionState::Intact(_));
+    let mut state = election_state(stored_state, epochs.last_epoch_end().epoch, is_voter, &dir);
+
     let last_static_voters = std::mem::replace(
         &mut state.static_voters,
         settings.voters.voters.keys().copied().collect(),
@@ -193,11 +316,16 @@ pub fn load(
         bootstrap_servers: bootstrap_servers(config),
         discovered_leaders: BTreeMap::new(),
     };
-    let floor = epoch_before_log_start(disk.as_ref(), &dir, &log, newest)?;
-    let mut quorum = Quorum::new(settings, state, log_epochs(&log, floor), replay.voters);
+
+    let mut quorum = Quorum::new(settings, state, epochs, replay.voters);
     if let Some(newest) = newest {
         quorum.on_snapshot_created(newest, None);
     }
+    quorum.restore_committed_position(committed);
+    if !skip_voter_catch_up.is_active() {
+        restrict_votes(&mut quorum, disk.as_ref(), &dir, is_new_voter)?;
+    }
+
     Ok(LoadedMetadata {
         node,
         disk: Arc::clone(disk),
@@ -208,7 +336,7 @@ pub fn load(
         controller,
         image,
         uncommitted_records: replay.uncommitted_records,
-        bootstrap: bootstrap.records,
+        bootstrap,
         last_static_voters,
         dir,
     })
@@ -316,65 +444,6 @@ fn open_log(
     Ok(log)
 }
 
-struct LogReplay {
-    uncommitted_records: Vec<(MetadataProvenance, MetadataRecord<'static>)>,
-    voters: VoterHistory,
-}
-
-impl LogReplay {
-    fn run(&mut self, log: &mut Log, start: Offset, dir: &Path) -> Result<(), LogError> {
-        let mut at = start;
-        let mut scratch = Vec::new();
-        while at < log.log_end() {
-            let end = log.log_end();
-            let slice = log
-                .read(at, end, READ_BYTES, true)
-                .map_err(|error| LogError::malformed(dir, error))?;
-            let bytes = log.read_slice(&slice)?;
-            let before = at;
-            // The last batch of a slice may be incomplete; the next iteration reads it in full.
-            for batch in Batches::new(&bytes).map_while(Result::ok) {
-                batch
-                    .verify_crc()
-                    .map_err(|error| LogError::malformed(dir, error))?;
-                let records = batch
-                    .records(&mut scratch, MAX_DECOMPRESSED_BYTES)
-                    .map_err(|error| LogError::malformed(dir, error))?;
-                for record in records {
-                    let record = record.map_err(|error| LogError::malformed(dir, error))?;
-                    let value = record.value.unwrap_or_default();
-                    if record.offset < start {
-                        continue;
-                    }
-                    if batch.header.is_control() {
-                        let kind = record.key.and_then(ControlType::from_key);
-                        let applied = self.voters.apply_control_record(record.offset, kind, value);
-                        applied.map_err(|error| LogError::malformed(dir, error))?;
-                        continue;
-                    }
-                    let (decoded, _) = MetadataRecord::decode_frame(value)
-                        .map_err(|error| LogError::malformed(dir, error))?;
-                    let decoded = decoded.into_owned();
-                    let provenance = MetadataProvenance {
-                        offset: record.offset,
-                        epoch: batch.header.leader_epoch,
-                        timestamp: record.timestamp,
-                    };
-                    self.uncommitted_records.push((provenance, decoded));
-                }
-                at = batch.header.next_offset();
-            }
-            if at == before {
-                return Err(LogError::malformed(
-                    dir,
-                    format!("no complete batch at offset {at}"),
-                ));
-            }
-        }
-        Ok(())
-    }
-}
-
 fn log_epochs(log: &Log, floor: EpochEnd) -> LogEpochs {
     LogEpochs::new(
         floor,
@@ -442,7 +511,7 @@ fn bootstrap_servers(config: &NodeConfig) -> Vec<PeerAddress> {
 
 /// Builds the Raft settings. The initial voters are those chosen when the log directory was formatted, or else those in
 /// `controller.quorum.voters`.
-fn raft_settings(
+pub(crate) fn raft_settings(
     config: &NodeConfig,
     directory_id: Uuid,
     formatted: Option<Voters>,
@@ -553,187 +622,38 @@ fn duration_config(config: &NodeConfig, name: &str) -> Duration {
     Duration::from_millis(u64::try_from(config.get_i64(name)).unwrap_or(0))
 }
 
+/// Returns the election state, and rebuilds it if it is lost. `known_epoch` is the epoch of the log's last record.
 fn election_state(
-    disk: &dyn Disk,
+    stored: StoredElectionState,
+    known_epoch: LeaderEpoch,
+    is_voter: bool,
     dir: &Path,
-    last_epoch: LeaderEpoch,
-) -> Result<ElectionState, LogError> {
-    let path = dir.join("quorum-state");
-    let mut state = match read_file(disk, &path)? {
-        Some(bytes) => {
-            let text = String::from_utf8_lossy(&bytes).into_owned();
-            ElectionState::from_json(&text).map_err(|error| LogError::malformed(path, error))?
+) -> ElectionState {
+    let reason = match stored {
+        StoredElectionState::Intact(mut state) => {
+            state.epoch = state.epoch.max(known_epoch);
+            return state;
         }
-        None => ElectionState::unattached(Vec::new()),
+        StoredElectionState::Missing if known_epoch == LeaderEpoch::NONE => {
+            return ElectionState::unattached(Vec::new());
+        }
+        StoredElectionState::Missing => "the file is missing".to_owned(),
+        StoredElectionState::Damaged(error) => error.to_string(),
     };
-    state.epoch = state.epoch.max(last_epoch);
-    Ok(state)
+
+    // A voter has forgotten its votes, so it skips every epoch in which it can have voted. That costs one election.
+    let epoch = if is_voter {
+        unused_epoch_after(known_epoch)
+    } else {
+        known_epoch.max(LeaderEpoch(0))
+    };
+    tracing::warn!(dir = %dir.display(), %reason, %epoch, "rebuilding quorum-state");
+
+    ElectionState {
+        epoch,
+        ..ElectionState::unattached(Vec::new())
+    }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::{
-        METADATA_TOPIC, align_log_with_snapshot, epoch_before_log_start, log_epochs, raft_timeouts,
-        remove_recovery_point,
-    };
-    use config::{NodeConfig, Properties};
-    use partition_log::{
-        Disk, FaultyMemDisk, Log, LogConfig, LogOptions, OffsetCheckpoint, checkpoint_name,
-    };
-    use raft::{EpochEnd, SnapshotId};
-    use record::{BatchBuilder, BatchOptions, NewRecord};
-    use std::path::Path;
-    use std::sync::Arc;
-    use std::time::Duration;
-    use types::{LeaderEpoch, Offset, Timestamp, TopicPartition};
-
-    const DIR: &str = "/d/__cluster_metadata-0";
-
-    /// Creates a metadata log that starts at `start`, with one record for each of `epochs`.
-    fn log_with_epochs(disk: &FaultyMemDisk, start: i64, epochs: &[i32]) -> Log {
-        disk.create_dir(Path::new("/d")).unwrap();
-        let [recovery_point, log_start, first_dirty_offset] =
-            [Offset::ZERO, Offset(start), Offset::ZERO];
-        let (partition_dir, config) = (Path::new(DIR).into(), Arc::new(LogConfig::default()));
-        let options = LogOptions {
-            partition_dir,
-            config,
-            recovery_point,
-            log_start,
-            first_dirty_offset,
-            had_clean_shutdown: false,
-        };
-        let mut log = Log::create(Arc::new(disk.clone()), options).unwrap();
-        for (at, epoch) in (start..).zip(epochs) {
-            let (base_offset, leader_epoch) = (Offset(at), LeaderEpoch(*epoch));
-            let mut batch = BatchBuilder::new(BatchOptions {
-                base_offset,
-                leader_epoch,
-                ..BatchOptions::default()
-            });
-            batch.append(&NewRecord::default());
-            log.append_as_follower(Timestamp(0), &batch.build())
-                .unwrap();
-        }
-        log
-    }
-
-    /// Regression test for a bug found by the simulator. A follower lost power after it had written a snapshot fetched
-    /// from its leader. After the restart, it treated the uncommitted records of its old log as a continuation of the
-    /// snapshot, and halted when the leader told it to truncate them.
-    #[test]
-    fn log_missing_last_snapshot_record_is_fully_truncated() {
-        let snapshot = SnapshotId {
-            end_offset: Offset(3),
-            epoch: LeaderEpoch(4),
-        };
-        let cases: [(&[i32], _); 6] = [
-            (&[2, 2], (3, 3)),
-            (&[2, 2, 2], (3, 3)),
-            (&[2, 2, 2, 3, 3], (3, 3)),
-            (&[2, 4, 4], (0, 3)),
-            (&[2, 4, 4, 4], (0, 4)),
-            (&[2, 4, 4, 6, 6], (0, 5)),
-        ];
-        for (epochs, expected) in cases {
-            let disk = FaultyMemDisk::new(1);
-            let mut log = log_with_epochs(&disk, 0, epochs);
-            align_log_with_snapshot(&mut log, Some(snapshot), &disk, Path::new("/d")).unwrap();
-            assert_eq!((log.log_start().0, log.log_end().0), expected, "{epochs:?}");
-        }
-    }
-
-    /// Regression test for a bug found by the simulator. A leader assumed that the record before its log start offset
-    /// had the epoch of its latest snapshot. As a result, it lost the start offsets of all epochs up to that one, and
-    /// told a follower to truncate committed records.
-    #[test]
-    fn log_start_epoch_is_not_taken_from_a_later_snapshot() {
-        let (disk, dir) = (FaultyMemDisk::new(1), Path::new(DIR));
-        let log = log_with_epochs(&disk, 76, &[4, 6, 9, 12, 14]);
-        let newest = SnapshotId {
-            end_offset: Offset(80),
-            epoch: LeaderEpoch(12),
-        };
-        disk.replace_atomically(&dir.join(newest.file_name()), b"")
-            .unwrap();
-        let floor = epoch_before_log_start(&disk, dir, &log, Some(newest)).unwrap();
-        assert_eq!(
-            floor,
-            EpochEnd {
-                epoch: LeaderEpoch(4),
-                end: Offset(76)
-            }
-        );
-        let epochs = log_epochs(&log, floor);
-        assert_eq!(
-            epochs.epoch_end(LeaderEpoch(6)),
-            EpochEnd {
-                epoch: LeaderEpoch(6),
-                end: Offset(78)
-            }
-        );
-        assert_eq!(
-            epochs.epoch_end(LeaderEpoch(12)),
-            EpochEnd {
-                epoch: LeaderEpoch(12),
-                end: Offset(80)
-            }
-        );
-    }
-
-    #[test]
-    fn removing_metadata_log_recovery_point_keeps_other_checkpoint_entries() {
-        let disk = FaultyMemDisk::new(1);
-        let path = Path::new("/").join(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE);
-        remove_recovery_point(&disk, Path::new("/")).unwrap();
-        let (metadata, other) = (
-            TopicPartition::new(METADATA_TOPIC, 0),
-            TopicPartition::new("t", 0),
-        );
-        let points = OffsetCheckpoint([(metadata, Offset(7)), (other.clone(), Offset(3))].into());
-        points.store(&disk, &path).unwrap();
-        remove_recovery_point(&disk, Path::new("/")).unwrap();
-        let left = OffsetCheckpoint::load(&disk, &path).unwrap();
-        assert_eq!(left, OffsetCheckpoint([(other, Offset(3))].into()));
-    }
-
-    #[test]
-    fn quorum_timeouts_come_from_configs() {
-        let lines = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093\n\
-                     controller.listener.names=CONTROLLER\ncontroller.quorum.bootstrap.servers=localhost:9093\nlog.dirs=/d\n";
-        let read = |more: &str| {
-            raft_timeouts(
-                &NodeConfig::from_properties(&Properties::parse(&format!("{lines}{more}")))
-                    .unwrap()
-                    .config,
-            )
-        };
-        let (fetch_request_timeout, retry_backoff) =
-            (Duration::from_secs(2), Duration::from_millis(20));
-        assert_eq!(
-            read(""),
-            raft::QuorumTimeouts {
-                fetch_request_timeout,
-                retry_backoff,
-                ..Default::default()
-            }
-        );
-        let set = read(
-            "controller.quorum.election.timeout.ms=1500\ncontroller.quorum.fetch.timeout.ms=7000",
-        );
-        assert_eq!(set.election_timeout, Duration::from_millis(1_500));
-        let backoff = |ms: u64| {
-            read(&format!("controller.quorum.election.backoff.max.ms={ms}")).election_backoff_max
-        };
-        assert_eq!(
-            (backoff(30), backoff(0)),
-            (Duration::from_millis(30), Duration::from_millis(1))
-        );
-        assert_eq!(set.fetch_timeout, Duration::from_millis(7_000));
-        assert_eq!(set.fetch_wait, Duration::from_millis(500));
-        assert_eq!(
-            read("controller.quorum.fetch.timeout.ms=400").fetch_wait,
-            Duration::from_millis(100)
-        );
-    }
-}
+mod tests;

@@ -63,6 +63,8 @@ struct PublishQueue {
     committed: Vec<CommittedEntries>,
     /// Whether unpublished records have arrived.
     is_new: bool,
+    /// Whether any records have arrived since startup.
+    has_received_records: bool,
     /// Whether the node has caught up with everything that was committed when it started.
     is_open: bool,
     is_closing: bool,
@@ -150,6 +152,7 @@ impl MetadataPublisher {
         let mut inbox = self.queue.lock();
         inbox.committed.push(committed);
         inbox.is_new = true;
+        inbox.has_received_records = true;
         drop(inbox);
         self.wakeup.notify_one();
     }
@@ -181,6 +184,12 @@ impl MetadataPublisher {
             .for_each(|id| self.unpublished.lock().changes.mark_topic(id));
         self.queue.lock().is_new = true;
         self.wakeup.notify_one();
+    }
+
+    /// Returns whether a change has been published since startup, or is about to be.
+    pub(crate) fn has_started_publishing(&self) -> bool {
+        let queue = self.queue.lock();
+        queue.is_open && queue.has_received_records
     }
 
     /// Enables publication of committed records.

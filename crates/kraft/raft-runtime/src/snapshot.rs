@@ -76,7 +76,8 @@ struct RetainedSnapshot {
 }
 
 impl MetadataQuorum {
-    /// Writes a snapshot if enough bytes or time have accumulated since the last one, then applies retention.
+    /// Writes a snapshot if enough bytes or time have accumulated since the last one, or if it replaces a damaged part
+    /// of the log. Then applies retention.
     ///
     /// Works on a cheap clone of the published image, so the quorum keeps running during the write. Only one thread
     /// calls this. Each step that can wait for the disk is a separate operation in `operations`, so that a large
@@ -87,13 +88,16 @@ impl MetadataQuorum {
         policy: &SnapshotConfig,
         operations: &OperationTracker,
     ) -> Result<(), LogError> {
+        self.verify_served_snapshot(operations);
+
         let image = self.image();
         let Some(id) = snapshot_id_for(&image) else {
             return Ok(());
         };
+        let repairs_damage = self.damage.is_covered_by(id);
         let (covered_bytes, voters) = {
             let inner = operations.track(|| self.inner.lock());
-            if !policy.is_due(&inner, now) {
+            if !repairs_damage && !policy.is_due(&inner, now) {
                 return Ok(());
             }
             (
@@ -134,6 +138,17 @@ impl MetadataQuorum {
         inner.last_snapshot_at = now;
         inner.quorum.on_snapshot_created(id, None);
         drop(inner);
+
+        if repairs_damage {
+            let deleted = operations.track(|| self.delete_log_before_snapshot(now, id));
+            self.damage.on_replaced_by(id);
+            tracing::info!(
+                snapshot = id.file_name(),
+                "replaced the damaged part of the metadata log with a snapshot"
+            );
+            deleted?;
+        }
+
         operations.track(|| self.apply_retention(now, policy))
     }
 

@@ -83,7 +83,8 @@ impl LogEpochs {
 
     /// Returns what [`LogEpochs::last_epoch_end`] would return if the log ended at `end`, or `None` if `end` is below
     /// the log start offset.
-    pub(crate) fn epoch_ending_at(&self, end: Offset) -> Option<EpochEnd> {
+    #[must_use]
+    pub fn epoch_ending_at(&self, end: Offset) -> Option<EpochEnd> {
         let last = self.epoch_starts.iter().rfind(|(_, start)| *start < end);
         let epoch = last.map_or(self.epoch_before_start.epoch, |(epoch, _)| *epoch);
         (end >= self.epoch_before_start.end).then_some(EpochEnd { epoch, end })

@@ -8,19 +8,23 @@
 //! - A replica truncates its log only where the leader reports that the logs diverge.
 //!
 //! `election` implements role transitions, `replication` implements fetching, and `membership` implements voter
-//! changes. The state machine does not store batches. It emits [`RaftOutput::RespondWithRecords`], and the server reads
-//! the batches from the log.
+//! changes. `catch_up` and `loss` handle disks that have lost records. The state machine does not store batches. It
+//! emits [`RaftOutput::RespondWithRecords`], and the server reads the batches from the log.
 
+mod catch_up;
 mod election;
+mod loss;
 mod membership;
 mod replication;
 
 use crate::election_state::ElectionState;
-use crate::log_epochs::LogEpochs;
+use crate::log_epochs::{EpochEnd, LogEpochs};
 use crate::message::{EpochResponse, FetchResponse, Request, Response, VoteResponse};
 use crate::snapshot::SnapshotId;
 use crate::voters::{VoterHistory, VoterSet};
+use catch_up::CatchUp;
 use election::Role;
+use loss::OutdatedLeader;
 use record::control::{ControlType, LeaderChange, LeaderVoter, Voter};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::collections::BTreeMap;
@@ -184,6 +188,11 @@ pub enum RaftOutput {
     },
     /// The high watermark has moved to this offset: all records below it are committed.
     HighWatermark(Offset),
+    /// The node no longer lacks records that it may have acknowledged. After a restart, do not call
+    /// [`Quorum::start_catching_up`] again.
+    CaughtUp,
+    /// The quorum lacks the committed record at this position. The node must stop serving.
+    MetadataLost(EpochEnd),
 }
 
 /// An event that the server passes to the Raft state machine.
@@ -288,6 +297,11 @@ pub struct Quorum {
     last_leader: Option<(NodeId, MonotonicTime)>,
     /// The latest snapshot, for replicas whose log ends before the local log start offset.
     snapshot: Option<SnapshotId>,
+    /// Set while this node's log may lack records that it has acknowledged.
+    catch_up: Option<CatchUp>,
+    /// The position of the last record that was known to be committed before this node started.
+    committed_before_start: EpochEnd,
+    outdated_leader: Option<OutdatedLeader>,
     #[cfg(test)]
     injected_bug: Option<InjectedBug>,
 }
@@ -318,6 +332,9 @@ impl Quorum {
             discovery_attempts: 0,
             must_start_election: false,
             last_leader: None,
+            catch_up: None,
+            committed_before_start: EpochEnd::EMPTY,
+            outdated_leader: None,
             settings,
             state,
             log,
@@ -491,12 +508,16 @@ impl Quorum {
     }
 
     /// Returns the leader of the current epoch, if known. Returns `None` if this node was that leader but has since
-    /// resigned or restarted.
+    /// resigned or restarted, or if that leader now claims an older epoch.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
-        self.state
-            .leader
-            .filter(|leader| *leader != self.local_id() || self.is_leader())
+        let leader = self.state.leader?;
+        let has_stepped_down = leader == self.local_id() && !self.is_leader();
+        let is_outdated = self
+            .outdated_leader
+            .is_some_and(|outdated| outdated.node == leader);
+
+        (!has_stepped_down && !is_outdated).then_some(leader)
     }
 
     /// Returns the last leader that this node followed since startup, and when it last heard from it.
@@ -549,6 +570,12 @@ impl Quorum {
         &self.log
     }
 
+    /// Returns the snapshot that this node offers to replicas whose log ends before its log start offset.
+    #[must_use]
+    pub fn newest_snapshot(&self) -> Option<SnapshotId> {
+        self.snapshot
+    }
+
     /// Records that `newest` is the latest snapshot. If `floor` is set, it is the snapshot up to which the log has been
     /// deleted, and its end offset becomes the log start offset.
     pub fn on_snapshot_created(&mut self, newest: SnapshotId, floor: Option<SnapshotId>) {
@@ -576,10 +603,10 @@ impl Quorum {
             .map(|(node, state)| (*node, *state))
     }
 
-    /// Returns whether this node is the only voter.
+    /// Returns whether this node is the only voter. A node that is catching up may not know the other voters yet.
     #[must_use]
     pub fn is_sole_voter(&self) -> bool {
-        self.is_voter() && self.voter_states.len() == 1
+        self.is_voter() && self.voter_states.len() == 1 && self.catch_up.is_none()
     }
 
     /// Returns whether a replica is a voter. The directory ID must match as well as the node ID.
@@ -608,6 +635,7 @@ impl Quorum {
     }
 
     fn start_leader_epoch(&mut self, out: &mut Vec<RaftOutput>) {
+        self.finish_catching_up(out);
         self.state.leader = Some(self.local_id());
         self.state.voted = None;
         out.push(RaftOutput::PersistElectionState(self.state.clone()));

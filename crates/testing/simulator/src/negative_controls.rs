@@ -210,6 +210,7 @@ impl InjectedBug {
             allow_unsafe_replica_recreate: types::NegativeControl::new(
                 self == InjectedBug::WipedReplicaLeads,
             ),
+            ..DisabledSafetyChecks::default()
         }
     }
 }

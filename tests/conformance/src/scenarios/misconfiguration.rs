@@ -100,9 +100,8 @@ pub(super) fn wrong_cluster_id(context: &ScenarioContext<'_>) -> Result<(), Test
     )
 }
 
-/// Reformats the only controller while a broker is running. The broker's Raft thread panics, because it refuses to
-/// truncate committed metadata records. The whole broker must then exit. This is a regression test: the broker used to
-/// keep running without its Raft thread.
+/// Reformats the only controller while a broker is running. The broker refuses to truncate committed metadata records,
+/// and must then exit. This is a regression test: the broker used to keep running without its Raft thread.
 pub(super) fn controller_reformatted(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let pair = ControllerAndBroker::start(context)?;
     // Create many metadata records. The broker's metadata log must be longer than the reformatted controller's log,

@@ -281,6 +281,7 @@ fn load_metadata(
         &dirs.metadata,
         controller,
         progress,
+        environment.disabled_checks.skip_voter_catch_up,
     )?;
     loaded
         .check_quorum_config(config)

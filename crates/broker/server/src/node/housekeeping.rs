@@ -184,6 +184,8 @@ impl HousekeepingState {
                 .filter(|handle| can_checkpoint(handle));
             with_space.for_each(|handle| handle.flusher.request_checkpoint());
             self.maybe_snapshot_metadata(wall);
+        } else if self.broker.context.quorum.is_repair_due() {
+            self.maybe_snapshot_metadata(wall);
         }
         if self.memory_release_interval.is_due(now) {
             (self.broker.context.release_memory)(false);
@@ -270,6 +272,14 @@ impl HousekeepingState {
             let write = || checkpoint_high_watermarks(&self.broker.replica_manager, at);
             if let Err(error) = handle.maintenance.track(write) {
                 tracing::error!(%error, "failed to write the high watermark checkpoint");
+                handle.report_failure(&error);
+                continue;
+            }
+
+            let quorum = &self.broker.context.quorum;
+            let write = || quorum.checkpoint_position(handle.dir.path());
+            if let Err(error) = handle.maintenance.track(write) {
+                tracing::error!(%error, "failed to write the metadata position");
                 handle.report_failure(&error);
             }
         }

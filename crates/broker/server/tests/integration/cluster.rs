@@ -19,6 +19,7 @@ mod heartbeats;
 mod internal_topics;
 mod lag;
 mod leaders;
+mod metadata_loss;
 mod metadata_publishing;
 mod mirroring;
 pub(crate) mod nodes;

@@ -6,6 +6,7 @@ mod dump;
 mod files;
 mod format;
 mod info;
+mod recover_metadata;
 mod schema;
 mod verify;
 
@@ -81,6 +82,13 @@ pub(crate) enum StorageCommand {
         #[arg(long, short, value_enum, default_value_t = OutputFormat::Text)]
         output: OutputFormat,
     },
+    /// Last resort: restart the metadata quorum from this controller's copy, after losing a majority or metadata
+    ///
+    /// Stop all nodes, and compare their copies with --dry-run. Then run this command on one controller only, and start
+    /// that node first. It becomes the only voter, and metadata changes that its copy lacks are discarded on all nodes.
+    /// Producer IDs and epochs move far ahead. No file is deleted.
+    #[command(after_help = examples!("thalweg storage recover-metadata --dry-run -c server.properties"))]
+    RecoverMetadata(recover_metadata::RecoverMetadataArgs),
     /// Print a new random UUID, for example to use as --cluster-id
     #[command(after_help = examples!("thalweg storage random-uuid"))]
     RandomUuid(OutputArgs),
@@ -116,6 +124,11 @@ pub(crate) fn run(command: StorageCommand) -> Result<(), Failure> {
                 convert::Mode::Convert
             };
             convert::run(&dir, mode, output)
+        }
+        StorageCommand::RecoverMetadata(args) => {
+            // The snapshot has the credentials of the users.
+            cli_common::hardening::restrict_umask();
+            recover_metadata::run(&args)
         }
         StorageCommand::RandomUuid(args) => {
             let uuid = types::Uuid::random(&mut format::os_seeded_rng()?).to_string();

@@ -95,7 +95,8 @@ impl HealthProblem {
             "the metadata quorum",
             "has no leader: no majority of the controllers is reachable, so the state of brokers and partitions may be \
              out of date",
-            "start the controllers; each node's log lists the controllers it cannot reach",
+            "start the controllers; each node's log lists the controllers it cannot reach. As a last resort, if a \
+             majority is lost for good, see `thalweg storage recover-metadata --help`",
         )
     }
 }

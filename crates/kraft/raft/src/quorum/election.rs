@@ -197,7 +197,7 @@ impl Quorum {
 
     fn start(&mut self, out: &mut Vec<RaftOutput>) {
         match self.state.leader {
-            _ if self.is_voter() && self.majority_size() == 1 => self.become_candidate(out),
+            _ if self.is_sole_voter() => self.become_candidate(out),
             Some(leader) if leader != self.local_id() => self.become_follower(leader, out),
             _ => self.back_off_election(out),
         }
@@ -322,6 +322,13 @@ impl Quorum {
 
     /// Starts a new epoch and votes for itself. A sole voter wins immediately.
     pub(super) fn become_candidate(&mut self, out: &mut Vec<RaftOutput>) {
+        // A majority accepts this node's log, so none of them has the records that it lacks.
+        if !self.has_committed_records() {
+            self.report_metadata_loss(out);
+            return self.become_unattached(self.state.epoch, out);
+        }
+
+        self.on_voting_for(self.log.last_epoch_end(), out);
         let me = (self.local_id(), self.settings.local_replica.directory_id);
         self.set_election_state(LeaderEpoch(self.state.epoch.0 + 1), None, Some(me), out);
         self.request_votes(false, out);
@@ -331,7 +338,7 @@ impl Quorum {
     fn request_votes(&mut self, pre_vote: bool, out: &mut Vec<RaftOutput>) {
         let deadline = self.election_deadline();
         let mut votes = Votes::default();
-        if self.is_voter() {
+        if self.is_voter() && self.may_vote_for_self() {
             votes.granted.insert(self.local_id());
         }
         self.transition_to(
@@ -345,6 +352,10 @@ impl Quorum {
         );
         self.send_vote_requests(out);
         self.count_votes(out);
+    }
+
+    fn may_vote_for_self(&self) -> bool {
+        self.has_committed_records() && self.covers_lost_records(self.log.last_epoch_end())
     }
 
     /// Gives up after losing a pre-vote. The node follows the known leader if there is one, and otherwise waits before
@@ -404,6 +415,9 @@ impl Quorum {
         if request.epoch > self.state.epoch {
             self.become_unattached(request.epoch, out);
         }
+        if request.pre_vote {
+            self.record_voter_log(from, request.log_end, out);
+        }
         let up_to_date = request.log_end >= self.log.last_epoch_end();
         let local_dir = self.settings.local_replica.directory_id;
         let is_for_self = [local_dir, Uuid::ZERO].contains(&request.voter_directory_id)
@@ -414,11 +428,15 @@ impl Quorum {
             request.voter_directory_id == local_dir && !up_to_date && !self.is_voter();
         let granted = is_for_self
             && request.epoch == self.state.epoch
+            && self.covers_lost_records(request.log_end)
             && if request.pre_vote {
                 up_to_date && self.grants_pre_votes()
             } else {
                 self.grant_vote(from, request.directory_id, up_to_date, out)
             };
+        if granted && !request.pre_vote {
+            self.on_voting_for(request.log_end, out);
+        }
         let pre_vote = request.pre_vote;
         let response = VoteResponse {
             epoch: self.state.epoch,
@@ -610,6 +628,15 @@ impl Quorum {
     pub(super) fn record_fetch(&mut self, from: NodeId, request: &FetchRequest) {
         let (now, wall, log_end) = (self.now, self.wall_time, self.log_end());
         let is_voter = self.has_voter(from, request.directory_id);
+
+        // The voter has lost its log, so its earlier acknowledgements must not count toward a majority.
+        if is_voter
+            && request.log_end.end == Offset::ZERO
+            && let Some(state) = self.voter_states.get_mut(&from)
+        {
+            state.durable_end_offset = Offset::NONE;
+        }
+
         let Role::Leader {
             last_fetch_by_voter,
             replicas,

@@ -5,7 +5,7 @@
 //! - A replica's log is on disk up to its fetch offset, so the records that the leader counts toward the high watermark
 //!   survive a crash. A replica that waits for a sync sends only keep-alive fetches, and ignores their records.
 //! - Only the response to a replica's latest fetch changes its log.
-//! - A replica never truncates below its high watermark.
+//! - A replica never truncates a record that it knows to be committed.
 //!
 //! A leader with nothing new delays the fetch. Either a new record or a new high watermark completes it; otherwise
 //! followers would learn of a commit only with the next record.
@@ -332,10 +332,15 @@ impl Quorum {
         response: FetchResponse,
         out: &mut Vec<RaftOutput>,
     ) {
+        self.check_for_outdated_leader(from, &response, out);
+
         let was_abandoned =
             matches!(self.role, Role::Unattached { .. }) && response.leader == self.state.leader;
         self.adopt_epoch_and_leader(response.epoch, response.leader, out);
         let is_leaders = response.epoch == self.state.epoch && response.leader == Some(from);
+        let has_conflicting_snapshot = response
+            .snapshot
+            .is_some_and(|snapshot| self.conflicts_with_committed(snapshot.into()));
         let timing = self.settings.timeouts;
         let now = self.now;
         let (may_lead, deadline) = (self.may_lead(), self.fetch_deadline());
@@ -380,12 +385,14 @@ impl Quorum {
         following.deadline = deadline;
         (self.must_start_election, self.last_leader) = (false, Some((from, now)));
         if let Some(snapshot) = response.snapshot {
+            if has_conflicting_snapshot {
+                return self.report_metadata_loss(out);
+            }
             following.snapshot_being_fetched = Some(snapshot);
             return out.push(RaftOutput::Load { from, snapshot });
         }
         if let Some(diverging) = response.diverging {
-            self.truncate_diverging_records(diverging, out);
-            return self.fetch_from_leader_if_ready(out);
+            return self.truncate_diverging_records(diverging, out);
         }
         let is_valid =
             response.records.is_empty() || self.accept_fetched_batches(&response.records);
@@ -403,7 +410,7 @@ impl Quorum {
     }
 
     /// Truncates records that the leader does not have (KIP-595). The last epoch that both logs have in common may end
-    /// at a different offset in each. The logs agree up to the smaller of those offsets.
+    /// at a different offset in each. The logs agree up to the smaller of those offsets, where fetching continues.
     fn truncate_diverging_records(&mut self, diverging: EpochEnd, out: &mut Vec<RaftOutput>) {
         let mine = self.log.epoch_end(diverging.epoch);
         let end = if mine.epoch == diverging.epoch {
@@ -411,12 +418,10 @@ impl Quorum {
         } else {
             mine.end
         };
-        assert!(
-            end >= self.high_watermark,
-            "the leader requested truncation of committed records: offset {end} is below the high watermark {}. The \
-             controllers have lost metadata; check whether their disks were reformatted",
-            self.high_watermark
-        );
+        if self.truncation_loses_metadata(end) {
+            return self.report_metadata_loss(out);
+        }
+
         if end < self.log_end() {
             self.log.truncate(end);
             self.durable_end_offset = self.durable_end_offset.min(end);
@@ -428,6 +433,8 @@ impl Quorum {
             }
             out.push(RaftOutput::Truncate(end));
         }
+
+        self.fetch_from_leader_if_ready(out);
     }
 
     /// Validates fetched batches and, if all are complete, contiguous and in non-decreasing epoch order, adds them to
@@ -463,9 +470,18 @@ impl Quorum {
     /// Advances a follower's high watermark to the leader's, capped at the follower's synced offset.
     pub(super) fn advance_follower_high_watermark(&mut self, out: &mut Vec<RaftOutput>) {
         let committed = self.leader_high_watermark.min(self.durable_end_offset);
-        if matches!(self.role, Role::Follower(_)) && committed > self.high_watermark {
-            self.high_watermark = committed;
-            out.push(RaftOutput::HighWatermark(committed));
+        if !matches!(self.role, Role::Follower(_)) || committed <= self.high_watermark {
+            return;
+        }
+        if self.leader_lacks_committed_records(committed) {
+            return self.report_metadata_loss(out);
+        }
+
+        self.high_watermark = committed;
+        out.push(RaftOutput::HighWatermark(committed));
+
+        if self.is_caught_up() {
+            self.finish_catching_up(out);
         }
     }
 

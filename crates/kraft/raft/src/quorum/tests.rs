@@ -1,3 +1,4 @@
+mod metadata_loss;
 mod simulation;
 
 use super::{Quorum, QuorumTimeouts, RaftInput, RaftOutput, RequestId, Settings};
@@ -285,15 +286,9 @@ fn log_end_after_divergence(end: i64) -> Offset {
 }
 
 #[test]
-fn follower_halts_instead_of_truncating_committed_records() {
+fn follower_does_not_truncate_committed_records() {
     assert_eq!(log_end_after_divergence(5), Offset(5));
-    let halted = std::panic::catch_unwind(|| log_end_after_divergence(4))
-        .expect_err("truncating committed records should panic");
-    assert!(
-        halted
-            .downcast_ref::<String>()
-            .is_some_and(|reason| reason.contains("below the high watermark 5"))
-    );
+    assert_eq!(log_end_after_divergence(4), Offset(10));
 }
 
 /// Returns the time in ms from the election of a new leader, node 3, until an observer discovers it. The previous

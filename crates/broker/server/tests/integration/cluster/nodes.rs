@@ -7,6 +7,7 @@ use partition_log::{MetaProperties, RealDisk};
 use record::control::{Voter, VoterEndpoint, Voters};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -304,7 +305,7 @@ impl Cluster {
             Some(Node::start(startup.config, environment).expect("the node should start"));
     }
 
-    fn properties(&self, id: i32) -> Properties {
+    pub(crate) fn properties(&self, id: i32) -> Properties {
         let member = &self.members[usize::try_from(id - 1).expect("node IDs should start at 1")];
         let (clients, controllers) = (
             member.client_port.address(),
@@ -458,9 +459,13 @@ impl Cluster {
     /// Flips all bits of one byte of a file in a node's log directory.
     pub(crate) fn corrupt_byte(&self, id: usize, file: &str, at: usize) {
         let path = self.members[id - 1].dir.join(file);
-        let mut bytes = std::fs::read(&path).expect("the file should exist");
-        bytes[at] ^= 0xff;
-        std::fs::write(path, bytes).expect("the file should be writable");
+        let flipped = !std::fs::read(&path).expect("the file should exist")[at];
+
+        // Write only that byte, because a running node may be appending to the file.
+        let writable = std::fs::OpenOptions::new().write(true).open(path);
+        writable
+            .and_then(|file| file.write_all_at(&[flipped], at as u64))
+            .expect("the file should be writable");
     }
 
     /// Returns the path of a node's log directory.

@@ -94,12 +94,80 @@ async fn unexplained_replica_is_reported_and_deleted_after_the_retention_time_ac
     );
 }
 
+/// Does what `thalweg storage recover-metadata` does.
+fn recover_metadata(disk: &FaultyMemDisk) {
+    let config = node_config(&["/d2"], &[("metadata.log.dir", "/d1")]);
+    let meta = MetaProperties::load(disk, Path::new("/d1"))
+        .expect("meta.properties should be readable")
+        .expect("the directory should be formatted");
+    let shared: Arc<dyn Disk> = Arc::new(disk.clone());
+
+    raft_runtime::MetadataCopy::read(disk, &config, &meta)
+        .expect("the metadata should be readable")
+        .recover(&shared, Timestamp(1_790_000_000_000))
+        .expect("the metadata should be recovered");
+}
+
+/// Regression test: a topic that the metadata had forgotten was deleted after the retention time.
+#[tokio::test]
+async fn node_with_damaged_metadata_serves_only_after_a_recovery_and_keeps_forgotten_topics() {
+    let disk = disk_with_topics(&["t"]);
+    let mut fixture = start(&disk, "/d2", 6);
+    fixture.create_topic("forgotten", 1);
+    fixture.advance_millis(6_000);
+    fixture.node.stop().expect("the node should stop cleanly");
+
+    let segment = Path::new("/d1/__cluster_metadata-0/00000000000000000000.log");
+    let mut bytes = disk
+        .read(segment)
+        .expect("the segment should be readable")
+        .expect("the segment should exist");
+    let name_at = bytes
+        .windows(9)
+        .position(|window| window == b"forgotten")
+        .expect("the segment should have the topic");
+    bytes[name_at] ^= 1;
+    disk.replace_atomically(segment, &bytes)
+        .expect("the segment should be written");
+
+    let error = start_error(&disk);
+    assert!(error.contains("storage recover-metadata"), "{error}");
+
+    recover_metadata(&disk);
+    let mut fixture = start(&disk, "/d2", 7);
+    assert_eq!(fixture.produce("t", 1, -1), [0]);
+    assert_eq!(fixture.offset_ranges("t"), [(0, 2)]);
+
+    fixture.advance_millis(30 * DAY_MS);
+    assert_eq!(partition_dirs(&disk), ["forgotten-0-stray", "t-0"]);
+}
+
+fn start_error(disk: &FaultyMemDisk) -> String {
+    let config = node_config(&["/d2"], &[("metadata.log.dir", "/d1")]);
+    let environment = test_environment(Arc::new(disk.clone()), &Arc::default());
+
+    match SteppedNode::start(config, &environment) {
+        Ok(_) => panic!("the node should refuse to start"),
+        Err(error) => error.to_string(),
+    }
+}
+
 #[tokio::test]
 async fn replicas_are_kept_forever_after_the_metadata_was_wiped() {
     let disk = disk_with_topics(&["t", "u"]);
+    start(&disk, "/d2", 9).advance_millis(6_000);
     disk.remove_dir_all(Path::new("/d1"))
         .expect("the directory should be removed");
     format_storage(&disk, &["/d1"]);
+
+    let error = start_error(&disk);
+    assert!(
+        error.contains("The controllers have lost metadata"),
+        "{error}"
+    );
+    assert_eq!(partition_dirs(&disk), ["t-0", "u-0"]);
+
+    recover_metadata(&disk);
     start(&disk, "/d2", 6).create_topic("t", 1);
     // At this startup, the metadata knows a topic on this node again.
     let mut fixture = start(&disk, "/d2", 7);

@@ -86,8 +86,8 @@ pub(super) fn run(log_dir: &Path, mode: Mode, format: OutputFormat) -> Result<()
     }
 }
 
-/// Locks the log directory, so that no node can use it during the conversion.
-fn lock_log_dir(path: &Path) -> Result<LogDir, Failure> {
+/// Locks the log directory, so that no node can use it while its files are changed.
+pub(super) fn lock_log_dir(path: &Path) -> Result<LogDir, Failure> {
     let owner = fs::metadata(path).map_err(path_error(path))?.uid();
     if owner != 0 && rustix::process::geteuid().is_root() {
         return Err(Failure::msg(format!(

@@ -37,6 +37,10 @@ struct Node {
     /// The number of batches that count as deleted from the log after a snapshot. The simulation still keeps them in
     /// `log`, so that it can compare the logs of different nodes.
     trimmed_batches: usize,
+    /// Whether the node has not caught up since its disk was formatted.
+    is_catching_up: bool,
+    /// The committed position at the time of the last crash.
+    committed_position: EpochEnd,
     /// The content of `quorum-state`.
     state: ElectionState,
     /// The highest epoch that the node has reached. A restart must not go below it.
@@ -175,6 +179,8 @@ impl Simulation {
                 synced_batches: 0,
                 snapshots: BTreeMap::new(),
                 trimmed_batches: 0,
+                is_catching_up: true,
+                committed_position: EpochEnd::EMPTY,
                 state: ElectionState::unattached(vec![]),
                 epoch: LeaderEpoch(0),
                 next_sync_at_ns: None,
@@ -245,6 +251,12 @@ impl Simulation {
         let end = log.log_end();
         let mut quorum = Quorum::new(settings, node.state.clone(), log, voters);
         quorum.injected_bug = self.injected_bug;
+        quorum.restore_committed_position(node.committed_position);
+        if node.is_catching_up && quorum.is_voter() && !quorum.is_sole_voter() {
+            quorum.start_catching_up();
+        } else {
+            node.is_catching_up = false;
+        }
         if let Some((newest, _)) = node.snapshots.last_key_value() {
             quorum.on_snapshot_created(*newest, None);
         }
@@ -255,7 +267,9 @@ impl Simulation {
 
     fn crash_node(&mut self, id: i32) {
         let node = self.nodes.get_mut(&id).unwrap();
-        node.quorum = None;
+        if let Some(quorum) = node.quorum.take() {
+            node.committed_position = quorum.committed_position();
+        }
         node.log.truncate(node.synced_batches);
         node.next_sync_at_ns = None;
         self.history.on_restart(id);
@@ -341,6 +355,10 @@ impl Simulation {
                             snapshot,
                         },
                     );
+                }
+                RaftOutput::CaughtUp => node.is_catching_up = false,
+                RaftOutput::MetadataLost(position) => {
+                    panic!("node {id}: the committed record at {position:?} was lost")
                 }
                 RaftOutput::HighWatermark(offset) => self.check_high_watermark(id, offset),
             }

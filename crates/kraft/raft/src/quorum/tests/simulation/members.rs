@@ -172,6 +172,7 @@ impl Simulation {
             node.trimmed_batches,
         ) = Default::default();
         (node.state, node.epoch) = (ElectionState::unattached(vec![]), LeaderEpoch(0));
+        node.committed_position = crate::EpochEnd::EMPTY;
         (node.directory, node.initial_voters) = (directory, VoterSet::default());
         let down = self.rng.below(3_000) * NANOS_PER_MILLI;
         self.schedule(down, Event::Restart { node: id });

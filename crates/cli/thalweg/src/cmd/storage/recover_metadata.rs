@@ -1,0 +1,118 @@
+//! `thalweg storage recover-metadata`: restarts the metadata quorum from one stopped controller (RFC 0007).
+
+use super::convert::lock_log_dir;
+use super::load_config;
+use cli_common::confirm::ConfirmArgs;
+use cli_common::options::OutputFormat;
+use cli_common::output::{self, Failure, format_count};
+use cli_common::time::now_ms;
+use partition_log::{Disk, MetaProperties, RealDisk};
+use raft_runtime::MetadataCopy;
+use serde_json::json;
+use std::path::PathBuf;
+use std::sync::Arc;
+use types::Timestamp;
+
+#[derive(clap::Args)]
+pub(crate) struct RecoverMetadataArgs {
+    /// The node's server.properties. The node must be stopped, except for a dry run
+    #[arg(long, short)]
+    config: PathBuf,
+    /// Only describe this node's copy of the metadata, so that you can compare the copies of all nodes
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+    /// Output format
+    #[arg(long, short, value_enum, default_value_t = OutputFormat::Text)]
+    output: OutputFormat,
+}
+
+pub(super) fn run(args: &RecoverMetadataArgs) -> Result<(), Failure> {
+    let config = load_config(&args.config, &[])?;
+    let log_dir = &config.metadata_log_dir;
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk::default());
+
+    let _lock = if args.dry_run {
+        None
+    } else {
+        Some(lock_log_dir(log_dir)?)
+    };
+    let Some(meta) = MetaProperties::load(disk.as_ref(), log_dir).map_err(Failure::msg)? else {
+        return Err(Failure::msg(format!(
+            "{} is not formatted",
+            log_dir.display()
+        )));
+    };
+    let copy = MetadataCopy::read(disk.as_ref(), &config, &meta).map_err(Failure::msg)?;
+
+    let description = describe(&copy);
+    let mut result = json!({
+        "dry_run": args.dry_run,
+        "epoch": copy.position.epoch.0,
+        "end_offset": copy.position.end.0,
+        "is_outdated": copy.position < copy.committed_position,
+        "topics": copy.image.topics().names().collect::<Vec<_>>(),
+        "other_voters": copy.other_voters().iter().map(|node| node.0).collect::<Vec<_>>(),
+        "damage": copy.damage.iter().map(ToString::to_string).collect::<Vec<_>>(),
+    });
+
+    let recoverable = if config.roles.controller {
+        copy.check_recoverable().map_err(Failure::msg)
+    } else {
+        Err(Failure::msg(
+            "this node is not a controller: to use its metadata, copy its __cluster_metadata-0 directory to a \
+             controller, and run the command there",
+        ))
+    };
+    if args.dry_run {
+        output::print_result(args.output, result, &description)?;
+        return recoverable;
+    }
+    recoverable?;
+
+    eprintln!("{description}");
+    args.confirm
+        .ask("recover", "metadata log", &[log_dir.display().to_string()])?;
+    let old_files = copy
+        .recover(&disk, Timestamp(now_ms()))
+        .map_err(Failure::msg)?;
+
+    result["old_files"] = json!(old_files.display().to_string());
+    let text = format!(
+        "recovered the metadata, and moved the old files to {}. Start this node first, and then the others",
+        old_files.display()
+    );
+    output::print_result(args.output, result, &text)
+}
+
+fn describe(copy: &MetadataCopy) -> String {
+    let mut lines = vec![format!(
+        "this copy of the metadata ends at epoch {}, offset {}, and has {}",
+        copy.position.epoch,
+        copy.position.end,
+        format_count(copy.image.topics().len(), "topic")
+    )];
+
+    for error in &copy.damage {
+        lines.push(format!("left out because of damage: {error}"));
+    }
+    if copy.position < copy.committed_position {
+        lines.push(format!(
+            "it is outdated: this node has seen committed metadata up to epoch {}, offset {}",
+            copy.committed_position.epoch, copy.committed_position.end
+        ));
+    }
+
+    lines.push(
+        "a recovery discards all later metadata changes on all nodes, so use the copy with the highest epoch and offset"
+            .to_owned(),
+    );
+    for voter in copy.other_voters() {
+        lines.push(format!(
+            "a recovery removes controller {voter} from the voters"
+        ));
+    }
+
+    lines.join("\n")
+}

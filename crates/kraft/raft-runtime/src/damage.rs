@@ -1,0 +1,171 @@
+//! Repairs damage that a running node finds when it serves its metadata log or a snapshot (RFC 0007).
+//!
+//! The node has already applied the damaged records, so its image is an intact copy. It resigns, so that another voter
+//! serves the log meanwhile, and replaces the damaged part with a snapshot of that image.
+
+use crate::snapshot_file::read_chunk;
+use crate::{LockedQuorumState, MetadataQuorum};
+use log_dirs::OperationTracker;
+use parking_lot::Mutex;
+use partition_log::{DiskError, LogError, OpenMode, ReadError};
+use raft::{LogEpochs, SnapshotId, SnapshotReader};
+use record::Batches;
+use std::sync::atomic::{AtomicBool, Ordering};
+use types::Offset;
+
+/// Maximum number of log bytes in one response, however many the replica requests.
+const FETCH_BYTES_MAX: usize = 1 << 20;
+
+/// The damage that is known or must be looked for.
+#[derive(Default)]
+pub(crate) struct LogDamage {
+    /// The highest offset that cannot be served.
+    offset: Mutex<Option<Offset>>,
+    /// Whether a replica has started to fetch a snapshot since the newest one was verified.
+    is_snapshot_check_due: AtomicBool,
+}
+
+impl LogDamage {
+    pub(crate) fn on_snapshot_requested(&self) {
+        self.is_snapshot_check_due.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether there is damage that `snapshot` would replace.
+    pub(crate) fn is_covered_by(&self, snapshot: SnapshotId) -> bool {
+        self.offset
+            .lock()
+            .is_some_and(|offset| offset < snapshot.end_offset)
+    }
+
+    pub(crate) fn on_replaced_by(&self, snapshot: SnapshotId) {
+        self.offset
+            .lock()
+            .take_if(|offset| *offset < snapshot.end_offset);
+    }
+}
+
+impl MetadataQuorum {
+    /// Returns whether [`MetadataQuorum::snapshot_if_due`] should be called now, to look for damage or to repair it.
+    pub fn is_repair_due(&self) -> bool {
+        self.damage.is_snapshot_check_due.load(Ordering::Relaxed)
+            || self.damage.offset.lock().is_some()
+    }
+
+    /// Reads intact batches, starting with the one that has `offset`. Returns `None` if that batch is damaged.
+    pub(crate) fn read_batches(
+        &self,
+        inner: &mut LockedQuorumState,
+        offset: Offset,
+    ) -> Result<Option<Vec<u8>>, DiskError> {
+        let end = inner.quorum.log_end().min(inner.log.log_end());
+        if offset >= end {
+            return Ok(Some(Vec::new()));
+        }
+
+        let read = match inner.log.read(offset, end, FETCH_BYTES_MAX, true) {
+            Ok(slice) => inner.log.read_slice(&slice).map_err(ReadError::Disk),
+            Err(error) => Err(error),
+        };
+        let reason = match read {
+            Ok(mut bytes) => {
+                bytes.truncate(intact_bytes(&bytes, offset, inner.quorum.log_epochs()));
+                if !bytes.is_empty() {
+                    return Ok(Some(bytes));
+                }
+                "a batch is corrupt or missing".to_owned()
+            }
+            Err(error) => error.to_string(),
+        };
+
+        // Only a closed segment can be deleted once the snapshot covers it.
+        if self.damage.offset.lock().is_none() {
+            inner.log.roll()?;
+        }
+        self.report_damage(offset, &reason);
+        Ok(None)
+    }
+
+    /// Verifies the newest snapshot if a replica has requested one. A replica cannot report that it is corrupt.
+    pub(crate) fn verify_served_snapshot(&self, operations: &OperationTracker) {
+        if !self
+            .damage
+            .is_snapshot_check_due
+            .swap(false, Ordering::Relaxed)
+        {
+            return;
+        }
+        let Some(newest) = operations.track(|| self.inner.lock().quorum.newest_snapshot()) else {
+            return;
+        };
+
+        if let Err(error) = self.verify_snapshot(newest, operations) {
+            self.report_damage(Offset(newest.end_offset.0 - 1), &error.to_string());
+        }
+    }
+
+    fn verify_snapshot(
+        &self,
+        id: SnapshotId,
+        operations: &OperationTracker,
+    ) -> Result<(), LogError> {
+        let path = self.dir.join(id.file_name());
+        let file = operations
+            .track(|| self.disk.open(&path, OpenMode::Read))
+            .map_err(DiskError::context("read", &path))?;
+
+        let mut reader = SnapshotReader::default();
+        let mut position = 0;
+        loop {
+            let chunk = operations.track(|| read_chunk(file.as_ref(), &path, position))?;
+            if chunk.is_empty() {
+                return reader
+                    .check_complete()
+                    .map_err(|error| LogError::malformed(&path, error));
+            }
+
+            reader
+                .read_chunk(&chunk)
+                .map_err(|error| LogError::malformed(&path, error))?;
+            reader.frames.clear();
+            position += chunk.len() as u64;
+        }
+    }
+
+    fn report_damage(&self, offset: Offset, reason: &str) {
+        let mut known = self.damage.offset.lock();
+        if Some(offset) > *known {
+            *known = Some(offset);
+            tracing::error!(dir = %self.dir.display(), %offset, reason, "the metadata log is damaged; replacing the damaged part with a snapshot");
+        }
+        drop(known);
+
+        self.request_resignation();
+    }
+}
+
+/// Returns the length of the intact, consecutive batches at the start of `bytes`. The first must have `offset`.
+fn intact_bytes(bytes: &[u8], offset: Offset, epochs: &LogEpochs) -> usize {
+    let mut length = 0;
+    let mut expected = offset;
+
+    for batch in Batches::new(bytes).map_while(Result::ok) {
+        // The checksum covers neither the base offset nor the leader epoch.
+        let header = &batch.header;
+        let is_consecutive = if length == 0 {
+            (header.base_offset..header.next_offset()).contains(&offset)
+        } else {
+            header.base_offset == expected
+        };
+        let has_known_epoch = epochs
+            .epoch_ending_at(header.next_offset())
+            .is_some_and(|position| position.epoch == header.leader_epoch);
+        if !is_consecutive || !has_known_epoch || batch.verify_crc().is_err() {
+            break;
+        }
+
+        length += batch.bytes().len();
+        expected = header.next_offset();
+    }
+
+    length
+}

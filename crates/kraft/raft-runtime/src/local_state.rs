@@ -1,0 +1,126 @@
+//! The files that say what a node may do in the quorum, and what happens to them after a loss (RFC 0007).
+
+use crate::load::remove_recovery_point;
+use crate::replay::LoadError;
+use crate::{METADATA_DIR, replay};
+use partition_log::{Disk, DiskError, LogError, parse_file_name};
+use raft::{ElectionState, SnapshotId};
+use std::path::{Path, PathBuf};
+use types::LeaderEpoch;
+
+pub(crate) const QUORUM_STATE_FILE: &str = "quorum-state";
+/// An empty file that exists while the node's log may lack records that the node has acknowledged.
+const CATCHING_UP_FILE: &str = "thalweg.catching-up";
+/// The number of quorum epochs to skip in order to pass every epoch that a node can have forgotten.
+const QUORUM_EPOCH_GAP: i32 = 100_000;
+/// The maximum number of old logs that are kept for the same reason.
+const MAX_SET_ASIDE_LOGS: usize = 8;
+
+/// The contents of `quorum-state`.
+pub(crate) enum StoredElectionState {
+    Intact(ElectionState),
+    Missing,
+    Damaged(LogError),
+}
+
+pub(crate) fn read_election_state(
+    disk: &dyn Disk,
+    dir: &Path,
+) -> Result<StoredElectionState, LogError> {
+    let path = dir.join(QUORUM_STATE_FILE);
+    let error = match disk.read(&path) {
+        Ok(None) => return Ok(StoredElectionState::Missing),
+        Ok(Some(bytes)) => match ElectionState::from_json(&String::from_utf8_lossy(&bytes)) {
+            Ok(state) => return Ok(StoredElectionState::Intact(state)),
+            Err(error) => replay::damaged(&path, error),
+        },
+        Err(error) => DiskError::context("read", &path)(error).into(),
+    };
+
+    match error {
+        LoadError::Damaged(error) => Ok(StoredElectionState::Damaged(error)),
+        LoadError::Other(error) => Err(error),
+    }
+}
+
+/// Returns an epoch in which a node that last knew `epoch` cannot have voted or led.
+pub(crate) fn unused_epoch_after(epoch: LeaderEpoch) -> LeaderEpoch {
+    LeaderEpoch(epoch.0.max(0).saturating_add(QUORUM_EPOCH_GAP))
+}
+
+pub(crate) fn is_catching_up(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {
+    let path = dir.join(CATCHING_UP_FILE);
+    let contents = disk
+        .read(&path)
+        .map_err(DiskError::context("read", &path))?;
+    Ok(contents.is_some())
+}
+
+pub(crate) fn mark_catching_up(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
+    let path = dir.join(CATCHING_UP_FILE);
+    disk.replace_atomically(&path, &[])
+        .map_err(DiskError::context("write", &path))
+}
+
+pub(crate) fn mark_caught_up(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
+    let path = dir.join(CATCHING_UP_FILE);
+    match disk.remove_file(&path) {
+        Ok(()) => disk.sync_dir(dir).map_err(DiskError::context("sync", dir)),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(DiskError::context("remove", &path)(error)),
+    }
+}
+
+/// Moves the segments and snapshots of the metadata log in the log directory `root` to a new subdirectory whose name
+/// starts with `prefix`, and returns its path. Only the snapshot `keep` stays. The files are never deleted.
+pub(crate) fn set_log_aside(
+    disk: &dyn Disk,
+    root: &Path,
+    prefix: &str,
+    keep: Option<SnapshotId>,
+) -> Result<PathBuf, LogError> {
+    let dir = root.join(METADATA_DIR);
+    let entries = disk
+        .list_names(&dir)
+        .map_err(DiskError::context("list", &dir))?;
+    let mut names: Vec<String> = entries.into_iter().map(|(name, _)| name).collect();
+
+    let mut candidates = (1..=MAX_SET_ASIDE_LOGS).map(|number| format!("{prefix}-{number}"));
+    let Some(unused) = candidates.find(|candidate| !names.contains(candidate)) else {
+        let reason = format!(
+            "it already has {MAX_SET_ASIDE_LOGS} directories named {prefix}-N; check the disk, and move them elsewhere"
+        );
+        return Err(LogError::malformed(&dir, reason));
+    };
+
+    let target = dir.join(unused);
+    remove_recovery_point(disk, root)?;
+    disk.create_dir(&target)
+        .map_err(DiskError::context("create", &target))?;
+    disk.sync_dir(&dir)
+        .map_err(DiskError::context("sync", &dir))?;
+
+    // In descending order, the epoch checkpoint is moved first, and an interruption leaves a prefix of the log.
+    names.sort_unstable_by(|a, b| b.cmp(a));
+    for name in names {
+        let is_moved = match SnapshotId::parse(&name) {
+            Some(snapshot) => Some(snapshot) != keep,
+            None => {
+                parse_file_name(&name).is_some()
+                    || name == "leader-epoch-checkpoint"
+                    || name == "partition.metadata"
+            }
+        };
+        if is_moved {
+            let path = dir.join(&name);
+            disk.rename(&path, &target.join(&name))
+                .map_err(DiskError::context("rename", &path))?;
+        }
+    }
+
+    for changed in [&target, &dir] {
+        disk.sync_dir(changed)
+            .map_err(DiskError::context("sync", changed))?;
+    }
+    Ok(target)
+}

@@ -1,0 +1,267 @@
+//! Restarts the quorum from one stopped controller's copy of the metadata: `thalweg storage recover-metadata`
+//! (RFC 0007).
+//!
+//! The recovery writes a snapshot whose epoch and offset are far beyond those of every other copy, and whose only voter
+//! is this node. All other nodes therefore replace their metadata with it, by the usual rules of KIP-630.
+
+use crate::METADATA_DIR;
+use crate::load::{raft_settings, read_bootstrap_records};
+use crate::local_state::{
+    QUORUM_STATE_FILE, StoredElectionState, mark_caught_up, read_election_state, set_log_aside,
+    unused_epoch_after,
+};
+use crate::position::load_position;
+use crate::replay::{LoadError, LogReplay, damaged, load_checked_snapshot};
+use crate::snapshot::list_snapshot_ids;
+use crate::snapshot_file::{LoadedSnapshot, PartialSnapshotFile, snapshot_chunks};
+use config::NodeConfig;
+use metadata::{MetadataChanges, MetadataImage};
+use partition_log::{Disk, DiskError, LogError, MetaProperties, parse_file_name};
+use protocol::messages::abort_transaction_record::AbortTransactionRecord;
+use raft::{ElectionState, EpochEnd, QuorumStateVersion, SnapshotId, SnapshotWriter, VoterSet};
+use record::Batches;
+use record::control::{Voter, Voters};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
+
+/// A recovery continues the log at the next multiple of this offset. That also raises the broker epochs, which are
+/// offsets.
+const RECOVERY_OFFSET_STEP: i64 = 1 << 40;
+/// The level of metadata.version 3.9-IV0, the first that supports a dynamic quorum.
+const DYNAMIC_QUORUM_LEVEL: i16 = 21;
+
+/// Returns the number of recoveries that precede `offset` in the metadata log.
+#[must_use]
+pub fn recoveries_before(offset: Offset) -> i64 {
+    offset.0 / RECOVERY_OFFSET_STEP
+}
+
+/// A node's copy of the metadata, from which the quorum can be restarted.
+pub struct MetadataCopy {
+    /// The epoch and end offset of the last readable record. The best copy has the highest epoch, and then the highest
+    /// offset.
+    pub position: EpochEnd,
+    /// The last record that this node has known to be committed. If it is beyond `position`, the copy is outdated.
+    pub committed_position: EpochEnd,
+    /// The metadata as of `position`.
+    pub image: MetadataImage,
+    /// The damage that makes a snapshot or the rest of the log unusable.
+    pub damage: Vec<LogError>,
+    voters: VoterSet,
+    local_voter: Voter,
+    /// The highest quorum epoch in any of the node's files.
+    epoch: LeaderEpoch,
+    root: PathBuf,
+}
+
+impl MetadataCopy {
+    /// Reads the node's metadata up to the first damage, without changing any file. `meta` is the `meta.properties` of
+    /// its metadata log directory.
+    ///
+    /// # Errors
+    /// Returns an error if a file cannot be read for another reason than damage.
+    pub fn read(
+        disk: &dyn Disk,
+        config: &NodeConfig,
+        meta: &MetaProperties,
+    ) -> Result<MetadataCopy, LogError> {
+        let root = config.metadata_log_dir.clone();
+        let dir = root.join(METADATA_DIR);
+        let bootstrap = read_bootstrap_records(disk, &root, &dir)?;
+        let directory_id = meta.directory_id.unwrap_or(Uuid::ZERO);
+        let settings = raft_settings(config, directory_id, bootstrap.voters, &dir)?;
+
+        let mut damage = Vec::new();
+        let (mut position, snapshot) = read_newest_intact_snapshot(disk, &dir, &mut damage)?;
+        let mut replay = LogReplay::new(position.end, snapshot.voters, &settings.voters);
+        match replay_segments(disk, &dir, &mut replay, &mut position) {
+            Ok(()) => {}
+            Err(LoadError::Damaged(error)) => damage.push(error),
+            Err(LoadError::Other(error)) => return Err(error),
+        }
+
+        let mut image = snapshot.image;
+        let mut changes = MetadataChanges::default();
+        for (_, record) in &replay.uncommitted_records {
+            image.apply(record, &mut changes);
+        }
+        image.apply(&AbortTransactionRecord::default().into(), &mut changes);
+        if image.metadata_version().is_none() {
+            for (record, _) in &bootstrap.records {
+                image.apply(record, &mut changes);
+            }
+        }
+
+        let committed_position = load_position(disk, config, &meta.cluster_id);
+        let mut epoch = position.epoch.max(committed_position.epoch);
+        if let StoredElectionState::Intact(state) = read_election_state(disk, &dir)? {
+            epoch = epoch.max(state.epoch);
+        }
+
+        Ok(MetadataCopy {
+            position,
+            committed_position,
+            image,
+            damage,
+            voters: replay.voters.latest().clone(),
+            local_voter: settings.local_replica,
+            epoch,
+            root,
+        })
+    }
+
+    /// Returns the voters that a recovery removes from the quorum.
+    #[must_use]
+    pub fn other_voters(&self) -> Vec<NodeId> {
+        let mut voters: Vec<NodeId> = self.voters.voters.keys().copied().collect();
+        voters.retain(|node| *node != self.local_voter.node);
+        voters
+    }
+
+    /// Checks that this node can become the only voter.
+    ///
+    /// # Errors
+    /// Returns an error that says what to change in the node's configuration.
+    pub fn check_recoverable(&self) -> Result<(), LogError> {
+        self.new_voters().map(drop)
+    }
+
+    /// Makes this copy the cluster's metadata and this node its only voter. Returns the directory to which the old
+    /// files were moved. The caller must hold the lock of the log directory. An interrupted recovery can be repeated.
+    ///
+    /// # Errors
+    /// Returns an error if [`MetadataCopy::check_recoverable`] or a disk operation fails.
+    pub fn recover(self, disk: &Arc<dyn Disk>, now: Timestamp) -> Result<PathBuf, LogError> {
+        let voters = self.new_voters()?;
+        let dir = self.root.join(METADATA_DIR);
+        let last_offset = self.position.end.max(self.committed_position.end);
+        let id = SnapshotId {
+            end_offset: Offset((recoveries_before(last_offset) + 1) * RECOVERY_OFFSET_STEP),
+            epoch: unused_epoch_after(self.epoch),
+        };
+
+        let mut image = self.image;
+        for (record, _) in controller::metadata_recovery_records(&image) {
+            image.apply(&record, &mut MetadataChanges::default());
+        }
+
+        // The snapshot supersedes the old log, so the recovery takes effect when the snapshot gets its name.
+        let mut file = PartialSnapshotFile::create(disk, &dir, id)?;
+        for chunk in snapshot_chunks(&image, SnapshotWriter::new(id, now, now, voters.as_ref())) {
+            file.append(&chunk)?;
+        }
+        file.commit()?;
+
+        let state = ElectionState {
+            epoch: id.epoch,
+            ..ElectionState::unattached(vec![self.local_voter.node])
+        };
+        let version = match voters {
+            Some(_) => QuorumStateVersion::Dynamic,
+            None => QuorumStateVersion::Static,
+        };
+        let path = dir.join(QUORUM_STATE_FILE);
+        disk.replace_atomically(&path, state.to_json(version).as_bytes())
+            .map_err(DiskError::context("write", &path))?;
+        mark_caught_up(disk.as_ref(), &dir)?;
+
+        set_log_aside(disk.as_ref(), &self.root, "replaced", Some(id))
+    }
+
+    /// Returns the voters record of the recovered quorum, or `None` if it stays static. A static quorum of several
+    /// voters becomes dynamic, because only then can it shrink and grow again safely.
+    fn new_voters(&self) -> Result<Option<Voters>, LogError> {
+        let mut voter = self.local_voter.clone();
+        let known = self.voters.voters.get(&voter.node);
+        if self.voters.kraft_version == 0 && known.is_some() && self.other_voters().is_empty() {
+            return Ok(None);
+        }
+
+        let refuse = |reason: &str| Err(LogError::malformed(self.root.join(METADATA_DIR), reason));
+        let supports_dynamic_quorum = self
+            .image
+            .metadata_version()
+            .is_some_and(|version| version.level() >= DYNAMIC_QUORUM_LEVEL);
+        if !supports_dynamic_quorum {
+            return refuse(
+                "a dynamic quorum needs metadata.version 3.9 or later; list only this node in \
+                 controller.quorum.voters, on every node, and run the command again",
+            );
+        }
+
+        if voter.endpoints.is_empty() {
+            let Some(known) = known else {
+                return refuse(
+                    "this node has no address; add its controller listener to advertised.listeners",
+                );
+            };
+            voter.endpoints.clone_from(&known.endpoints);
+        }
+        Ok(Some(Voters {
+            voters: vec![voter],
+        }))
+    }
+}
+
+/// Returns the newest snapshot that is not damaged, and its position. Without one, the metadata is empty.
+fn read_newest_intact_snapshot(
+    disk: &dyn Disk,
+    dir: &Path,
+    damage: &mut Vec<LogError>,
+) -> Result<(EpochEnd, LoadedSnapshot), LogError> {
+    for id in list_snapshot_ids(disk, dir)?.into_iter().rev() {
+        match load_checked_snapshot(disk, dir, id) {
+            Ok(snapshot) => return Ok((id.into(), snapshot)),
+            Err(LoadError::Damaged(error)) => damage.push(error),
+            Err(LoadError::Other(error)) => return Err(error),
+        }
+    }
+
+    Ok((EpochEnd::EMPTY, LoadedSnapshot::default()))
+}
+
+/// Replays the batches after `position`, and advances it. Reads the files directly, because opening a log changes it.
+fn replay_segments(
+    disk: &dyn Disk,
+    dir: &Path,
+    replay: &mut LogReplay,
+    position: &mut EpochEnd,
+) -> Result<(), LoadError> {
+    let mut segments = Vec::new();
+    for (name, _) in disk
+        .list_names(dir)
+        .map_err(DiskError::context("list", dir))?
+    {
+        if let Some((base_offset, "log")) = parse_file_name(&name) {
+            segments.push((base_offset, dir.join(&name)));
+        }
+    }
+    segments.sort_unstable();
+
+    // Damage in a segment that the snapshot covers does not matter.
+    let first_needed = segments.partition_point(|(base_offset, _)| *base_offset <= position.end);
+    for (_, path) in &segments[first_needed.saturating_sub(1)..] {
+        let bytes = disk.read(path).map_err(DiskError::context("read", path))?;
+        for batch in Batches::new(&bytes.unwrap_or_default()) {
+            let batch = batch.map_err(|error| damaged(path, error))?;
+            if batch.header.next_offset() <= position.end {
+                continue;
+            }
+            if batch.header.leader_epoch < position.epoch {
+                return Err(damaged(
+                    path,
+                    "a batch has an older epoch than the record before it",
+                ));
+            }
+
+            replay.apply_batch(&batch, path)?;
+            *position = EpochEnd {
+                epoch: batch.header.leader_epoch,
+                end: replay.next_offset,
+            };
+        }
+    }
+
+    Ok(())
+}
