@@ -20,6 +20,8 @@
 //! A partition is queued at most twice and has one scheduled sync, so the queue is bounded by the number of partitions.
 //! The `Committer` does not access logs directly. It works through the [`GroupCommitMember`] trait, whose implementors
 //! are called members.
+//!
+//! `crates/testing/thread-handoffs` also compiles this module, with the locks of a concurrency checker.
 
 mod queue;
 

@@ -1,6 +1,8 @@
 //! Runs one coordinator shard on its internal topic partition. This module locks the shard, tracks its pending requests
 //! and appends its batches to the log.
 
+mod pending_high_watermark;
+
 use super::load::TemporaryFailure;
 use super::{CoordinatorStateMachine, PostCommitQueue, ReplyReceiver, load};
 use coordinator_core::{
@@ -9,11 +11,12 @@ use coordinator_core::{
 use metadata::MetadataImage;
 use parking_lot::{Mutex, MutexGuard};
 use partition::partition::{HighWatermarkListener, Partition, WakeupSignal, end_batch};
+use pending_high_watermark::PendingHighWatermark;
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering, fence};
+use std::sync::atomic::{self, AtomicU64, Ordering};
 use telemetry::Metrics;
 use tokio::sync::oneshot;
 use types::{ApiError, Clock, ErrorCode, LeaderEpoch, MonotonicTime, Offset, Uuid};
@@ -88,8 +91,7 @@ pub(super) struct ShardRuntime<M: CoordinatorStateMachine> {
     action_queue: Arc<PostCommitQueue<M>>,
     /// The shard's next deadline, readable without the lock; `u64::MAX` if there is none.
     deadline: AtomicU64,
-    /// The highest high watermark that has been reported and not yet applied, or `Offset::NONE`.
-    pending_high_watermark: AtomicI64,
+    pending_high_watermark: PendingHighWatermark,
 }
 
 /// The lock of a shard.
@@ -209,7 +211,7 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
             pending_metadata,
             action_queue,
             deadline,
-            pending_high_watermark: AtomicI64::new(Offset::NONE.0),
+            pending_high_watermark: PendingHighWatermark::default(),
         })
     }
 
@@ -234,26 +236,13 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
 
     /// Applies the pending high watermark, unless another thread holds the lock. That thread then does so.
     fn apply_pending_high_watermark(&self) {
-        loop {
-            // One thread stores an offset and then tries the lock, while another unlocks and then loads the offset. The
-            // fence ensures that at least one of them sees what the other did.
-            fence(Ordering::SeqCst);
-            if self.pending_high_watermark.load(Ordering::SeqCst) == Offset::NONE.0 {
-                return;
-            }
-            let Some(inner) = self.inner.try_lock() else {
-                return;
-            };
+        while let Some((inner, offset)) = self.pending_high_watermark.try_take(&self.inner) {
             let mut guard = ReloadOnPanic {
                 inner,
                 runtime: self,
             };
             let inner = &mut *guard.inner;
 
-            let offset = Offset(
-                self.pending_high_watermark
-                    .swap(Offset::NONE.0, Ordering::SeqCst),
-            );
             if let ShardState::Open(shard) = &mut inner.state {
                 let now = CurrentTime {
                     monotonic: self.clock.monotonic(),
@@ -615,8 +604,7 @@ impl<M: CoordinatorStateMachine> HighWatermarkListener for ShardRuntime<M> {
     /// Never waits for the shard's lock. The caller is a committer or an event loop, and the lock may be held for as
     /// long as an assignor runs.
     fn high_watermark(&self, offset: Offset) {
-        self.pending_high_watermark
-            .fetch_max(offset.0, Ordering::SeqCst);
+        self.pending_high_watermark.raise(offset);
         self.apply_pending_high_watermark();
     }
 

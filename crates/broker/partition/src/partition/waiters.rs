@@ -1,33 +1,14 @@
 //! Tracks the requests that are waiting on partitions. A request that waits for several partitions is woken only once,
 //! and the disk syncs for those partitions are requested together.
 
+mod signal;
+
 use super::{CommitQueueStatus, LockedPartitionState, Partition, PartitionEvent, wake_all};
 use log_dirs::{Committer, GroupCommitMember};
-use parking_lot::Mutex;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use tokio::sync::Notify;
-use types::{ApiError, AwaitedOffset, MonotonicTime};
+use std::sync::{Arc, atomic};
+use types::{ApiError, AwaitedOffset};
 
-/// Wakes a waiting request, or the thread that handles it.
-#[derive(Default)]
-pub struct WakeupSignal {
-    /// The number of notifications still required to wake the request. If the value is 0 or 1, the next notification
-    /// wakes the request.
-    remaining_notifications: AtomicUsize,
-    /// Set when a partition sends a notification that does not guarantee that the awaited condition holds. The woken
-    /// request must then check the condition itself.
-    needs_recheck: AtomicBool,
-    notify: Notify,
-    /// A callback invoked instead of waking a request.
-    callback: Option<Box<dyn Fn() + Send + Sync>>,
-    /// The tokens of the watched partitions that have changed. Each watch adds at most one. See [`super::ReadWatch`].
-    changed_tokens: Mutex<Vec<usize>>,
-    /// When the follower that waits for this signal last fetched, as a [`MonotonicTime`].
-    last_fetch: AtomicU64,
-    /// Whether nothing waits for this signal any longer.
-    is_closed: AtomicBool,
-}
+pub use signal::WakeupSignal;
 
 /// A signal that a partition notifies after an event.
 pub(super) struct EventWaiter {
@@ -51,12 +32,12 @@ impl EventWaiter {
     }
 
     fn is_closed(&self) -> bool {
-        self.signal.is_closed.load(Ordering::Relaxed)
+        self.signal.is_closed()
     }
 
     fn report_change(&mut self) {
         if let Some(token) = self.token.take().filter(|_| !self.is_closed()) {
-            self.signal.changed_tokens.lock().push(token);
+            self.signal.add_changed_token(token);
         }
     }
 }
@@ -105,10 +86,8 @@ impl LockedPartitionState {
     pub(super) fn record_waiting_followers(&mut self) {
         for waiter in &self.event_waiters {
             if let PartitionEvent::FollowerUpdate(node) = waiter.event {
-                self.replica.on_follower_waiting(
-                    node,
-                    MonotonicTime(waiter.signal.last_fetch.load(Ordering::Relaxed)),
-                );
+                self.replica
+                    .on_follower_waiting(node, waiter.signal.last_fetch());
             }
         }
     }
@@ -124,79 +103,6 @@ impl LockedPartitionState {
             }
         }
         has_consumer
-    }
-}
-
-impl WakeupSignal {
-    /// Creates a signal that invokes `calls` instead of waking a request. It is invoked with no lock held.
-    pub fn with_callback(calls: impl Fn() + Send + Sync + 'static) -> WakeupSignal {
-        WakeupSignal {
-            callback: Some(Box::new(calls)),
-            ..WakeupSignal::default()
-        }
-    }
-
-    /// Makes the signal wake its request only after `times` more notifications. Earlier notifications are not counted.
-    pub fn wake_after_notifications(&self, times: usize) {
-        self.remaining_notifications.store(times, Ordering::Release);
-    }
-
-    /// Delivers one notification.
-    pub fn notify_one(&self) {
-        let less = |awaited: usize| Some(awaited.saturating_sub(1));
-        let before =
-            self.remaining_notifications
-                .fetch_update(Ordering::AcqRel, Ordering::Acquire, less);
-        if before.is_ok_and(|awaited| awaited <= 1) {
-            match &self.callback {
-                Some(calls) => calls(),
-                None => self.notify.notify_one(),
-            }
-        }
-    }
-
-    /// Records that the next notification does not guarantee that the awaited condition holds, so the request must
-    /// check it again.
-    pub fn mark_needs_recheck(&self) {
-        self.needs_recheck.store(true, Ordering::Release);
-    }
-
-    /// Returns whether the request must recheck its condition, and clears the flag.
-    pub fn take_needs_recheck(&self) -> bool {
-        self.needs_recheck.swap(false, Ordering::AcqRel)
-    }
-
-    /// Returns whether all expected notifications arrived and none requires a recheck, so that the request's condition
-    /// is satisfied.
-    pub fn is_fulfilled(&self) -> bool {
-        // A partition sets `needs_recheck` before it notifies, so the count must be read first.
-        self.remaining_notifications.load(Ordering::Acquire) == 0
-            && !self.needs_recheck.load(Ordering::Acquire)
-    }
-
-    /// Returns and clears the tokens of the watched partitions that have changed, in ascending order.
-    pub fn take_changed_tokens(&self) -> Vec<usize> {
-        let mut tokens = std::mem::take(&mut *self.changed_tokens.lock());
-        tokens.sort_unstable();
-        tokens
-    }
-
-    /// Records that the follower that waits for this signal has sent a fetch. This keeps it in the ISR of the watched
-    /// partitions of which it has all records, although the fetch does not read them.
-    pub fn record_follower_fetch(&self, now: MonotonicTime) {
-        self.last_fetch.fetch_max(now.0, Ordering::Relaxed);
-    }
-
-    /// Declares that nothing will wait for this signal again. Each partition drops it when the next fetch watches that
-    /// partition, which is cheaper than calling [`Partition::unwatch`] on all of them.
-    pub fn close(&self) {
-        self.is_closed.store(true, Ordering::Relaxed);
-        *self.changed_tokens.lock() = Vec::new();
-    }
-
-    /// Waits until the request is woken. Returns immediately if it was woken since the last call.
-    pub async fn notified(&self) {
-        self.notify.notified().await;
     }
 }
 
