@@ -29,9 +29,6 @@ use types::{ErrorCode, MonotonicTime, SeededRng, Timestamp};
 /// Topics that exist for the whole run, for use with APIs that identify topics by name.
 pub(crate) const STATIC_TOPICS: [&str; 2] = ["alpha", "beta"];
 
-/// The indexes of the simulated clients that use the topic to which transactional producers write.
-pub(crate) const TXN_TOPIC_CLIENT_INDEXES: [usize; 3] = [9, 10, 11];
-
 /// The index of the admin client.
 pub(crate) const ADMIN_CLIENT_INDEX: usize = 0;
 /// How long a client waits for a response before it closes its connection, in milliseconds.

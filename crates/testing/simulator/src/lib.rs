@@ -17,6 +17,7 @@ mod model;
 mod negative_controls;
 mod options;
 mod shrink;
+mod swarm;
 mod topics;
 mod trace;
 mod world;
@@ -29,4 +30,5 @@ pub use negative_controls::{
 };
 pub use options::{Degradation, Degradations, EnabledFaults, Options};
 pub use shrink::shrink;
+pub use swarm::{Factor, Factors, PairCoverage};
 pub use world::{RunOutcome, run};

@@ -9,6 +9,7 @@ use crate::machine::peers::ProcessScopedTransport;
 use crate::model::LOCK_MS;
 use crate::negative_controls::InjectedBug;
 use crate::options::{Degradation, Options, RngSubsystem, instance_rng};
+use crate::swarm::Factor;
 use config::{NodeConfig, Properties};
 use metadata::MetadataVersion;
 use network::PeerTransport;
@@ -32,6 +33,8 @@ const WAL_REGION_BYTES: u64 = 1 << 20;
 pub(crate) const CLIENT_PORT: u16 = 9092;
 const CONTROLLER_PORT: u16 = 9093;
 const PORTS_PER_MACHINE: u16 = 10;
+/// `thalweg.unclean.recovery.timeout.ms` in runs in which a node stays dead.
+pub(crate) const UNCLEAN_RECOVERY_TIMEOUT_MS: i64 = 15_000;
 
 /// How far a committer has progressed in its current group commit (one disk sync shared by many writes).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +65,7 @@ pub(crate) struct Machine {
     pub(crate) clock: Arc<SimClock>,
     cluster_id: &'static str,
     is_standalone: bool,
+    takes_backups: bool,
     partition_dirs_per_step: NonZeroUsize,
     partition_changes_per_batch: usize,
     properties: Properties,
@@ -93,7 +97,11 @@ impl Machine {
         let generator = |subject| instance_rng(options.seed, subject, at as u64);
         let disk = FaultyMemDisk::new(generator(RngSubsystem::Disk).next_u64());
         let mut rng = generator(RngSubsystem::Configuration);
-        let dirs: &[&str] = if rng.below(3) == 0 {
+        let has_several_disks = match options.swarm {
+            Some(factors) => factors.contains(Factor::SeveralDisks),
+            None => rng.below(3) == 0,
+        };
+        let dirs: &[&str] = if has_several_disks {
             &["/d1", "/d2"]
         } else {
             &["/d1"]
@@ -122,6 +130,15 @@ impl Machine {
             properties.set("thalweg.balancer.interval.ms", "100");
             properties.set("thalweg.balancer.dead.broker.timeout.ms", "1000");
         }
+        if options.has_factor(Factor::DeadNodes) {
+            properties.set(
+                "thalweg.unclean.recovery.timeout.ms",
+                UNCLEAN_RECOVERY_TIMEOUT_MS.to_string(),
+            );
+        }
+        if options.has_factor(Factor::Backups) {
+            properties.set("thalweg.backup.interval.ms", "2000");
+        }
         Ok(Machine {
             disk,
             directory,
@@ -134,6 +151,7 @@ impl Machine {
             shutdown_deadline: None,
             cluster_id,
             is_standalone: options.nodes == 1,
+            takes_backups: options.has_factor(Factor::Backups),
             // In every other cluster run, defer the creation and deletion of all topics with several partitions.
             partition_dirs_per_step: match options.nodes > 1 && options.seed % 2 == 1 {
                 true => NonZeroUsize::MIN,
@@ -229,6 +247,9 @@ impl Machine {
         };
         let node =
             SteppedNode::start(startup.config, &environment).map_err(|error| error.to_string())?;
+        if self.takes_backups {
+            node.start_backups(&environment);
+        }
         self.log_dirs = node.log_dirs();
         self.commit_stages = vec![GroupCommitStage::Idle; node.committers()];
         (self.is_powered_off, self.shutdown_deadline) = (false, None);
@@ -555,7 +576,8 @@ fn set_roles_and_listeners(properties: &mut Properties, at: usize, options: &Opt
     if options.seed % 2 == 1 {
         // A follower pipelines its fetches after a response of this size. One batch per fetch is too slow to catch up
         // within the deadline that follows a degradation.
-        let has_deadline = options.faults.degradations.iter().next().is_some();
+        let has_deadline =
+            options.faults.degradations.iter().next().is_some() || options.swarm.is_some();
         properties.set(
             "replica.fetch.max.bytes",
             if has_deadline { "2000" } else { "200" },

@@ -5,15 +5,15 @@
 use std::process::ExitCode;
 use std::time::Instant;
 use thalweg_simulator::{
-    CLUSTER_INJECTED_BUGS, Degradation, InjectedBug, MIRROR_INJECTED_BUGS, Options,
-    SINGLE_NODE_INJECTED_BUGS, STREAMS_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS,
-    find_detecting_seed, run, shrink,
+    CLUSTER_INJECTED_BUGS, Degradation, Factor, Factors, InjectedBug, MIRROR_INJECTED_BUGS,
+    Options, PairCoverage, SINGLE_NODE_INJECTED_BUGS, STREAMS_INJECTED_BUGS,
+    TIERED_STORAGE_INJECTED_BUGS, find_detecting_seed, run, shrink,
 };
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "usage: sim [--seed N] [--first N] [--seeds K] [--steps M] [--mirror | --roles | [--nodes N] [--tiered-storage | --streams]] [--all] [--disk-errors] [--slow-links] [--slow-disks] [--full-disks] [--corrupt-replicas] [--long-absences] [--no-shrink] [--log] [--logs PARTITION] [--controls [--control NAME]]";
+const USAGE: &str = "usage: sim [--seed N] [--first N] [--seeds K] [--steps M] [--swarm [--factors A,B] | --mirror | --roles | [--nodes N] [--tiered-storage | --streams]] [--all] [--disk-errors] [--slow-links] [--slow-disks] [--full-disks] [--corrupt-replicas] [--long-absences] [--no-shrink] [--log] [--logs PARTITION] [--controls [--control NAME]]";
 
 struct Args {
     first_seed: u64,
@@ -35,6 +35,10 @@ struct Args {
     streams: bool,
     /// Run two clusters with a mirror.
     mirror: bool,
+    /// Let each seed draw its features, faults and operator actions.
+    swarm: bool,
+    /// If set, every swarm run has these factors, regardless of the seed.
+    factors: Option<Factors>,
     /// If set, only the deliberately injected bug with this name is tested.
     control: Option<String>,
     /// The partition whose logs are printed when a run fails.
@@ -58,7 +62,7 @@ impl Args {
     }
 
     fn is_cluster(&self) -> bool {
-        self.nodes > 1 || self.split_roles
+        self.nodes > 1 || self.split_roles || self.swarm
     }
 }
 
@@ -78,6 +82,8 @@ fn parse_args() -> Result<Args, String> {
         tiered_storage: false,
         streams: false,
         mirror: false,
+        swarm: false,
+        factors: None,
         control: None,
         logs: None,
     };
@@ -103,6 +109,12 @@ fn parse_args() -> Result<Args, String> {
             "--tiered-storage" => args.tiered_storage = true,
             "--streams" => args.streams = true,
             "--mirror" => args.mirror = true,
+            "--swarm" => args.swarm = true,
+            "--factors" => {
+                args.factors = Some(parse_factors(
+                    &words.next().ok_or("--factors needs a list")?,
+                )?)
+            }
             "--controls" => args.negative_controls = true,
             "--no-shrink" => args.no_shrink = true,
             "--all" => args.keep_going = true,
@@ -119,6 +131,22 @@ fn parse_args() -> Result<Args, String> {
                     .push(kind.ok_or_else(|| format!("unknown argument `{word}`; {USAGE}"))?);
             }
         }
+    }
+    let selects_runs = args.nodes > 1
+        || args.split_roles
+        || args.tiered_storage
+        || args.streams
+        || args.mirror
+        || args.disk_errors
+        || args.negative_controls
+        || !args.degradations.is_empty();
+    if args.swarm && selects_runs {
+        return Err(
+            "--swarm draws its own clusters and faults; use --factors to choose them".to_owned(),
+        );
+    }
+    if args.factors.is_some() && !args.swarm {
+        return Err("--factors needs --swarm".to_owned());
     }
     if args.mirror && (args.is_cluster() || args.tiered_storage || args.streams || args.disk_errors)
     {
@@ -147,6 +175,31 @@ fn parse_args() -> Result<Args, String> {
     Ok(args)
 }
 
+/// Parses a comma-separated list of factors that can all be combined.
+fn parse_factors(list: &str) -> Result<Factors, String> {
+    let parse = |name: &str| {
+        let factor = Factor::all().find(|factor| format!("{factor:?}") == name);
+        factor.ok_or_else(|| {
+            format!(
+                "unknown factor `{name}`; use {:?}",
+                Factor::all().collect::<Factors>()
+            )
+        })
+    };
+    let factors: Factors = list.split(',').map(parse).collect::<Result<_, _>>()?;
+
+    for first in factors.iter() {
+        if let Some(second) = factors
+            .iter()
+            .find(|second| !first.is_supported_with(*second))
+        {
+            return Err(format!("{first:?} with {second:?} is unsupported"));
+        }
+    }
+
+    Ok(factors)
+}
+
 fn main() -> ExitCode {
     match parse_args().and_then(|args| {
         if args.negative_controls {
@@ -171,8 +224,13 @@ fn run_seeds(args: &Args) -> Result<(), String> {
     let started = Instant::now();
     let (mut steps, mut breaches) = (0, 0);
     let mut seen = thalweg_simulator::EventCounts::default();
+    let mut coverage = PairCoverage::default();
     for seed in args.first_seed..args.first_seed + args.seed_count {
         let mut options = match args.nodes {
+            _ if args.swarm => match args.factors {
+                Some(factors) => Options::for_factors(seed, args.step_count(), factors),
+                None => Options::for_swarm(seed, args.step_count()),
+            },
             _ if args.mirror => Options::for_mirror(seed, args.step_count()),
             _ if args.split_roles => Options::with_split_roles(seed, args.step_count()),
             nodes if args.tiered_storage => {
@@ -192,6 +250,15 @@ fn run_seeds(args: &Args) -> Result<(), String> {
         let outcome = run(&options);
         steps += outcome.executed_steps;
         seen.add(&outcome.counts);
+        coverage.add_run(outcome.observed);
+        if let Some(drawn) = options.swarm
+            && (outcome.violation.is_some() || args.seed_count == 1)
+        {
+            println!(
+                "seed {seed} drew {drawn:?}, and observed {:?}",
+                outcome.observed
+            );
+        }
         if args.keep_going && outcome.violation.is_some() {
             breaches += 1;
             println!(
@@ -236,6 +303,9 @@ fn run_seeds(args: &Args) -> Result<(), String> {
                 seen.scenario_counts.count(*branch)
             )
         });
+    }
+    if args.swarm {
+        print!("{coverage}");
     }
     if breaches == 0 {
         Ok(())

@@ -3,6 +3,7 @@
 //! as possible.
 
 use crate::negative_controls::InjectedBug;
+use crate::swarm::{Factor, Factors};
 use std::ops::Range;
 use types::SeededRng;
 
@@ -20,6 +21,11 @@ const NODES_PER_STEP_FACTOR: usize = 6;
 
 /// The number of nodes in each of the two clusters of a run with a mirror.
 pub(crate) const MIRROR_CLUSTER_NODES: usize = 3;
+
+/// The number of brokers in a swarm run without a mirror.
+const SWARM_BROKERS: usize = 3;
+/// How many times more steps a swarm run takes if it has a mirror.
+const SWARM_MIRROR_STEP_FACTOR: u64 = 4;
 
 /// One in this many cluster runs has episodes of any given [`Degradation`].
 const RUNS_PER_DEGRADATION: u64 = 10;
@@ -48,6 +54,16 @@ impl Degradation {
         Degradation::CorruptReplicas,
         Degradation::LongAbsences,
     ];
+
+    fn factor(self) -> Factor {
+        match self {
+            Degradation::SlowLinks => Factor::SlowLinks,
+            Degradation::SlowDisks => Factor::SlowDisks,
+            Degradation::FullDisks => Factor::FullDisks,
+            Degradation::CorruptReplicas => Factor::CorruptReplicas,
+            Degradation::LongAbsences => Factor::LongAbsences,
+        }
+    }
 
     /// Returns the command-line switch that forces this fault.
     #[must_use]
@@ -165,6 +181,8 @@ pub struct Options {
     pub streams: bool,
     /// Whether the nodes form two clusters, of which one mirrors the other.
     pub mirror: bool,
+    /// The features, faults and operator actions of a swarm run. `None` in all other runs.
+    pub swarm: Option<Factors>,
     /// The bug to inject, if any, to check that the simulator detects it.
     pub control: Option<InjectedBug>,
     /// A partition, such as `alpha-0`, whose replica states and logs are printed at the end.
@@ -196,6 +214,7 @@ impl Options {
             tiered_storage: false,
             streams: false,
             mirror: false,
+            swarm: None,
             control: None,
             logs: None,
         }
@@ -271,7 +290,7 @@ impl Options {
             .faults
             .degradations
             .without(Degradation::CorruptReplicas);
-        // Replicas of tiered topics cannot be moved between log dirs.
+        // Only swarm runs reassign tiered partitions.
         options.clients &= !(1 << REPLICA_MOVER_CLIENT_INDEX);
         options
     }
@@ -299,6 +318,64 @@ impl Options {
             clients: 0,
             ..options
         }
+    }
+
+    /// Returns the options for a swarm run with the factors that the seed draws.
+    #[must_use]
+    pub fn for_swarm(seed: u64, steps: u64) -> Options {
+        let factors = Factors::draw(&mut subsystem_rng(seed, RngSubsystem::Swarm));
+        Options::for_factors(seed, steps, factors)
+    }
+
+    /// Returns the options for a swarm run with `factors`, all of whose pairs must be supported.
+    #[must_use]
+    pub fn for_factors(seed: u64, steps: u64, factors: Factors) -> Options {
+        let factors = factors.with_prerequisites();
+        let mut options = if factors.contains(Factor::Mirroring) {
+            Options::for_mirror(seed, steps * SWARM_MIRROR_STEP_FACTOR)
+        } else {
+            Options::for_swarm_cluster(seed, steps, factors)
+        };
+
+        options.swarm = Some(factors);
+        options.faults.power_losses = factors.contains(Factor::PowerLosses);
+        options.faults.kills = factors.contains(Factor::Kills);
+        options.faults.disk_errors = factors.contains(Factor::DiskErrors);
+        options
+    }
+
+    fn for_swarm_cluster(seed: u64, steps: u64, factors: Factors) -> Options {
+        let mut options = Options::for_cluster(seed, steps, SWARM_BROKERS);
+        options.tiered_storage = factors.contains(Factor::TieredStorage);
+
+        // The metadata must outlive the brokers' disks.
+        if factors.contains(Factor::AllDisksLost) {
+            options.nodes = SWARM_BROKERS + 1;
+            options.broker_only_nodes = SWARM_BROKERS;
+            options.controller_only_nodes = 1;
+        }
+
+        let optional_clients: [(Factor, &[usize]); 3] = [
+            (Factor::Transactions, &TXN_TOPIC_CLIENT_INDEXES),
+            (Factor::ShareGroups, &SHARE_CLIENTS),
+            (Factor::Reassignments, &[REPLICA_MOVER_CLIENT_INDEX]),
+        ];
+        options.clients = u32::MAX;
+        for (factor, clients) in optional_clients {
+            if !factors.contains(factor) {
+                for client in clients {
+                    options.clients &= !(1 << client);
+                }
+            }
+        }
+
+        let degradations = Degradation::ALL.into_iter();
+        options.with_degradations(degradations.filter(|kind| factors.contains(kind.factor())))
+    }
+
+    /// Returns whether this is a swarm run that has drawn `factor`.
+    pub(crate) fn has_factor(&self, factor: Factor) -> bool {
+        self.swarm.is_some_and(|factors| factors.contains(factor))
     }
 
     /// Returns the indexes of the machines of each cluster.
@@ -357,6 +434,11 @@ impl Options {
     /// Returns whether the run uses a dynamic quorum, in which the first controller starts as the only voter and the
     /// other controllers join later. One third of the cluster runs do; two thirds use a static voter set.
     pub(crate) fn has_dynamic_quorum(&self) -> bool {
+        // Only a dynamic quorum can replace a voter whose disk is new.
+        if self.has_factor(Factor::ReplacedDisks) {
+            return true;
+        }
+
         self.nodes > 1 && self.seed % 3 == 2 && !self.mirror
     }
 
@@ -367,8 +449,12 @@ impl Options {
     }
 
     /// Returns whether automatic balancing runs until the final phase. Runs with a degradation or an injected bug do
-    /// without it, because their checks expect replicas to stay in place.
+    /// without it, because their checks expect replicas to stay in place. A swarm run pauses it for those checks.
     pub(crate) fn has_balancer(&self) -> bool {
+        if self.swarm.is_some() {
+            return self.has_factor(Factor::Balancing);
+        }
+
         let is_plain = self.faults.degradations.iter().next().is_none() && self.control.is_none();
         let has_mover = self.clients & (1 << REPLICA_MOVER_CLIENT_INDEX) != 0;
         self.nodes > 1 && self.seed % 4 == 1 && is_plain && has_mover && !self.has_disk_wipes()
@@ -378,8 +464,13 @@ impl Options {
     ///
     /// Half of the runs with a dynamic quorum replace disks. In the other half, a simulated operator removes voters.
     /// The two are never combined, because the quorum could permanently lose its majority. A run that corrupts replicas
-    /// replaces no disk, because the two faults together could destroy every intact copy.
+    /// replaces no disk, because the two faults together could destroy every intact copy. A swarm run may have
+    /// both, but not at the same time.
     pub(crate) fn has_disk_wipes(&self) -> bool {
+        if self.swarm.is_some() {
+            return self.has_factor(Factor::ReplacedDisks);
+        }
+
         self.has_dynamic_quorum()
             && self.seed % 2 == 1
             && !self
@@ -422,6 +513,8 @@ pub(crate) enum RngSubsystem {
     Episodes,
     /// The phases, clients and faults of a run with a mirror.
     Mirror,
+    /// The factors of a swarm run, and the order of its episodes.
+    Swarm,
 }
 
 /// Returns the random generator of a subsystem.
@@ -433,6 +526,9 @@ pub(crate) fn subsystem_rng(seed: u64, subject: RngSubsystem) -> SeededRng {
 pub(crate) fn instance_rng(seed: u64, subject: RngSubsystem, number: u64) -> SeededRng {
     SeededRng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ (((subject as u64) << 32) + number))
 }
+
+/// The indexes of the simulated clients that use the topic to which transactional producers write.
+pub(crate) const TXN_TOPIC_CLIENT_INDEXES: [usize; 3] = [9, 10, 11];
 
 /// The index of the client that moves replicas.
 pub(crate) const REPLICA_MOVER_CLIENT_INDEX: usize = 12;

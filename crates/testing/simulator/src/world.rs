@@ -8,8 +8,10 @@ mod late_requests;
 mod logs;
 mod mirror;
 mod observations;
+mod operator;
 mod phases;
 mod share_group;
+mod swarm;
 mod tiered_storage;
 mod txn_topic;
 
@@ -17,7 +19,7 @@ use crate::application::SimStreamsApplication;
 use crate::client_connections::ClientConnections;
 use crate::clients::{
     Admin, Client, Consumer, Member, Producer, ReadCommittedConsumer, SimOffsetCommitter,
-    SimReplicaMover, SimShareConsumer, SimTxnProducer, TXN_TOPIC_CLIENT_INDEXES,
+    SimReplicaMover, SimShareConsumer, SimTxnProducer,
 };
 use crate::clock::SimClock;
 use crate::connection::SimConnection;
@@ -26,8 +28,10 @@ use crate::machine::peers::{SimNetwork, StandaloneNetwork};
 use crate::model::{EventCounts, ExpectedStateModel, PartitionKey};
 use crate::negative_controls::InjectedBug;
 use crate::options::{
-    Options, REPLICA_MOVER_CLIENT_INDEX, RngSubsystem, SHARE_CLIENTS, instance_rng, subsystem_rng,
+    Options, REPLICA_MOVER_CLIENT_INDEX, RngSubsystem, SHARE_CLIENTS, TXN_TOPIC_CLIENT_INDEXES,
+    instance_rng, subsystem_rng,
 };
+use crate::swarm::Factors;
 use crate::trace::Trace;
 use observations::{AffectedNodes, NodeObservation, NodeObservations};
 use remote_storage::FaultyMemStore;
@@ -66,6 +70,8 @@ pub struct RunOutcome {
     pub logs: String,
     /// Counts of events in the run.
     pub counts: EventCounts,
+    /// The factors that had an effect in a swarm run.
+    pub observed: Factors,
 }
 
 struct Simulation {
@@ -84,6 +90,8 @@ struct Simulation {
     trace: Trace,
     replica_changes: logs::ReplicaChangeLog,
     episodes: degradations::Episodes,
+    /// The factors that have had an effect and have no event count.
+    observed: Factors,
     scheduler_rng: SeededRng,
     time: SeededRng,
     network: SeededRng,
@@ -130,6 +138,7 @@ pub fn run(options: &Options) -> RunOutcome {
                 trace: String::new(),
                 logs: String::new(),
                 counts: EventCounts::default(),
+                observed: Factors::default(),
             };
         }
     };
@@ -170,6 +179,7 @@ pub fn run(options: &Options) -> RunOutcome {
                     + &world.format_logs(partition)
             }),
         counts: world.model.event_counts,
+        observed: world.observed_factors(),
     };
     // Futures hold timers, which must be dropped inside the runtime.
     let _within = runtime.enter();
@@ -255,6 +265,7 @@ impl Simulation {
             trace: Trace::new(),
             replica_changes: logs::ReplicaChangeLog::default(),
             episodes: degradations::Episodes::new(options),
+            observed: Factors::default(),
             scheduler_rng: subsystem_rng(options.seed, RngSubsystem::Scheduler),
             time: subsystem_rng(options.seed, RngSubsystem::Clock),
             network: subsystem_rng(options.seed, RngSubsystem::Network),
@@ -275,6 +286,9 @@ impl Simulation {
             return self.model.record_if_violation(result);
         }
         self.create_static_topics().await;
+        if self.options.swarm.is_some() {
+            return self.run_swarm().await;
+        }
         // The steps of episodes do not count, so that they take nothing away from the ordinary faults.
         for _ in self.trace.step_count()..self.options.step_count {
             if self.is_finished() {

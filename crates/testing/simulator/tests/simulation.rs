@@ -2,9 +2,9 @@
 //! that disable each safety measure to check that the simulator notices. `cargo xtask nightly` tries new seeds.
 
 use thalweg_simulator::{
-    ALL_SCENARIOS, CLUSTER_INJECTED_BUGS, Degradation, EventCounts, InjectedBug, Options,
-    RiskyScenario, SINGLE_NODE_INJECTED_BUGS, STREAMS_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS,
-    find_detecting_seed, run,
+    ALL_SCENARIOS, CLUSTER_INJECTED_BUGS, Degradation, EventCounts, Factor, Factors, InjectedBug,
+    Options, PairCoverage, RiskyScenario, SINGLE_NODE_INJECTED_BUGS, STREAMS_INJECTED_BUGS,
+    TIERED_STORAGE_INJECTED_BUGS, find_detecting_seed, run,
 };
 
 #[global_allocator]
@@ -36,6 +36,8 @@ const STREAMS_STEPS: u64 = 20_000;
 /// The seeds and the length of the runs with a mirror. The failback of seed 9 has records to remove.
 const MIRROR_SEEDS: [u64; 6] = [0, 1, 2, 4, 5, 9];
 const MIRROR_STEPS: u64 = 80_000;
+/// The length of a swarm run, without its warm-up and its episodes.
+const SWARM_STEPS: u64 = 6_000;
 
 fn assert_seeds_pass(seeds: std::ops::Range<u64>) -> EventCounts {
     let mut seen = EventCounts::default();
@@ -409,5 +411,65 @@ fn simulator_detects_partial_transaction_after_failover_that_keeps_all_records()
         (1..MAX_SEEDS_TO_DETECT_BUG)
             .filter_map(detect)
             .any(|violation| violation.contains("visible in part"))
+    );
+}
+
+/// Runs a swarm seed with the `required` factors, which must all take effect, and the `optional` ones.
+fn assert_swarm_run_passes(seed: u64, required: &[Factor], optional: &[Factor]) {
+    let factors: Factors = required.iter().chain(optional).copied().collect();
+    let outcome = run(&Options::for_factors(seed, SWARM_STEPS, factors));
+
+    let names: Vec<String> = factors.iter().map(|factor| format!("{factor:?}")).collect();
+    let replay = format!(
+        "cargo xtask sim --swarm --steps {SWARM_STEPS} --seed {seed} --factors {}",
+        names.join(",")
+    );
+    assert_eq!(outcome.violation, None, "replay: {replay}");
+
+    for factor in required {
+        assert!(
+            outcome.observed.contains(*factor),
+            "{factor:?} had no effect; replay: {replay}"
+        );
+    }
+}
+
+#[test]
+fn swarm_run_with_backups_survives_full_and_replaced_disks() {
+    assert_swarm_run_passes(
+        2,
+        &[Factor::TieredStorage, Factor::Backups, Factor::FullDisks],
+        &[Factor::ReplacedDisks, Factor::Balancing],
+    );
+}
+
+#[test]
+fn swarm_run_with_transactions_and_share_groups_survives_crashes() {
+    assert_swarm_run_passes(
+        1,
+        &[
+            Factor::Compaction,
+            Factor::Transactions,
+            Factor::ShareGroups,
+            Factor::SeveralDisks,
+        ],
+        &[Factor::PowerLosses, Factor::Kills],
+    );
+}
+
+#[test]
+fn swarm_seeds_draw_all_supported_pairs_and_no_others() {
+    let mut drawn = PairCoverage::default();
+    for seed in 0..1_000 {
+        let factors = Options::for_swarm(seed, SWARM_STEPS).swarm.unwrap();
+        for (first, second) in factors.pairs() {
+            assert!(first.is_supported_with(second), "seed {seed}: {factors:?}");
+        }
+        drawn.add_run(factors);
+    }
+
+    assert!(
+        drawn.to_string().contains("\n0 pairs have never met\n"),
+        "{drawn}"
     );
 }

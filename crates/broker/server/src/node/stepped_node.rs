@@ -29,7 +29,7 @@ use network::{
 };
 use node_context::lifecycle_stage;
 use partition::flush::sync_group_commit;
-use partition::partition::{PartitionView, ReplicaDamage};
+use partition::partition::{Partition, PartitionView, ReplicaDamage};
 use partition::{Scrubber, cleaner, flush};
 use partition_log::PendingLogSync;
 use remote_log_runtime as tiers;
@@ -133,12 +133,7 @@ impl SteppedNode {
                 None,
             ));
         }
-        let for_clients = addresses
-            .iter()
-            .find(|(listener, _)| !listener.is_controller);
-        let bootstrap = for_clients
-            .map(|(_, address)| address.to_string())
-            .unwrap_or_default();
+        let bootstrap = client_address(&addresses);
         if environment.mirror_transport.is_some() && broker.context.config.roles.broker {
             tasks
                 .set
@@ -512,6 +507,22 @@ impl SteppedNode {
         stop
     }
 
+    /// Starts the backup coordinator. Does nothing if the node has no tiered storage.
+    pub fn start_backups(&self, environment: &NodeEnvironment) {
+        let remote_logs = self.broker.remote_log_manager.clone();
+        let Some((remote_logs, deps)) = remote_logs.zip(environment.tiered_storage.as_ref()) else {
+            return;
+        };
+
+        let cluster = LocalClusterAccess {
+            bootstrap: client_address(&self.addresses),
+            security: None,
+            transport: Some(Arc::clone(&deps.transport)),
+        };
+        let _tasks = self.tasks.set.borrow().enter();
+        tiers::start_backups(Arc::clone(&self.broker.context), remote_logs, cluster);
+    }
+
     /// Performs one pending read of data that is not in the page cache. Returns false if there is none.
     pub fn run_cold_read(&mut self) -> bool {
         self.broker.replica_manager.prefetcher.read_next_range()
@@ -548,6 +559,12 @@ impl SteppedNode {
         self.broker.replica_manager.partitions.snapshots()
     }
 
+    /// Returns the node's replica of a partition.
+    #[must_use]
+    pub fn partition(&self, topic_id: Uuid, index: i32) -> Option<Arc<Partition>> {
+        self.broker.replica_manager.partitions.get(topic_id, index)
+    }
+
     /// Starts shutdown by stopping the coordinators, which releases members waiting for a rebalance.
     pub fn prepare_stop(&mut self) {
         self.broker.context.ready.store(false, Ordering::Release);
@@ -578,6 +595,16 @@ impl SteppedNode {
         self.publish_metadata();
         close_logs_cleanly(&self.broker)
     }
+}
+
+/// Returns the address of the first client listener, or an empty string if the node is not a broker.
+fn client_address(addresses: &BoundListeners) -> String {
+    let for_clients = addresses
+        .iter()
+        .find(|(listener, _)| !listener.is_controller);
+    for_clients
+        .map(|(_, address)| address.to_string())
+        .unwrap_or_default()
 }
 
 impl Drop for SteppedNode {

@@ -134,7 +134,8 @@ impl Client for SimReplicaMover {
         let Some((name, key)) = pick_random(&mut self.rng, &all).cloned() else {
             return;
         };
-        if !cx.is_cluster || self.rng.below(3) == 0 {
+        // Replicas of tiered topics cannot be moved between log directories.
+        if !cx.is_tiered && (!cx.is_cluster || self.rng.below(3) == 0) {
             return self.move_to_dir(cx, name, key.1);
         }
         let replicas =

@@ -273,7 +273,7 @@ impl LogModel {
     }
 
     /// Checks that no records were deleted without DeleteRecords or retention.
-    fn check_log_start(&self, start: i64) -> Result<(), String> {
+    pub(crate) fn check_log_start(&self, start: i64) -> Result<(), String> {
         if start > self.delete_records_offset && !self.has_retention {
             return Err(format!(
                 "the log starts at {start}, but only records before {} were to be deleted",

@@ -7,6 +7,7 @@ use crate::connection::SimConnection;
 use crate::machine::peers::NetworkStep;
 use crate::machine::{GroupCommitStage, Machine};
 use crate::options::REPLICA_MOVER_CLIENT_INDEX;
+use crate::swarm::Factor;
 use types::Clock;
 
 /// An action that a step can take. The numbers are indexes of machines, clients, log directories and
@@ -165,7 +166,11 @@ impl Simulation {
     }
 
     fn add_disk_actions(&self, actions: &mut Vec<(u64, Action)>) {
-        if self.has_transactional_clients() || self.options.mirror {
+        let has_cleaner = match self.options.swarm {
+            Some(factors) => factors.contains(Factor::Compaction),
+            None => self.has_transactional_clients() || self.options.mirror,
+        };
+        if has_cleaner {
             for node_index in self.running_nodes() {
                 let cleaner = |dir| {
                     (
@@ -277,7 +282,10 @@ impl Simulation {
                     true => node.run_heartbeat_with_hung_disk(),
                     false => node.run_housekeeping(),
                 }
-                if self.options.has_balancer() && !self.is_final_phase {
+                if self.options.has_balancer()
+                    && !self.is_final_phase
+                    && !self.model.pauses_replica_moves
+                {
                     node.run_balancing();
                 }
             }

@@ -8,6 +8,8 @@
 //! Episodes have their own random generator, so a run without them has the same schedule as if they did not exist.
 
 mod corruption;
+mod dead_node;
+mod removed_segment;
 mod slow_disk;
 mod slow_link;
 
@@ -37,6 +39,8 @@ pub(super) struct Episodes {
     pub(super) slow_disk: Option<SlowDisk>,
     /// The machine whose disk is full.
     pub(super) full_disk: Option<usize>,
+    /// The number of disk faults that occurred because another program had filled a disk.
+    pub(super) full_disk_faults: u64,
     /// The machine whose node must not start.
     pub(super) absent: Option<usize>,
 }
@@ -52,6 +56,7 @@ impl Episodes {
             is_isolated: false,
             slow_disk: None,
             full_disk: None,
+            full_disk_faults: 0,
             absent: None,
         }
     }
@@ -124,6 +129,18 @@ impl Simulation {
             self.model.event_counts.checked_recoveries += 1;
         }
         (self.options.faults, self.episodes.is_isolated) = (faults, false);
+    }
+
+    /// Replaces a broker's disk as soon as the quorum can tolerate it, which is rare among the ordinary faults.
+    pub(super) async fn run_replaced_disk_episode(&mut self) {
+        let at = self.episodes.pick(self.options.broker_indexes());
+
+        self.isolate().await;
+        if self.quorum_survives_without(at).await {
+            self.wipe_disk(at);
+        }
+
+        self.episodes.is_isolated = false;
     }
 
     /// Returns whether the current episode keeps `action` from running.
@@ -251,10 +268,21 @@ impl Simulation {
         self.model.has_full_disk = true;
         self.model.event_counts.full_disks += 1;
         let millis = 500 + self.episodes.millis_below(3_000);
+        let faults_before = self.disk_fault_count();
         self.run_for(millis).await;
+        self.episodes.full_disk_faults += self.disk_fault_count() - faults_before;
         self.machines[at].disk.set_capacity(None);
         self.episodes.full_disk = None;
         self.model.has_full_disk = false;
+    }
+
+    /// Returns the number of disk faults so far, on the current disks and on earlier ones.
+    fn disk_fault_count(&self) -> u64 {
+        let current = self
+            .machines
+            .iter()
+            .map(|machine| machine.disk.faults_triggered());
+        self.model.event_counts.disk_faults + current.sum::<u64>()
     }
 
     /// Keeps a node down for longer than `delete.retention.ms` of the compacted topic, while the other replicas compact

@@ -135,8 +135,15 @@ impl Simulation {
         }
     }
 
-    /// Replaces a machine's disk with an empty one, if the quorum can tolerate it.
-    fn wipe_disk(&mut self, at: usize) {
+    /// Replaces a machine's disk with an empty one, if the quorum can tolerate it and no replica is damaged.
+    pub(super) fn wipe_disk(&mut self, at: usize) {
+        if self
+            .model
+            .damage
+            .is_some_and(|damage| damage.harmless_at.is_none())
+        {
+            return;
+        }
         let controllers = self.options.controller_indexes();
         if controllers.contains(&at)
             && (controllers.len() < 3 || !self.all_controllers_are_voters())
@@ -145,6 +152,11 @@ impl Simulation {
         }
         self.trace.record("wipe", [at as i64, 0, 0, 0]);
         self.model.event_counts.disk_wipes += 1;
+        self.replace_disk(at);
+    }
+
+    /// Kills a node and gives its machine an empty disk.
+    pub(super) fn replace_disk(&mut self, at: usize) {
         self.model.event_counts.disk_faults += self.machines[at].disk.faults_triggered();
         self.break_connections(at, false);
         let wiped = self.machines[at].wipe_disk(at);

@@ -8,6 +8,7 @@ use crate::clients::{STATIC_TOPICS, fetch_offsets, parse_records_from, sessionle
 use crate::connection::SimConnection;
 use crate::model::{PartitionKey, TopicChange};
 use crate::options::Options;
+use crate::swarm::Factor;
 use protocol::frame;
 use protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
@@ -214,11 +215,17 @@ impl Simulation {
             .for_each(SimStreamsApplication::finish_input);
         self.drain_clients().await;
         self.application = None;
+        if self.options.swarm.is_some() {
+            self.observe_cluster_state();
+        }
         if self.is_finished() || self.model.is_corrupt {
             return;
         }
         self.final_restart().await;
-        if !self.is_finished() && self.store.is_some() {
+        if self.options.has_factor(Factor::Backups) {
+            // Backups add objects to the store and delay deletions, which the checks of the idle day do not expect.
+            self.stop_store_faults();
+        } else if !self.is_finished() && self.store.is_some() {
             self.simulate_idle_day().await;
         }
         if !self.is_finished() {
@@ -432,6 +439,13 @@ impl Simulation {
                 // A jump of the clock shortly before convergence has made the leader's session expire.
                 Ok(Some((code, ..)))
                     if code == ErrorCode::NotLeaderOrFollower.code() && self.is_cluster() =>
+                {
+                    self.run_background_once().await;
+                }
+                // Without the idle day, a node that has just started may not know its remote segments yet.
+                Ok(Some((code, ..)))
+                    if code == ErrorCode::KafkaStorageError.code()
+                        && self.options.has_factor(Factor::Backups) =>
                 {
                     self.run_background_once().await;
                 }

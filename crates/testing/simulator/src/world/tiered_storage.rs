@@ -53,6 +53,12 @@ impl Simulation {
         );
     }
 
+    pub(super) fn stop_store_faults(&self) {
+        if let Some(store) = &self.store {
+            store.set_faults(StoreFaults::default());
+        }
+    }
+
     /// Simulates a day without writes or node faults. Afterward, the object store must contain exactly the needed
     /// objects, and local disks must be nearly empty.
     pub(super) async fn simulate_idle_day(&mut self) {

@@ -2,7 +2,8 @@
 //! run, each key must hold its last committed value.
 
 use super::Simulation;
-use crate::clients::{TXN_TOPIC_CLIENT_INDEXES, committed_fetch, committed_records};
+use crate::clients::{committed_fetch, committed_records};
+use crate::options::TXN_TOPIC_CLIENT_INDEXES;
 use crate::topics::TXN_OUTPUT_TOPIC;
 use protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,

@@ -39,22 +39,14 @@ enum NodeState {
     Outage,
 }
 
-fn key_of(view: &PartitionView) -> PartitionKey {
+pub(super) fn key_of(view: &PartitionView) -> PartitionKey {
     (view.topic_id, view.partition.partition.0)
 }
 
 impl Simulation {
     pub(super) async fn corrupt_replica(&mut self, at: usize) {
         let is_isolated = self.episodes.is_isolated;
-        // A reassignment could drop the intact replicas before the damage is found.
-        self.model.pauses_replica_moves = true;
-        self.isolate().await;
-        self.run_until(LIVENESS_LIMIT_MS, |world| {
-            world.clients[REPLICA_MOVER_CLIENT_INDEX]
-                .pending_work()
-                .is_none()
-        })
-        .await;
+        self.prepare_for_damage().await;
         // Wait for a few partitions to have records, so that there is a choice.
         self.run_until(3_000, |world| world.eligible_replicas(at).len() > 2)
             .await;
@@ -70,26 +62,53 @@ impl Simulation {
                 self.run_for(millis).await;
                 self.isolate().await;
             }
-            let when = format!("after damage to {} on node {}", view.partition, at + 1);
-            self.expect(|world| world.repair_problem(at, key_of(view)), &when)
-                .await;
-            if let Some(damage) = self
-                .model
-                .damage
-                .as_mut()
-                .filter(|damage| damage.harmless_at.is_none())
-            {
-                damage.is_undetected = false;
-                damage.harmless_at = Some(self.clock.monotonic().plus_millis(RESPONSE_DELAY_MS));
-                self.model.event_counts.repaired_replicas += 1;
-            }
+            self.expect_repair(at, view).await;
         }
         self.model.pauses_replica_moves = false;
     }
 
+    /// Pauses the ordinary faults and the replica moves. The caller must resume both.
+    pub(super) async fn prepare_for_damage(&mut self) {
+        // A reassignment could drop the intact replicas before the damage is found.
+        self.model.pauses_replica_moves = true;
+        self.isolate().await;
+        self.run_until(LIVENESS_LIMIT_MS, |world| {
+            world.clients[REPLICA_MOVER_CLIENT_INDEX]
+                .pending_work()
+                .is_none()
+        })
+        .await;
+    }
+
+    /// Shuts a node down, and returns before it starts again.
+    pub(super) async fn stop_and_wait(&mut self, at: usize) {
+        self.episodes.absent = Some(at);
+        self.start_shutdown(at);
+        self.run_until(LIVENESS_LIMIT_MS, |world| world.machines[at].node.is_none())
+            .await;
+        self.episodes.absent = None;
+    }
+
+    /// Waits for the damaged replica to be repaired, and ends its exceptions to the invariants.
+    pub(super) async fn expect_repair(&mut self, at: usize, view: &PartitionView) {
+        let when = format!("after damage to {} on node {}", view.partition, at + 1);
+        self.expect(|world| world.repair_problem(at, key_of(view)), &when)
+            .await;
+        if let Some(damage) = self
+            .model
+            .damage
+            .as_mut()
+            .filter(|damage| damage.harmless_at.is_none())
+        {
+            damage.is_undetected = false;
+            damage.harmless_at = Some(self.clock.monotonic().plus_millis(RESPONSE_DELAY_MS));
+            self.model.event_counts.repaired_replicas += 1;
+        }
+    }
+
     /// Returns the replicas on machine `at` that have records, and whose partitions have other replicas that are all in
     /// sync.
-    fn eligible_replicas(&self, at: usize) -> Vec<PartitionView> {
+    pub(super) fn eligible_replicas(&self, at: usize) -> Vec<PartitionView> {
         let Some(node) = &self.machines[at].node else {
             return Vec::new();
         };
@@ -131,11 +150,7 @@ impl Simulation {
         self.episodes.absent = Some(at);
         match state {
             Running => {}
-            Stopped => {
-                self.start_shutdown(at);
-                self.run_until(LIVENESS_LIMIT_MS, |world| world.machines[at].node.is_none())
-                    .await;
-            }
+            Stopped => self.stop_and_wait(at).await,
             Killed => self.kill_node(at),
             Outage => self.inject_cluster_power_loss(),
         }

@@ -135,7 +135,7 @@ impl Simulation {
     }
 
     /// Returns whether the other controllers are a majority of the voters.
-    async fn quorum_survives_without(&mut self, at: usize) -> bool {
+    pub(super) async fn quorum_survives_without(&mut self, at: usize) -> bool {
         let controllers = self.options.controller_indexes();
         !controllers.contains(&at)
             || (controllers.len() >= 3

@@ -1,0 +1,117 @@
+//! An episode in which all machines lose power and one broker stays dead. The others must serve without it.
+//!
+//! The node returns once they do, which they cannot foresee, because the final checks of a run need all nodes.
+
+use super::node_id;
+use crate::machine::UNCLEAN_RECOVERY_TIMEOUT_MS;
+use crate::model::PartitionKey;
+use crate::swarm::Factor;
+use crate::world::Simulation;
+use std::collections::{BTreeMap, BTreeSet};
+use types::NodeId;
+
+/// For each partition, the members of its ISR that have survived the outage.
+type Survivors = BTreeMap<PartitionKey, Vec<NodeId>>;
+
+impl Simulation {
+    pub(in crate::world) async fn run_dead_node_episode(&mut self) {
+        let at = self.episodes.pick(self.options.broker_indexes());
+
+        self.isolate().await;
+        if self.quorum_survives_without(at).await && !self.is_finished() {
+            self.outlive_node(at).await;
+        }
+
+        self.episodes.absent = None;
+        self.episodes.is_isolated = false;
+    }
+
+    async fn outlive_node(&mut self, at: usize) {
+        let survivors = self.surviving_isr_members(node_id(at));
+
+        self.trace.record("dead node", [at as i64, 0, 0, 0]);
+        self.observed.insert(Factor::DeadNodes);
+        self.episodes.absent = Some(at);
+        self.inject_cluster_power_loss();
+
+        let problem = |world: &mut Simulation| world.takeover_problem(node_id(at), &survivors);
+        self.run_until(UNCLEAN_RECOVERY_TIMEOUT_MS, |world| {
+            problem(world).is_none()
+        })
+        .await;
+        let when = format!(
+            "after the unclean recovery timeout, without node {}",
+            at + 1
+        );
+        if !self.expect(problem, &when).await {
+            return;
+        }
+
+        if self
+            .check_health()
+            .await
+            .is_some_and(|problems| problems.is_empty())
+        {
+            self.model.record_violation(format!(
+                "node {} is dead, but the cluster is reported as healthy",
+                at + 1
+            ));
+        }
+    }
+
+    fn surviving_isr_members(&self, dead: NodeId) -> Survivors {
+        let mut survivors = Survivors::new();
+        let Some(image) = self.newest_metadata() else {
+            return survivors;
+        };
+
+        for topic in image.topics().iter() {
+            for (index, partition) in topic.partitions_from(0) {
+                let others = partition.isr.iter().copied().filter(|node| *node != dead);
+                survivors.insert((topic.id(), index), others.collect());
+            }
+        }
+        survivors
+    }
+
+    /// Returns why the running nodes have not taken over from the `dead` one.
+    fn takeover_problem(&self, dead: NodeId, survivors: &Survivors) -> Option<String> {
+        for at in (0..self.machines.len()).filter(|at| node_id(*at) != dead) {
+            let node = self.machines[at].node.as_ref();
+            let Some(node) = node.filter(|node| node.is_ready() && node.is_registered()) else {
+                return Some(format!("node {} does not serve", at + 1));
+            };
+
+            if node
+                .metadata()
+                .broker(dead)
+                .is_some_and(|broker| !broker.is_fenced())
+            {
+                return Some(format!("node {} does not see it as fenced", at + 1));
+            }
+        }
+
+        let leaders = self.replica_views().filter(|view| view.is_local_leader);
+        let served: BTreeSet<PartitionKey> = leaders
+            .map(|view| (view.topic_id, view.partition.partition.0))
+            .collect();
+
+        let image = self.newest_metadata()?;
+        for topic in image.topics().iter() {
+            for (index, partition) in topic.partitions_from(0) {
+                let key = (topic.id(), index);
+
+                // A reassignment may have removed the survivors just before the outage.
+                let mut members = survivors.get(&key).into_iter().flatten();
+                let has_survivor = members.any(|node| partition.replicas.contains(node));
+                if has_survivor && !served.contains(&key) {
+                    return Some(format!(
+                        "{}-{index} has no leader: {partition:?}",
+                        topic.name()
+                    ));
+                }
+            }
+        }
+        None
+    }
+}

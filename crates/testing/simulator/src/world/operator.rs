@@ -1,0 +1,231 @@
+//! An operator who runs the real health check, and the command that it suggests.
+
+use super::Simulation;
+use crate::application::{SimProcess, retry_until_ok};
+use crate::machine::Machine;
+use crate::model::PartitionKey;
+use crate::swarm::Factor;
+use client::{Admin, ClientOptions, HealthProblem, HealthSeverity};
+use metadata::MetadataImage;
+use server::{PartitionView, SteppedNode};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use types::{Clock, Offset};
+
+/// The number of the machine that runs the operator's commands. It is higher than that of any node.
+const OPERATOR_MACHINE: usize = 20;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time within which a command must succeed, and the cluster must react to it, in milliseconds.
+const OPERATOR_LIMIT_MS: i64 = 30_000;
+/// The time between two health checks while the operator waits for the cluster to recover.
+const HEALTH_INTERVAL: Duration = Duration::from_millis(500);
+
+impl Simulation {
+    /// Ends a swarm run: the partitions without a leader must get one through the suggested command, and the health
+    /// check must then find no problem. The clients no longer run, because that command may lose their records.
+    pub(super) async fn check_recovery_by_operator(&mut self) {
+        if self.options.has_factor(Factor::AllDisksLost) && !self.cannot_continue {
+            self.replace_all_broker_disks().await;
+        }
+
+        if !self.leaderless_partitions().is_empty() {
+            self.elect_leaders_as_suggested().await;
+        }
+
+        if self.model.first_violation().is_none() {
+            self.wait_for_healthy_report().await;
+        }
+    }
+
+    async fn replace_all_broker_disks(&mut self) {
+        self.trace.record("all disks lost", [0; 4]);
+        self.observed.insert(Factor::AllDisksLost);
+
+        for at in self.options.broker_indexes() {
+            self.replace_disk(at);
+        }
+        for at in self.options.broker_indexes() {
+            self.start_node(at);
+        }
+
+        self.expect_without_clients("after all disks were replaced", |world| {
+            (0..world.machines.len()).find_map(|at| world.service_problem(at))
+        })
+        .await;
+    }
+
+    /// Checks that the health report names each leaderless partition and suggests an election, and runs that election.
+    async fn elect_leaders_as_suggested(&mut self) {
+        let Some(problems) = self.check_health().await else {
+            return;
+        };
+        let Some(image) = self.newest_metadata() else {
+            return;
+        };
+
+        let mut partitions = Vec::new();
+        for (topic_id, index) in self.leaderless_partitions() {
+            let Some(topic) = image.topics().by_id(topic_id) else {
+                continue;
+            };
+
+            let subject = format!("{}-{index}", topic.name());
+            if !problems
+                .iter()
+                .any(|problem| suggests_election(problem, &subject))
+            {
+                return self.model.record_violation(format!(
+                    "{subject} has no leader, but the health check suggests no election: {problems:?}"
+                ));
+            }
+            partitions.push((topic.name().to_string(), index));
+        }
+
+        self.trace
+            .record("unclean election", [partitions.len() as i64, 0, 0, 0]);
+        let committed = self.highest_high_watermarks();
+        let elect = async move |admin: Admin| {
+            retry_until_ok(async || admin.elect_leaders(Some(&partitions), true).await).await
+        };
+        let Some(failures) = self.run_command("an unclean election", elect).await else {
+            return;
+        };
+
+        let when = format!("after an unclean election with failures {failures:?}");
+        self.expect_without_clients(&when, Simulation::unconverged_reason)
+            .await;
+
+        let remaining = self.highest_high_watermarks();
+        for (key, before) in committed {
+            let after = remaining.get(&key).copied().unwrap_or(Offset::ZERO);
+            if after < before {
+                self.model.record_violation(format!(
+                    "a running node had the committed records of {key:?} up to {before}, but the election kept only \
+                     those up to {after}"
+                ));
+            }
+        }
+    }
+
+    /// Returns the highest high watermark of each partition's replicas on running nodes.
+    fn highest_high_watermarks(&self) -> BTreeMap<PartitionKey, Offset> {
+        let mut highest = BTreeMap::new();
+        for view in self.replica_views() {
+            let key = (view.topic_id, view.partition.partition.0);
+            let offset = highest.entry(key).or_insert(Offset::ZERO);
+            *offset = view.high_watermark.max(*offset);
+        }
+        highest
+    }
+
+    async fn wait_for_healthy_report(&mut self) {
+        let deadline = self.clock.monotonic().plus_millis(OPERATOR_LIMIT_MS);
+        while let Some(problems) = self.check_health().await {
+            if problems.is_empty() {
+                return;
+            }
+
+            if self.clock.monotonic() >= deadline {
+                return self.model.record_violation(format!(
+                    "the cluster has recovered, but the health check still reports {problems:?}"
+                ));
+            }
+
+            self.run_command("a pause", async |_| {
+                tokio::time::sleep(HEALTH_INTERVAL).await
+            })
+            .await;
+        }
+    }
+
+    /// Returns the problems that `thalweg cluster health` reports, or `None` if the run has failed.
+    pub(super) async fn check_health(&mut self) -> Option<Vec<HealthProblem>> {
+        let check = async |admin: Admin| retry_until_ok(async || admin.check_health().await).await;
+        let health = self.run_command("the health check", check).await?;
+        Some(health.problems)
+    }
+
+    /// Runs the simulation until `command` has finished. Returns `None` if the run fails first.
+    async fn run_command<T: 'static>(
+        &mut self,
+        name: &str,
+        command: impl AsyncFnOnce(Admin) -> T + 'static,
+    ) -> Option<T> {
+        let brokers = self.options.broker_indexes();
+        let running = brokers.filter(|at| self.machines[*at].node.is_some());
+        let addresses: Vec<String> = running
+            .map(|at| format!("127.0.0.1:{}", Machine::client_port(at)))
+            .collect();
+
+        let mut options = ClientOptions::default();
+        options.channel.request_timeout = REQUEST_TIMEOUT;
+        let transport = self.peer_network.app_transport(OPERATOR_MACHINE);
+        let mut process =
+            SimProcess::connect(transport, addresses.join(","), options, |client, _| {
+                command(Admin::new(client))
+            });
+
+        let deadline = self.clock.monotonic().plus_millis(OPERATOR_LIMIT_MS);
+        let mut result = None;
+        while result.is_none() && self.model.first_violation().is_none() {
+            if self.clock.monotonic() >= deadline {
+                self.model.record_violation(format!(
+                    "{name} did not succeed within {OPERATOR_LIMIT_MS} ms"
+                ));
+            }
+
+            if self.is_final_phase {
+                self.run_background_once().await;
+            } else {
+                self.step().await;
+            }
+
+            // The client's connections run as tasks on the runtime.
+            tokio::task::yield_now().await;
+            result = process.poll();
+        }
+
+        self.peer_network.on_process_exit(OPERATOR_MACHINE, false);
+        result
+    }
+
+    /// Works like [`Simulation::expect`], but runs neither the clients nor the invariant checks.
+    async fn expect_without_clients(
+        &mut self,
+        when: &str,
+        problem: impl Fn(&Simulation) -> Option<String>,
+    ) {
+        let deadline = self.clock.monotonic().plus_millis(OPERATOR_LIMIT_MS);
+        while let Some(reason) = problem(self) {
+            if self.clock.monotonic() >= deadline {
+                return self
+                    .model
+                    .record_violation(format!("{OPERATOR_LIMIT_MS} ms {when}, {reason}"));
+            }
+            self.run_background_once().await;
+        }
+    }
+
+    /// Returns the newest metadata that a running node has published.
+    pub(super) fn newest_metadata(&self) -> Option<Arc<MetadataImage>> {
+        let nodes = self.machines.iter().flat_map(|machine| &machine.node);
+        nodes
+            .map(SteppedNode::metadata)
+            .max_by_key(|image| image.provenance().offset)
+    }
+
+    /// Returns the online replicas of all running nodes.
+    pub(super) fn replica_views(&self) -> impl Iterator<Item = PartitionView> {
+        let nodes = self.machines.iter().flat_map(|machine| &machine.node);
+        nodes
+            .flat_map(SteppedNode::partitions)
+            .filter(|view| !view.is_offline)
+    }
+}
+
+fn suggests_election(problem: &HealthProblem, subject: &str) -> bool {
+    problem.subject == subject
+        && problem.severity == HealthSeverity::Outage
+        && problem.fix.contains("thalweg cluster elect")
+}
