@@ -4,6 +4,7 @@ use crate::negative_controls::{
     InjectedBug, MIRROR_INJECTED_BUGS, STREAMS_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS,
 };
 use crate::options::{Degradation, Options};
+use crate::swarm::Factor;
 use crate::world::{RunOutcome, run};
 use std::ops::Range;
 
@@ -24,6 +25,9 @@ pub fn find_detecting_seed(
                 Options::for_streams_app(seed, steps, 1)
             }
             _ if MIRROR_INJECTED_BUGS.contains(&control) => Options::for_mirror(seed, steps),
+            _ if control == InjectedBug::SegmentListIgnored => {
+                Options::for_factors(seed, steps, [Factor::RemovedSegments].into_iter().collect())
+            }
             1 => Options::new(seed, steps),
             nodes => Options::for_cluster(seed, steps, nodes),
         };

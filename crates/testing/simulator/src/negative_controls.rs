@@ -72,6 +72,8 @@ pub enum InjectedBug {
     NoDiskReserve,
     /// Nodes do not check their logs for damage in the background.
     NoScrub,
+    /// A log does not check that it has all of its segments.
+    SegmentListIgnored,
     /// The object store acknowledges uploads that it does not persist, and loses them after they were read back.
     UploadsNotPersisted,
     /// A streams application commits its output and its offsets separately.
@@ -182,6 +184,9 @@ impl InjectedBug {
     pub(crate) fn disabled_checks(self) -> DisabledSafetyChecks {
         DisabledSafetyChecks {
             logs: partition_log::DisabledSafetyChecks {
+                skip_segment_list: types::NegativeControl::new(
+                    self == InjectedBug::SegmentListIgnored,
+                ),
                 skip_index_rebuild: types::NegativeControl::new(
                     self == InjectedBug::IndexNotRebuilt,
                 ),
@@ -194,7 +199,6 @@ impl InjectedBug {
                 skip_aborted_record_check: types::NegativeControl::new(
                     self == InjectedBug::AbortedCompactedAsCommitted,
                 ),
-                ..Default::default()
             },
             replicas: replication::DisabledSafetyChecks {
                 skip_pending_isr_members: types::NegativeControl::new(

@@ -45,6 +45,8 @@ pub enum Factor {
     CorruptReplicas,
     /// See [`crate::Degradation::LongAbsences`].
     LongAbsences,
+    /// A thread panics while it holds a replica's lock.
+    Panics,
     /// A closed segment is removed from a stopped replica.
     RemovedSegments,
     /// An older metadata snapshot is restored. No run supports this.
@@ -70,7 +72,7 @@ impl Factor {
         Factor::Balancing,
     ];
 
-    const FAULTS: [Factor; 8] = [
+    const FAULTS: [Factor; 9] = [
         Factor::PowerLosses,
         Factor::Kills,
         Factor::DiskErrors,
@@ -79,6 +81,7 @@ impl Factor {
         Factor::FullDisks,
         Factor::CorruptReplicas,
         Factor::LongAbsences,
+        Factor::Panics,
     ];
 
     const OPERATOR_ACTIONS: [Factor; 5] = [

@@ -458,6 +458,27 @@ fn swarm_run_with_transactions_and_share_groups_survives_crashes() {
 }
 
 #[test]
+fn swarm_run_recovers_from_a_panic_and_from_each_loss() {
+    assert_swarm_run_passes(
+        3,
+        &[Factor::DeadNodes, Factor::AllDisksLost],
+        &[Factor::Panics, Factor::RemovedSegments],
+    );
+}
+
+#[test]
+fn simulator_detects_removed_segment_without_segment_list() {
+    let seeds = 0..MAX_SEEDS_TO_DETECT_BUG;
+    let (_, outcome) =
+        find_detecting_seed(InjectedBug::SegmentListIgnored, seeds, SWARM_STEPS).unwrap();
+    assert!(
+        outcome.observed.contains(Factor::RemovedSegments),
+        "{:?}",
+        outcome.violation
+    );
+}
+
+#[test]
 fn swarm_seeds_draw_all_supported_pairs_and_no_others() {
     let mut drawn = PairCoverage::default();
     for seed in 0..1_000 {

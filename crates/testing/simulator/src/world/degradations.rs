@@ -9,6 +9,7 @@
 
 mod corruption;
 mod dead_node;
+mod panic;
 mod removed_segment;
 mod slow_disk;
 mod slow_link;

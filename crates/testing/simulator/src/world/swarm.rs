@@ -21,6 +21,7 @@ const WARM_UP_LIMIT_MS: i64 = 20_000;
 #[derive(Clone, Copy)]
 enum Episode {
     Degradation(Degradation),
+    Panic,
     RemovedSegment,
     ReplacedDisk,
     DeadNode,
@@ -49,6 +50,7 @@ impl Simulation {
             }
             match episodes.swap_remove(rng.below(episodes.len() as u64) as usize) {
                 Episode::Degradation(kind) => self.run_episode(kind).await,
+                Episode::Panic => self.run_panic_episode().await,
                 Episode::RemovedSegment => self.run_removed_segment_episode().await,
                 Episode::ReplacedDisk => self.run_replaced_disk_episode().await,
                 Episode::DeadNode => self.run_dead_node_episode().await,
@@ -84,6 +86,9 @@ impl Simulation {
         let degradations = self.options.faults.degradations.iter();
         let mut episodes: Vec<Episode> = degradations.map(Episode::Degradation).collect();
 
+        if self.options.has_factor(Factor::Panics) {
+            episodes.push(Episode::Panic);
+        }
         if self.options.has_factor(Factor::RemovedSegments) {
             episodes.push(Episode::RemovedSegment);
         }
