@@ -398,12 +398,12 @@ impl PartitionRegistry {
             .lock()
             .unsettled()
             .any(|(_, state)| state.unopened_log().is_some_and(is_unrecovered));
-        let has_suspended = self
+        let has_untrusted = self
             .in_dir(dir)
             .iter()
-            .any(|partition| partition.is_suspended());
+            .any(|partition| partition.prevents_clean_shutdown());
 
-        has_unopened || has_suspended || self.log_reports.has_unsent_loss(None)
+        has_unopened || has_untrusted || self.log_reports.has_unsent_loss(None)
     }
 
     /// Returns the metadata changes that partitions and replica fetchers must apply.

@@ -424,7 +424,20 @@ impl LogDirMoveStep<'_> {
             self.manager.context.clock.monotonic(),
         );
         let from = copy.as_ref().map(Log::log_end);
-        let Ok(chunk) = self.partition.read_for_future_log(from, CHUNK_BYTES) else {
+        let read = self.partition.read_for_future_log(from, CHUNK_BYTES);
+        let is_damaged = read
+            .as_ref()
+            .is_err_and(|error| error.code == types::ErrorCode::CorruptMessage);
+        if is_damaged {
+            tracing::warn!(partition = %self.partition.tp, "cannot move the replica until its damage is repaired");
+            let copy = match copy {
+                Some(copy) => copy,
+                None => self.create_future_log(self.partition.restart_future_log())?,
+            };
+            return Ok(Some((copy, REPAIR_BACKOFF_MS, self.assignment_sent_at)));
+        }
+
+        let Ok(chunk) = read else {
             // The source log was truncated or deleted. The next iteration restarts the move or ends it.
             let fresh_log = self.create_future_log(self.partition.restart_future_log())?;
             copy.into_iter().for_each(discard_future_log);

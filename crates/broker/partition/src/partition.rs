@@ -592,6 +592,11 @@ impl Partition {
         let eligibility = IsrEligibility::new(image, &self.tp);
 
         let mut state = self.lock();
+        // Followers cannot fetch from a suspended log, so their lag says nothing about them.
+        if state.status == LogStatus::Suspended {
+            return None;
+        }
+
         let log_start = state.log.log_start();
         state.replica.on_log_start(log_start);
         state.record_waiting_followers();

@@ -41,8 +41,8 @@ enum RepairSpace {
 
 impl PartitionRegistry {
     /// Asks the controller to remove a corrupt replica from the ISR, so that it can be rebuilt. The controller declines
-    /// if no other in-sync replica is available. Does nothing while the rebuild would not fit on the disk, because the
-    /// replica is more useful as it is.
+    /// if no other in-sync replica is available. A follower does not ask while the rebuild would not fit on the disk,
+    /// because it is more useful as it is. A leader always asks, so that consumers reach an intact replica.
     pub fn request_rebuild(
         &self,
         topic_id: Uuid,
@@ -54,8 +54,8 @@ impl PartitionRegistry {
         };
 
         let bytes = partition.size_bytes_from(first.segment);
-        if self.repair_space(partition.log_dir_index(), bytes, registration) == RepairSpace::Lacking
-        {
+        let space = self.repair_space(partition.log_dir_index(), bytes, registration);
+        if space == RepairSpace::Lacking && !partition.is_leader() {
             tracing::warn!(partition = %partition.tp, bytes, "cannot rebuild the damaged replica until its disk has space for these bytes, or two other replicas are in sync");
             return;
         }
@@ -170,7 +170,22 @@ impl PartitionRegistry {
                 continue;
             }
 
-            let event = match self.set_damage_aside(&tp, &log, registration) {
+            let settings = self.resolve_config(config, image, &tp.topic);
+
+            // A Kafka leader does not report which tombstones it has removed, so the records that they deleted could
+            // survive in the intact segments.
+            let has_thalweg_leader = image.broker(registration.leader).is_some_and(|leader| {
+                metadata::is_thalweg_incarnation(leader.record.incarnation_id)
+            });
+            let must_replace_all = settings.0.is_compacted && !has_thalweg_leader;
+
+            // If the rest of an earlier repair is damaged too, the whole log is suspect.
+            let first_damaged = match log.error.corrupt_segment() {
+                Some(segment) if !must_replace_all && log.rebuild.is_none() => segment,
+                Some(_) | None => Offset::ZERO,
+            };
+
+            let event = match self.set_damage_aside(&tp, &log, first_damaged, registration) {
                 Ok(Some(event)) => event,
                 Ok(None) => continue,
                 Err(error) => {
@@ -189,7 +204,7 @@ impl PartitionRegistry {
             rebuilt.push(UnopenedPartition {
                 id: log.topic_id,
                 registration,
-                settings: self.resolve_config(config, image, &tp.topic),
+                settings,
                 tp,
             });
         }
@@ -249,12 +264,13 @@ impl PartitionRegistry {
         }
     }
 
-    /// Quarantines the damaged files of a log. Returns the resulting event, or `None` if the rebuild must wait for disk
-    /// space. A disk error takes the log directory offline.
+    /// Quarantines the segments of a log from base offset `first_damaged` onward. Returns the resulting event, or `None`
+    /// if the rebuild must wait for disk space. A disk error takes the log directory offline.
     fn set_damage_aside(
         &self,
         tp: &TopicPartition,
         log: &UnopenableLog,
+        first_damaged: Offset,
         registration: &PartitionRegistration,
     ) -> Result<Option<ReplicaEvent>, LogError> {
         let dir = log.found.dir;
@@ -268,10 +284,10 @@ impl PartitionRegistry {
             }));
         }
 
-        let suffix = self.damaged_suffix(tp, log)?;
+        let suffix = self.damaged_suffix(tp, log, first_damaged)?;
         let known_end = self.known_end_of(tp, log);
         let space = match self.repair_space(dir, suffix.bytes, registration) {
-            RepairSpace::AfterDeletion if log.known_end == KnownEnd::SoleCopy => {
+            RepairSpace::AfterDeletion if may_have_unique_records(log, known_end, registration) => {
                 RepairSpace::Lacking
             }
             space => space,
@@ -313,24 +329,18 @@ impl PartitionRegistry {
         &self,
         tp: &TopicPartition,
         log: &UnopenableLog,
+        first_damaged: Offset,
     ) -> Result<DamagedSuffix, LogError> {
         let handle = &self.dirs[log.found.dir];
         let path = handle.dir.partition_dir(tp).path();
         let find = |from| DamagedSuffix::find(handle.dir.disk().as_ref(), &path, from);
 
-        // If the rest of an earlier repair is damaged too, the whole log is suspect.
-        let segment = log
-            .error
-            .corrupt_segment()
-            .filter(|_| log.rebuild.is_none());
-        if let Some(segment) = segment {
-            let suffix = handle.mark_offline_on_disk_error(find(segment))?;
-            let keeps_readable_records = suffix
-                .last_intact_segment
-                .is_some_and(|base| base >= log.found.log_start);
-            if keeps_readable_records {
-                return Ok(suffix);
-            }
+        let suffix = handle.mark_offline_on_disk_error(find(first_damaged))?;
+        let keeps_readable_records = suffix
+            .last_intact_segment
+            .is_some_and(|base| base >= log.found.log_start);
+        if keeps_readable_records {
+            return Ok(suffix);
         }
 
         handle.mark_offline_on_disk_error(find(Offset::ZERO))
@@ -473,6 +483,25 @@ impl PartitionRegistry {
         let deletion =
             DelayedDeletion::for_dir(quarantine.path, ReleasedFiles::default(), 0, reason);
         self.dirs[quarantine.dir].deletions.add(deletion);
+    }
+}
+
+/// Returns whether a damaged log may have acknowledged records that the leader lacks, although no operator has accepted
+/// their loss. That needs a crash, and an election since the log's last known record.
+fn may_have_unique_records(
+    log: &UnopenableLog,
+    known_end: Option<(LeaderEpoch, Offset)>,
+    registration: &PartitionRegistration,
+) -> bool {
+    match log.known_end {
+        KnownEnd::SoleCopy => true,
+        KnownEnd::Committed { .. } => false,
+        // A restart forgets that the log was the sole copy.
+        KnownEnd::Checkpointed => {
+            let is_of_current_epoch =
+                known_end.is_some_and(|(epoch, _)| epoch == registration.leader_epoch);
+            !log.found.is_clean_shutdown && !is_of_current_epoch
+        }
     }
 }
 

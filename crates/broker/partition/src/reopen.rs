@@ -2,7 +2,7 @@
 
 use crate::partition::Partition;
 use crate::{PartitionRegistry, ReplicaManager};
-use partition_log::LogError;
+use partition_log::{DiskError, LogError};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use types::{MonotonicTime, Uuid};
@@ -55,13 +55,29 @@ impl PartitionRegistry {
             return;
         }
 
+        // A vanished partition directory is opened as an empty one, which reveals the loss of its records.
+        let path = handle.dir.partition_dir(&partition.tp).path();
+        let create_dir = || {
+            handle
+                .dir
+                .disk()
+                .create_dir(&path)
+                .map_err(DiskError::context("create", &path))
+        };
+        let has_dir = handle.dir.check_exists().and_then(|()| create_dir());
+        if handle.mark_offline_on_disk_error(has_dir).is_err() {
+            return;
+        }
+
+        // The cleaner or a delayed deletion may have removed a temporary file during recovery.
+        let is_temporary = |error: &DiskError| error.is_not_found() || error.is_resource_shortage();
+
         match partition.reopen_log() {
             Ok(()) => {
                 tracing::warn!(partition = %partition.tp, "reopened the log from disk");
                 self.report_missing_segments(key, partition);
             }
-            // The cleaner or a delayed deletion may have removed a temporary file during recovery.
-            Err(LogError::Disk(error)) if error.is_not_found() => {
+            Err(LogError::Disk(error)) if is_temporary(&error) && !partition.is_log_offline() => {
                 tracing::error!(partition = %partition.tp, %error, "failed to reopen the log; retrying");
             }
             Err(LogError::Disk(error)) => handle.report_failure(&error),

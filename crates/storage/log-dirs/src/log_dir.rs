@@ -161,7 +161,9 @@ impl LogDirHandle {
         };
         *stored = offset;
 
-        *self.high_watermark_delta.lock() = None;
+        if name == checkpoint_name::HIGH_WATERMARK {
+            *self.high_watermark_delta.lock() = None;
+        }
         Ok(self.dir.store_checkpoint(name, &checkpoint)?)
     }
 

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use partition_log::{Corruption, DiskError, LogError, PatchOutcome, SegmentScan};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
-use types::{LeaderEpoch, MonotonicTime, Offset, Uuid};
+use types::{LeaderEpoch, MonotonicTime, NodeId, Offset, Uuid};
 
 /// The maximum number of corrupt segments that a partition remembers. A later scrub finds the others again.
 const MAX_CORRUPTIONS: usize = 64;
@@ -326,6 +326,17 @@ impl Partition {
     /// Records that the log was recovered after a crash. It may have lost records without any sign of it.
     pub(crate) fn mark_unconfirmed(&self) {
         self.lock().is_unconfirmed = true;
+    }
+
+    /// Returns whether the next startup must treat this log as crashed: it is suspended, or the controller is about to
+    /// compare it with other logs because of a crash.
+    pub(crate) fn prevents_clean_shutdown(&self) -> bool {
+        let state = self.lock();
+        let is_leaderless = state.replica.leader_and_epoch().0 == NodeId::NONE;
+        let awaits_comparison =
+            state.is_unconfirmed && is_leaderless && !state.replica.is_only_replica();
+
+        state.status == LogStatus::Suspended || awaits_comparison
     }
 
     /// Records that the replica is in the ISR, so a leader has compared its log.

@@ -96,9 +96,18 @@ impl Log {
 
     fn replace_segment_list(&self, closed: &[Offset]) -> Result<(), DiskError> {
         let path = self.partition_dir.join(SEGMENT_LIST_FILE);
-        self.disk
-            .replace_atomically(&path, encode(closed).as_bytes())
-            .map_err(DiskError::context("write", &path))
+        let replaced = self
+            .disk
+            .replace_atomically(&path, encode(closed).as_bytes());
+
+        match replaced.map_err(DiskError::context("write", &path)) {
+            // Retention must be able to free a full disk. The next roll or startup writes the list again.
+            Err(error) if error.is_resource_shortage() => {
+                self.remove_file_if_exists(&path)?;
+                self.sync_dir()
+            }
+            result => result,
+        }
     }
 
     fn closed_base_offsets(&self) -> Vec<Offset> {

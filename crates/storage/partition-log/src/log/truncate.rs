@@ -104,7 +104,7 @@ impl Log {
     }
 
     /// Syncs the partition directory.
-    fn sync_dir(&self) -> Result<(), DiskError> {
+    pub(super) fn sync_dir(&self) -> Result<(), DiskError> {
         let dir = self.partition_dir.path();
         self.disk
             .sync_dir(&dir)
