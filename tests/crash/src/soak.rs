@@ -46,7 +46,7 @@ const SLOW_DISK_STALL: Duration = Duration::from_millis(1_500);
 const REQUIRED_PROGRESS: u64 = 20;
 
 /// Short intervals, so that every background task runs during every fault.
-const NODE_CONFIGS: [(&str, &str); 14] = [
+const NODE_CONFIGS: [(&str, &str); 15] = [
     ("log.cleaner.backoff.ms", "1000"),
     ("log.initial.task.delay.ms", "1000"),
     ("log.retention.check.interval.ms", "1000"),
@@ -58,6 +58,8 @@ const NODE_CONFIGS: [(&str, &str); 14] = [
     ("rlmm.config.remote.log.metadata.topic.num.partitions", "2"),
     ("rsm.config.storage.backend.class", "FileSystemStorage"),
     ("thalweg.disk.reserve.bytes", "67108864"),
+    // A disk that is slow repeatedly stays demoted for a multiple of this time, which the clients must outlast.
+    ("thalweg.disk.slow.threshold.ms", "100"),
     ("thalweg.log.scrub.interval.ms", "20000"),
     ("transaction.state.log.num.partitions", "5"),
     ("transaction.state.log.segment.bytes", "1048576"),

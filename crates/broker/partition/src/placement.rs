@@ -266,10 +266,16 @@ impl PartitionRegistry {
             } else {
                 None
             };
+
+            // The replicas that are being placed together with this one are still empty, but will share the space.
+            let online =
+                usize::try_from(self.counts_by_dir[*at].load(Ordering::Relaxed)).unwrap_or(0);
+            let sharing = 1 + counts[*at].saturating_sub(online) as i128;
+
             LogDirRank {
                 is_cordoned: id.is_some_and(|id| cordoned.contains(&id)),
                 is_full: handle.space_budget.is_full(),
-                free_bytes: Reverse(space.map(bytes_below_ceiling)),
+                free_bytes: Reverse(space.map(|space| bytes_below_ceiling(space) / sharing)),
                 partitions: counts[*at],
             }
         };

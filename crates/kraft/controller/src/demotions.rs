@@ -62,7 +62,7 @@ impl Controller {
             .topics()
             .partitions_on(&[node])
             .filter_map(|(topic, index, partition)| {
-                let record = self.demote_replica(topic, partition, node)?;
+                let record = self.demote_replica(now, topic, partition, node)?;
                 Some(self.partition_record((topic.id(), index), record))
             })
             .take(self.settings.partition_changes_per_batch)
@@ -86,12 +86,22 @@ impl Controller {
     /// Returns the change that takes leadership or ISR membership from the replica on `node`, if one is due.
     fn demote_replica(
         &self,
+        now: MonotonicTime,
         topic: &TopicImage,
         partition: &PartitionRegistration,
         node: NodeId,
     ) -> Option<PartitionChangeRecord> {
         let has_alternative = partition.isr.len() > 1 && partition.isr.contains(&node);
         if !has_alternative || self.image.replica_demotion(partition, node).is_none() {
+            return None;
+        }
+
+        // The other members may have failed, and this replica would then be the only one that can serve.
+        if partition
+            .isr
+            .iter()
+            .any(|other| *other != node && self.is_silent(*other, now))
+        {
             return None;
         }
 

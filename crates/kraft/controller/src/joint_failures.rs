@@ -80,7 +80,7 @@ impl Controller {
 
     /// Returns whether a broker may have failed: at most half a session timeout is left of its session, or it has sent
     /// no heartbeat since the whole quorum restarted.
-    fn is_silent(&self, node: NodeId, now: MonotonicTime) -> bool {
+    pub(crate) fn is_silent(&self, node: NodeId, now: MonotonicTime) -> bool {
         let Some(session_end) = self.sessions.get(&node) else {
             return false;
         };

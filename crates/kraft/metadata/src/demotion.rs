@@ -171,11 +171,16 @@ impl MetadataImage {
             .map(|demotion| demotion.reason)
     }
 
-    /// Returns whether an ISR member can be expected to stay one: it is online and not demoted.
+    /// Returns whether an ISR member can be expected to stay one: it is online, it is not demoted, and neither
+    /// the completion nor the cancellation of a reassignment removes it.
     fn is_dependable(&self, partition: &PartitionRegistration, node: NodeId) -> bool {
         let Some(broker) = self.broker(node) else {
             return false;
         };
+
+        if partition.adding.contains(&node) || partition.removing.contains(&node) {
+            return false;
+        }
 
         self.is_isr_eligible(node, BrokerEpoch::NONE)
             && is_online_dir(partition.directory_of(node), &broker.record.log_dirs)

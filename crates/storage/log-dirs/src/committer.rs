@@ -476,7 +476,7 @@ impl Committer {
             let duration = self.now().since(started_at);
             queue.last_commit_duration = duration;
             if has_synced {
-                queue.sync_totals.add(duration);
+                queue.sync_totals.add_commit(duration, bytes);
             }
         }
         queue.end(id);

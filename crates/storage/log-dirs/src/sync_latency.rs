@@ -7,6 +7,9 @@ use types::Clock;
 /// The file that a probe syncs. It exists only during the probe, or after a crash in one.
 const PROBE_FILE: &str = "thalweg.probe";
 
+/// The size above which the duration of a commit reflects its size rather than the latency of the disk.
+const REFERENCE_COMMIT_BYTES: u64 = 8 << 20;
+
 /// The number and the total duration of the syncs that a log directory has completed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SyncTotals {
@@ -15,6 +18,13 @@ pub struct SyncTotals {
 }
 
 impl SyncTotals {
+    /// Adds a commit of `bytes`. A large commit counts by its time per [`REFERENCE_COMMIT_BYTES`], because a broker that
+    /// is catching up writes more at once than the others, and its disk is not slower for that.
+    pub(crate) fn add_commit(&mut self, duration: Duration, bytes: u64) {
+        let units = u32::try_from(bytes / REFERENCE_COMMIT_BYTES).unwrap_or(u32::MAX);
+        self.add(duration / units.max(1));
+    }
+
     pub(crate) fn add(&mut self, duration: Duration) {
         self.count += 1;
         self.duration += duration;
@@ -64,7 +74,7 @@ mod tests {
         assert_eq!(totals.mean_since(earlier), None);
 
         totals.add(Duration::from_secs(1));
-        totals.add(Duration::from_secs(3));
+        totals.add_commit(Duration::from_secs(30), 80 << 20);
         assert_eq!(totals.mean_since(earlier), Some(Duration::from_secs(2)));
     }
 }

@@ -101,6 +101,23 @@ impl InterceptingPeerTransport {
     }
 }
 
+/// Returns whether an AssignReplicasToDirs request assigns nothing, and only carries one of a broker's reports.
+fn is_report(request: &PeerRequest) -> bool {
+    use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
+    use protocol::wire::{Decode, Reader};
+
+    if request.key != ApiKey::AssignReplicasToDirs {
+        return false;
+    }
+
+    let decoded =
+        AssignReplicasToDirsRequest::decode(&mut Reader::new(&request.body), request.version);
+    decoded
+        .expect("the request should decode")
+        .directories
+        .is_empty()
+}
+
 impl FetchDropFilter {
     fn should_drop(&self, outcome: &Result<ResponseBody, PeerError>) -> bool {
         match self {
@@ -119,7 +136,7 @@ impl PeerTransport for InterceptingPeerTransport {
         if let Some((_, test)) = self
             .interceptor
             .lock()
-            .take_if(|(key, _)| *key == request.key)
+            .take_if(|(key, _)| *key == request.key && !is_report(&request))
         {
             return test
                 .try_send(on_response)
