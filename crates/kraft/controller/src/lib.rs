@@ -54,7 +54,7 @@ pub use internal_topics::is_internal_topic;
 pub use load_report::{LoadReport, ReplicaLoad};
 pub use log_report::{LogCondition, LogReport, MAX_REPORTED_EPOCHS, MAX_REPORTS_PER_REQUEST};
 pub use metadata::{is_thalweg_incarnation, new_incarnation_id};
-pub use metadata_recovery::metadata_recovery_records;
+pub use metadata_recovery::{MAX_METADATA_RECOVERIES, metadata_recovery_records};
 pub use mirrors::merged_mirror_settings;
 pub use request_context::ChargeMutationQuota;
 pub use request_context::ControllerRequestContext;

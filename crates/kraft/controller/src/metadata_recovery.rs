@@ -12,13 +12,27 @@ use types::{LeaderEpoch, NodeId};
 
 const PRODUCER_ID_GAP: i64 = 1_000_000_000_000;
 const PARTITION_EPOCH_GAP: i32 = 1_000_000;
-/// Below [`LeaderEpoch::CLUSTER_GAP`], so that logs remember their producers and still detect duplicates.
 const LEADER_EPOCH_GAP: i32 = 10_000;
 
+/// The most recoveries that one recovery can skip, including itself. The leader epochs then rise by less than
+/// [`LeaderEpoch::CLUSTER_GAP`], so that logs remember their producers and still detect duplicates.
+pub const MAX_METADATA_RECOVERIES: i32 = (LeaderEpoch::CLUSTER_GAP - 1) / LEADER_EPOCH_GAP;
+
 /// Returns the records that raise the producer IDs and epochs of `image`, fence its brokers, and remove its leaders.
+/// `recoveries` counts this recovery and the earlier ones that `image` lacks, each of which has used up one gap.
+///
+/// # Panics
+/// Panics unless `recoveries` is between 1 and [`MAX_METADATA_RECOVERIES`].
 #[must_use]
-pub fn metadata_recovery_records(image: &MetadataImage) -> Vec<VersionedRecord> {
-    let next_producer_id = image.next_producer_id().saturating_add(PRODUCER_ID_GAP);
+pub fn metadata_recovery_records(image: &MetadataImage, recoveries: i32) -> Vec<VersionedRecord> {
+    assert!(
+        (1..=MAX_METADATA_RECOVERIES).contains(&recoveries),
+        "cannot skip {recoveries} recoveries"
+    );
+
+    let next_producer_id = image
+        .next_producer_id()
+        .saturating_add(PRODUCER_ID_GAP * i64::from(recoveries));
     let mut records = vec![skip_producer_ids_record(next_producer_id)];
 
     for broker in image.brokers() {
@@ -33,7 +47,7 @@ pub fn metadata_recovery_records(image: &MetadataImage) -> Vec<VersionedRecord> 
     let version = image.metadata_version().unwrap_or(MetadataVersion::MINIMUM);
     for topic in image.topics().iter() {
         for (index, partition) in topic.partitions_from(0) {
-            let recovered = recovered_partition(image, partition);
+            let recovered = recovered_partition(image, partition, recoveries);
             let record = partition_record(topic.id(), index, &recovered, version);
             records.push((record.into(), version.partition_version()));
         }
@@ -45,11 +59,19 @@ pub fn metadata_recovery_records(image: &MetadataImage) -> Vec<VersionedRecord> 
 fn recovered_partition(
     image: &MetadataImage,
     before: &PartitionRegistration,
+    recoveries: i32,
 ) -> PartitionRegistration {
     let mut partition = PartitionRegistration {
         leader: NodeId::NONE,
-        leader_epoch: LeaderEpoch(before.leader_epoch.0.saturating_add(LEADER_EPOCH_GAP)),
-        partition_epoch: before.partition_epoch.saturating_add(PARTITION_EPOCH_GAP),
+        leader_epoch: LeaderEpoch(
+            before
+                .leader_epoch
+                .0
+                .saturating_add(LEADER_EPOCH_GAP * recoveries),
+        ),
+        partition_epoch: before
+            .partition_epoch
+            .saturating_add(PARTITION_EPOCH_GAP * recoveries),
         ..before.clone()
     };
 

@@ -2,11 +2,12 @@
 
 use super::{METADATA_DIR, METADATA_TOPIC};
 use crate::local_state::{
-    StoredElectionState, is_catching_up, mark_catching_up, read_election_state, set_log_aside,
-    unused_epoch_after,
+    DAMAGED_PREFIX, StoredElectionState, is_catching_up, mark_catching_up, read_election_state,
+    set_log_aside, unused_epoch_after,
 };
 use crate::nodes::NodeAddressBook;
 use crate::position::load_position;
+use crate::recovery::readable_voters;
 use crate::replay::{LoadError, LogReplay, load_checked_snapshot};
 use crate::snapshot_file::{LoadedSnapshot, remove_partial_snapshots};
 use config::NodeConfig;
@@ -159,6 +160,7 @@ fn read_stored_log(
 
     let mut log = open_log(disk, config, &dir, found, progress)?;
     align_log_with_snapshot(&mut log, newest, disk.as_ref(), root)?;
+    skip_records_without_epochs(&mut log, disk.as_ref(), &dir)?;
 
     let start = newest.map_or(Offset::ZERO, |id| id.end_offset);
     let mut replay = LogReplay::new(start, snapshot.voters, &settings.voters);
@@ -206,8 +208,19 @@ fn read_or_replace_log(
         return Err(LogError::malformed(dir, reason));
     }
 
+    let voters = readable_voters(disk.as_ref(), config, found.directory_id)?;
+    if is_needed_for_elections(&voters, NodeId(config.node_id), found.directory_id) {
+        let reason = format!(
+            "{damage}. The readable metadata shows a dynamic quorum of at most two voters, which cannot elect a \
+             leader without this log. If the other controllers do have a leader, move this directory out of the log \
+             directory and start the node again. Otherwise, compare the copies of all nodes with `thalweg storage \
+             recover-metadata --dry-run`"
+        );
+        return Err(LogError::malformed(dir, reason));
+    }
+
     mark_catching_up(disk.as_ref(), &dir)?;
-    let old_files = set_log_aside(disk.as_ref(), root, "damaged", None)?;
+    let old_files = set_log_aside(disk.as_ref(), root, DAMAGED_PREFIX, None)?;
     tracing::error!(%damage, old_files = %old_files.display(), "the metadata log is damaged; fetching it again from the other controllers");
 
     let emptied = MetadataDirState {
@@ -223,6 +236,13 @@ fn read_or_replace_log(
 fn has_other_controllers(config: &NodeConfig) -> bool {
     let servers = bootstrap_servers(config);
     !config.roles.controller || servers.iter().any(|server| *server != servers[0])
+}
+
+/// Returns whether a dynamic quorum has no majority without this node. The voters of such a quorum are stored in the
+/// log, so a node with an emptied log does not take part in elections until a leader has sent them again.
+fn is_needed_for_elections(voters: &VoterSet, node: NodeId, directory_id: Uuid) -> bool {
+    let is_dynamic = voters.kraft_version > 0;
+    is_dynamic && voters.voters.len() <= 2 && voters.contains_replica(node, directory_id)
 }
 
 /// Restricts the votes of a node whose log may lack records that it has acknowledged. `is_new_voter` tells whether a
@@ -253,7 +273,8 @@ fn restrict_votes(
 /// Loads the metadata log from a formatted directory. A damaged log is replaced if other nodes have a copy.
 ///
 /// # Errors
-/// Returns an error if a disk operation fails, no quorum is configured, or the only controller's log is damaged.
+/// Returns an error if a disk operation fails, no quorum is configured, or the log is damaged and the quorum cannot
+/// elect a leader without it.
 pub fn load(
     disk: &Arc<dyn Disk>,
     config: &NodeConfig,
@@ -376,6 +397,33 @@ fn align_log_with_snapshot(
             log.log_start()
         );
         return Err(LogError::malformed(root.join(METADATA_DIR), message));
+    }
+    Ok(())
+}
+
+/// Advances the log start offset to the oldest snapshot after which all epochs are known. Kafka's retention trims
+/// `leader-epoch-checkpoint` to a snapshot, but keeps the segment that contains it. The log must already be aligned
+/// with the newest snapshot.
+fn skip_records_without_epochs(
+    log: &mut Log,
+    disk: &dyn Disk,
+    dir: &Path,
+) -> Result<(), DiskError> {
+    let Some(first_epoch) = log.epochs().entries().first().copied() else {
+        return Ok(());
+    };
+    if first_epoch.start <= log.log_start() {
+        return Ok(());
+    }
+
+    let snapshots = super::snapshot::list_snapshot_ids(disk, dir)?;
+    if let Some(snapshot) = snapshots
+        .iter()
+        .find(|id| id.end_offset >= first_epoch.start)
+    {
+        let log_end = log.log_end();
+        log.delete_records(snapshot.end_offset, log_end)
+            .expect("an aligned log should reach the end of every snapshot");
     }
     Ok(())
 }

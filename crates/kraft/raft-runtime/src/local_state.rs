@@ -11,6 +11,8 @@ use types::LeaderEpoch;
 pub(crate) const QUORUM_STATE_FILE: &str = "quorum-state";
 /// An empty file that exists while the node's log may lack records that the node has acknowledged.
 const CATCHING_UP_FILE: &str = "thalweg.catching-up";
+/// The start of the names of the directories to which damaged logs are moved.
+pub(crate) const DAMAGED_PREFIX: &str = "damaged";
 /// The number of quorum epochs to skip in order to pass every epoch that a node can have forgotten.
 const QUORUM_EPOCH_GAP: i32 = 100_000;
 /// The maximum number of old logs that are kept for the same reason.

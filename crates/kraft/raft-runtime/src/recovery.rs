@@ -7,14 +7,15 @@
 use crate::METADATA_DIR;
 use crate::load::{raft_settings, read_bootstrap_records};
 use crate::local_state::{
-    QUORUM_STATE_FILE, StoredElectionState, mark_caught_up, read_election_state, set_log_aside,
-    unused_epoch_after,
+    DAMAGED_PREFIX, QUORUM_STATE_FILE, StoredElectionState, mark_caught_up, read_election_state,
+    set_log_aside, unused_epoch_after,
 };
 use crate::position::load_position;
 use crate::replay::{LoadError, LogReplay, damaged, load_checked_snapshot};
 use crate::snapshot::list_snapshot_ids;
 use crate::snapshot_file::{LoadedSnapshot, PartialSnapshotFile, snapshot_chunks};
 use config::NodeConfig;
+use controller::MAX_METADATA_RECOVERIES;
 use metadata::{MetadataChanges, MetadataImage};
 use partition_log::{Disk, DiskError, LogError, MetaProperties, parse_file_name};
 use protocol::messages::abort_transaction_record::AbortTransactionRecord;
@@ -39,8 +40,7 @@ pub fn recoveries_before(offset: Offset) -> i64 {
 
 /// A node's copy of the metadata, from which the quorum can be restarted.
 pub struct MetadataCopy {
-    /// The epoch and end offset of the last readable record. The best copy has the highest epoch, and then the highest
-    /// offset.
+    /// The epoch and end offset of the last readable record. After a loss, a higher epoch does not mean a better copy.
     pub position: EpochEnd,
     /// The last record that this node has known to be committed. If it is beyond `position`, the copy is outdated.
     pub committed_position: EpochEnd,
@@ -48,6 +48,8 @@ pub struct MetadataCopy {
     pub image: MetadataImage,
     /// The damage that makes a snapshot or the rest of the log unusable.
     pub damage: Vec<LogError>,
+    /// The directories with logs that were set aside as damaged. They are not read, but may have later metadata.
+    pub damaged_logs: Vec<PathBuf>,
     voters: VoterSet,
     local_voter: Voter,
     /// The highest quorum epoch in any of the node's files.
@@ -104,6 +106,7 @@ impl MetadataCopy {
             committed_position,
             image,
             damage,
+            damaged_logs: list_damaged_logs(disk, &dir)?,
             voters: replay.voters.latest().clone(),
             local_voter: settings.local_replica,
             epoch,
@@ -122,8 +125,9 @@ impl MetadataCopy {
     /// Checks that this node can become the only voter.
     ///
     /// # Errors
-    /// Returns an error that says what to change in the node's configuration.
+    /// Returns an error that says what to change in the node's configuration, or that the copy is too old.
     pub fn check_recoverable(&self) -> Result<(), LogError> {
+        self.recoveries_since_copy()?;
         self.new_voters().map(drop)
     }
 
@@ -135,14 +139,14 @@ impl MetadataCopy {
     pub fn recover(self, disk: &Arc<dyn Disk>, now: Timestamp) -> Result<PathBuf, LogError> {
         let voters = self.new_voters()?;
         let dir = self.root.join(METADATA_DIR);
-        let last_offset = self.position.end.max(self.committed_position.end);
+        let recoveries = self.recoveries_since_copy()?;
         let id = SnapshotId {
-            end_offset: Offset((recoveries_before(last_offset) + 1) * RECOVERY_OFFSET_STEP),
+            end_offset: self.recovered_end_offset(),
             epoch: unused_epoch_after(self.epoch),
         };
 
         let mut image = self.image;
-        for (record, _) in controller::metadata_recovery_records(&image) {
+        for (record, _) in controller::metadata_recovery_records(&image, recoveries) {
             image.apply(&record, &mut MetadataChanges::default());
         }
 
@@ -167,6 +171,29 @@ impl MetadataCopy {
         mark_caught_up(disk.as_ref(), &dir)?;
 
         set_log_aside(disk.as_ref(), &self.root, "replaced", Some(id))
+    }
+
+    /// Returns the end offset of the snapshot that a recovery writes.
+    fn recovered_end_offset(&self) -> Offset {
+        let last_offset = self.position.end.max(self.committed_position.end);
+        Offset((recoveries_before(last_offset) + 1) * RECOVERY_OFFSET_STEP)
+    }
+
+    /// Returns the number of recoveries that this copy lacks, including the one to come.
+    fn recoveries_since_copy(&self) -> Result<i32, LogError> {
+        let count =
+            recoveries_before(self.recovered_end_offset()) - recoveries_before(self.position.end);
+
+        match i32::try_from(count) {
+            Ok(recoveries) if recoveries <= MAX_METADATA_RECOVERIES => Ok(recoveries),
+            Ok(_) | Err(_) => {
+                let reason = format!(
+                    "this copy predates {} recoveries, so its leader epochs cannot be raised safely; use a newer copy",
+                    count - 1
+                );
+                Err(LogError::malformed(self.root.join(METADATA_DIR), reason))
+            }
+        }
     }
 
     /// Returns the voters record of the recovered quorum, or `None` if it stays static. A static quorum of several
@@ -202,6 +229,44 @@ impl MetadataCopy {
             voters: vec![voter],
         }))
     }
+}
+
+/// Returns the voters as of the first damage in the node's metadata, without changing any file.
+pub(crate) fn readable_voters(
+    disk: &dyn Disk,
+    config: &NodeConfig,
+    directory_id: Uuid,
+) -> Result<VoterSet, LogError> {
+    let root = &config.metadata_log_dir;
+    let dir = root.join(METADATA_DIR);
+    let formatted = match read_bootstrap_records(disk, root, &dir).map_err(LoadError::from) {
+        Ok(bootstrap) => bootstrap.voters,
+        Err(LoadError::Damaged(_)) => None,
+        Err(LoadError::Other(error)) => return Err(error),
+    };
+    let settings = raft_settings(config, directory_id, formatted, &dir)?;
+
+    let (mut position, snapshot) = read_newest_intact_snapshot(disk, &dir, &mut Vec::new())?;
+    let mut replay = LogReplay::new(position.end, snapshot.voters, &settings.voters);
+    match replay_segments(disk, &dir, &mut replay, &mut position) {
+        Ok(()) | Err(LoadError::Damaged(_)) => Ok(replay.voters.latest().clone()),
+        Err(LoadError::Other(error)) => Err(error),
+    }
+}
+
+fn list_damaged_logs(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, DiskError> {
+    let mut paths = Vec::new();
+    for (name, _) in disk
+        .list_names(dir)
+        .map_err(DiskError::context("list", dir))?
+    {
+        if name.starts_with(DAMAGED_PREFIX) {
+            paths.push(dir.join(&name));
+        }
+    }
+
+    paths.sort_unstable();
+    Ok(paths)
 }
 
 /// Returns the newest snapshot that is not damaged, and its position. Without one, the metadata is empty.

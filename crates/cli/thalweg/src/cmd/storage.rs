@@ -86,7 +86,8 @@ pub(crate) enum StorageCommand {
     ///
     /// Stop all nodes, and compare their copies with --dry-run. Then run this command on one controller only, and start
     /// that node first. It becomes the only voter, and metadata changes that its copy lacks are discarded on all nodes.
-    /// Producer IDs and epochs move far ahead. No file is deleted.
+    /// Producer IDs and epochs move far ahead. This node keeps its old files, but all other nodes delete their metadata
+    /// logs when they start, so back up their metadata directories first.
     #[command(after_help = examples!("thalweg storage recover-metadata --dry-run -c server.properties"))]
     RecoverMetadata(recover_metadata::RecoverMetadataArgs),
     /// Print a new random UUID, for example to use as --cluster-id

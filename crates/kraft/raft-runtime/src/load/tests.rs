@@ -1,6 +1,6 @@
 use super::{
     METADATA_TOPIC, align_log_with_snapshot, epoch_before_log_start, log_epochs, raft_timeouts,
-    remove_recovery_point,
+    remove_recovery_point, skip_records_without_epochs,
 };
 use config::{NodeConfig, Properties};
 use partition_log::{
@@ -105,6 +105,27 @@ fn log_start_epoch_is_not_taken_from_a_later_snapshot() {
             end: Offset(80)
         }
     );
+}
+
+/// Regression test: after Kafka's retention, the records before the first epoch entry were given a wrong epoch.
+#[test]
+fn log_starts_at_the_snapshot_to_which_kafka_trimmed_the_epochs() {
+    let disk = FaultyMemDisk::new(1);
+    let dir = Path::new(DIR);
+    let snapshot = SnapshotId {
+        end_offset: Offset(3),
+        epoch: LeaderEpoch(4),
+    };
+
+    // A batch without an epoch gets no entry, so the first entry starts at the snapshot, as it does after the trim.
+    let mut log = log_with_epochs(&disk, 0, &[-1, -1, -1, 4, 6]);
+    disk.replace_atomically(&dir.join(snapshot.file_name()), b"")
+        .unwrap();
+
+    skip_records_without_epochs(&mut log, &disk, dir).unwrap();
+
+    let floor = epoch_before_log_start(&disk, dir, &log, Some(snapshot)).unwrap();
+    assert_eq!(floor, EpochEnd::from(snapshot));
 }
 
 #[test]

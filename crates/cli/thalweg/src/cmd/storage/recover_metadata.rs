@@ -54,6 +54,7 @@ pub(super) fn run(args: &RecoverMetadataArgs) -> Result<(), Failure> {
         "is_outdated": copy.position < copy.committed_position,
         "topics": copy.image.topics().names().collect::<Vec<_>>(),
         "other_voters": copy.other_voters().iter().map(|node| node.0).collect::<Vec<_>>(),
+        "damaged_logs": copy.damaged_logs.iter().map(|path| path.display().to_string()).collect::<Vec<_>>(),
         "damage": copy.damage.iter().map(ToString::to_string).collect::<Vec<_>>(),
     });
 
@@ -97,6 +98,12 @@ fn describe(copy: &MetadataCopy) -> String {
     for error in &copy.damage {
         lines.push(format!("left out because of damage: {error}"));
     }
+    for path in &copy.damaged_logs {
+        lines.push(format!(
+            "not read: {}, which was set aside as damaged and may have later metadata",
+            path.display()
+        ));
+    }
     if copy.position < copy.committed_position {
         lines.push(format!(
             "it is outdated: this node has seen committed metadata up to epoch {}, offset {}",
@@ -105,7 +112,11 @@ fn describe(copy: &MetadataCopy) -> String {
     }
 
     lines.push(
-        "a recovery discards all later metadata changes on all nodes, so use the copy with the highest epoch and offset"
+        "a recovery replaces the metadata logs of all other nodes, so back up __cluster_metadata-0 on each of them first"
+            .to_owned(),
+    );
+    lines.push(
+        "if nodes exited because metadata was lost, choose among their copies only, even if others have a higher epoch"
             .to_owned(),
     );
     for voter in copy.other_voters() {
