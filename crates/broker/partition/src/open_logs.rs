@@ -316,7 +316,8 @@ impl PartitionRegistry {
         let high_watermark = found
             .as_ref()
             .map_or(Offset::ZERO, |found| found.high_watermark);
-        let has_crashed = found.is_some_and(|found| !found.is_clean_shutdown);
+        // A log that had to be created may replace one that vanished in a crash, before any checkpoint listed it.
+        let has_crashed = found.is_none_or(|found| !found.is_clean_shutdown);
         self.report_dir_assignment(&missing, at);
         let UnopenedPartition {
             tp,

@@ -90,7 +90,12 @@ async fn removed_segments_are_fetched_again_and_an_only_replica_serves_the_rest(
     let client = connect_client(&cluster).await;
     let rest = consume_values(&client, "alone", RECORDS as usize - 1).await;
     assert_eq!(rest, Vec::from_iter(1..RECORDS));
-    let problem = await_problem(&Admin::new(client), "alone-0", "has a damaged replica").await;
+    let problem = await_problem(
+        &Admin::new(client),
+        "alone-0",
+        "has a corrupt batch in its log",
+    )
+    .await;
     assert!(
         problem
             .detail
