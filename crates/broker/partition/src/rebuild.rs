@@ -264,8 +264,8 @@ impl PartitionRegistry {
         }
     }
 
-    /// Quarantines the segments of a log from base offset `first_damaged` onward. Returns the resulting event, or `None`
-    /// if the rebuild must wait for disk space. A disk error takes the log directory offline.
+    /// Quarantines the segments of a log from base offset `first_damaged` onward. Returns the resulting event, or
+    /// `None` if the rebuild must wait for disk space. A disk error takes the log directory offline.
     fn set_damage_aside(
         &self,
         tp: &TopicPartition,

@@ -827,6 +827,18 @@ impl Replica {
         }
     }
 
+    /// Records that the log start offset has advanced to `start`. Only committed records are deleted, so the high
+    /// watermark follows if a crash has left it behind.
+    pub fn on_log_start_advanced(&mut self, start: Offset) {
+        assert!(
+            start <= self.log_end,
+            "log start offset {start} passes the log end offset {}",
+            self.log_end
+        );
+
+        self.high_watermark = self.high_watermark.max(start);
+    }
+
     /// Records that the log was truncated to `end`, where it diverged from the leader's.
     pub fn on_truncated(&mut self, end: Offset) {
         self.log_end = self.log_end.min(end);

@@ -156,7 +156,8 @@ pub struct TransactionShardState {
     timed_out: Vec<TimedOutTransaction>,
 }
 
-/// Checks the invariants of this crate for a change that this coordinator has decided. Replayed records are not checked.
+/// Checks the invariants of this crate for a change that this coordinator has decided. Replayed records are not
+/// checked.
 fn assert_valid_change(
     id: &TransactionalId,
     previous: &TransactionMetadata,

@@ -5,8 +5,9 @@
 //! reported its log. One that has crashed is a witness, whose log is compared with the others first.
 //!
 //! Brokers report the log of every leaderless partition, and damage whenever they find it. The state in this module is
-//! not stored in the metadata log. After a controller failover, brokers send their reports again, and the known witnesses
-//! (see `choice`) are the ELR and the last known leader. A new controller may wait longer, but it elects no worse.
+//! not stored in the metadata log. After a controller failover, brokers send their reports again, and the known
+//! witnesses (see `choice`) are the ELR and the last known leader. A new controller may wait longer, but it elects no
+//! worse.
 
 mod choice;
 mod operator;

@@ -18,8 +18,8 @@ pub struct SyncTotals {
 }
 
 impl SyncTotals {
-    /// Adds a commit of `bytes`. A large commit counts by its time per [`REFERENCE_COMMIT_BYTES`], because a broker that
-    /// is catching up writes more at once than the others, and its disk is not slower for that.
+    /// Adds a commit of `bytes`. A large commit counts by its time per [`REFERENCE_COMMIT_BYTES`], because a broker
+    /// that is catching up writes more at once than the others, and its disk is not slower for that.
     pub(crate) fn add_commit(&mut self, duration: Duration, bytes: u64) {
         let units = u32::try_from(bytes / REFERENCE_COMMIT_BYTES).unwrap_or(u32::MAX);
         self.add(duration / units.max(1));

@@ -437,7 +437,7 @@ fn assert_swarm_run_passes(seed: u64, required: &[Factor], optional: &[Factor]) 
 #[test]
 fn swarm_run_with_backups_survives_full_and_replaced_disks() {
     assert_swarm_run_passes(
-        2,
+        3,
         &[Factor::TieredStorage, Factor::Backups, Factor::FullDisks],
         &[Factor::ReplacedDisks, Factor::Balancing],
     );

@@ -140,7 +140,10 @@ impl Partition {
         state.log.set_tiered(from, to);
         state.log.keep_uploaded_segments(!is_store_readable);
         state.are_remote_segments_known = true;
-        let woken = if state.log.log_start() > start {
+
+        let new_start = state.log.log_start();
+        let woken = if new_start > start {
+            state.replica.on_log_start_advanced(new_start);
             state.take_fetch_waiters()
         } else {
             Vec::new()

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use types::Offset;
 
 impl Log {
-    /// Removes the segments from `at` onward, last first, so that a crash midway leaves no gap in the log. Returns their
-    /// size in bytes.
+    /// Removes the segments from `at` onward, last first, so that a crash midway leaves no gap in the log. Returns
+    /// their size in bytes.
     pub(super) fn drop_segments_from(
         &mut self,
         at: usize,

@@ -157,7 +157,9 @@ impl Simulation {
                         .iter()
                         .filter(|file| file.name.ends_with(".log"))
                         .count();
-                    if is_tiered && segments > 2 {
+                    // Retention does not apply to a replica that has been set aside.
+                    let is_stray = directory.name.ends_with("-stray");
+                    if is_tiered && !is_stray && segments > 2 {
                         return Some(format!(
                             "{} still has {segments} local segments",
                             directory.name

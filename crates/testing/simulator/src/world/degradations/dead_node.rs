@@ -8,7 +8,10 @@ use crate::model::PartitionKey;
 use crate::swarm::Factor;
 use crate::world::Simulation;
 use std::collections::{BTreeMap, BTreeSet};
-use types::NodeId;
+use types::{LeaderEpoch, NodeId};
+
+/// How many times the episode waits for the unclean recovery timeout while the active controller keeps changing.
+const MAX_CONTROLLER_TERMS: usize = 10;
 
 /// For each partition, the members of its ISR that have survived the outage.
 type Survivors = BTreeMap<PartitionKey, Vec<NodeId>>;
@@ -35,10 +38,20 @@ impl Simulation {
         self.inject_cluster_power_loss();
 
         let problem = |world: &mut Simulation| world.takeover_problem(node_id(at), &survivors);
-        self.run_until(UNCLEAN_RECOVERY_TIMEOUT_MS, |world| {
-            problem(world).is_none()
-        })
-        .await;
+
+        // A new active controller starts its wait for the dead node afresh.
+        for _ in 0..MAX_CONTROLLER_TERMS {
+            let epoch = self.newest_quorum_epoch();
+            let is_served = self
+                .run_until(UNCLEAN_RECOVERY_TIMEOUT_MS, |world| {
+                    problem(world).is_none()
+                })
+                .await;
+            if is_served || self.newest_quorum_epoch() == epoch {
+                break;
+            }
+        }
+
         let when = format!(
             "after the unclean recovery timeout, without node {}",
             at + 1
@@ -57,6 +70,11 @@ impl Simulation {
                 at + 1
             ));
         }
+    }
+
+    fn newest_quorum_epoch(&self) -> Option<LeaderEpoch> {
+        let nodes = self.machines.iter().flat_map(|machine| &machine.node);
+        nodes.map(|node| node.quorum_status().epoch).max()
     }
 
     fn surviving_isr_members(&self, dead: NodeId) -> Survivors {
