@@ -29,11 +29,21 @@
 //! - A quarantined directory is never forgotten: a transition that ends a rebuild returns it to the caller.
 
 use crate::FoundPartitionDir;
-use crate::removal::DeletedDir;
-use partition_log::LogError;
+use partition_log::{LogError, ReleasedFiles};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use types::{LeaderEpoch, Offset, TopicPartition, Uuid};
+
+/// The directory of a partition that has been closed for deletion.
+#[derive(Debug)]
+pub(super) struct DeletedDir {
+    /// The index of the log directory.
+    pub(super) dir: usize,
+    /// The log's open files.
+    pub(super) files: ReleasedFiles,
+    /// `file.delete.delay.ms`.
+    pub(super) delay_ms: i64,
+}
 
 /// The state of one replica.
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@
 //! directories later.
 
 use super::PartitionRegistry;
-use crate::lifecycle::{Released, ReplicaEvent, ReplicaState};
+use crate::lifecycle::{DeletedDir, Released, ReplicaEvent, ReplicaState};
 use crate::partition::Partition;
 use config::NodeConfig;
 use log_dirs::LogDirHandle;
@@ -25,17 +25,6 @@ pub(super) struct UnsyncedRenames {
     dir_count: usize,
     /// The indexes of the affected log directories.
     dirs: BTreeSet<usize>,
-}
-
-/// The directory of a partition that has been closed for deletion.
-#[derive(Debug)]
-pub(super) struct DeletedDir {
-    /// The index of the log directory.
-    dir: usize,
-    /// The log's open files.
-    files: ReleasedFiles,
-    /// `file.delete.delay.ms`.
-    delay_ms: i64,
 }
 
 impl PartitionRegistry {

@@ -10,9 +10,8 @@ use crate::{
 };
 use protocol::custom_tagged_fields::DEMOTIONS_TAG;
 use protocol::messages::broker_registration_change_record::BrokerRegistrationChangeRecord;
-use protocol::messages::register_broker_record::RegisterBrokerRecord;
 use protocol::wire::UnknownTags;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use types::{BrokerEpoch, NodeId, Uuid};
 
 const FORMAT_VERSION: u8 = 0;
@@ -97,21 +96,6 @@ impl BrokerRegistration {
             unknown_tags: UnknownTags::single(DEMOTIONS_TAG, value),
             ..BrokerRegistrationChangeRecord::default()
         }
-    }
-}
-
-/// Replaces the encoded demotions of a registration, and keeps its other tagged fields.
-pub(crate) fn store_demotions(record: &mut RegisterBrokerRecord<'_>, value: Option<&[u8]>) {
-    let previous = std::mem::take(&mut record.unknown_tags);
-    let mut fields: BTreeMap<u32, &[u8]> = previous.iter().collect();
-
-    match value {
-        Some(value) => fields.insert(DEMOTIONS_TAG, value),
-        None => fields.remove(&DEMOTIONS_TAG),
-    };
-
-    for (tag, value) in fields {
-        record.unknown_tags.push(tag, value.to_vec());
     }
 }
 

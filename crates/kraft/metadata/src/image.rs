@@ -2,7 +2,6 @@
 
 pub(crate) mod changes;
 
-use crate::demotion::store_demotions;
 use crate::features::{METADATA_VERSION, MetadataVersion};
 use crate::image::changes::MetadataChanges;
 use crate::is_thalweg_incarnation;
@@ -641,6 +640,21 @@ fn partition_from_record(r: &PartitionRecord) -> PartitionRegistration {
         leader_recovery_state: r.leader_recovery_state,
         leader_epoch: LeaderEpoch(r.leader_epoch),
         partition_epoch: r.partition_epoch,
+    }
+}
+
+/// Replaces the encoded demotions of a registration, and keeps its other tagged fields.
+fn store_demotions(record: &mut RegisterBrokerRecord<'_>, value: Option<&[u8]>) {
+    let previous = std::mem::take(&mut record.unknown_tags);
+    let mut fields: BTreeMap<u32, &[u8]> = previous.iter().collect();
+
+    match value {
+        Some(value) => fields.insert(DEMOTIONS_TAG, value),
+        None => fields.remove(&DEMOTIONS_TAG),
+    };
+
+    for (tag, value) in fields {
+        record.unknown_tags.push(tag, value.to_vec());
     }
 }
 

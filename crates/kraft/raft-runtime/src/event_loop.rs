@@ -701,7 +701,7 @@ impl MetadataQuorum {
     /// Removes the metadata log's entry from the recovery point checkpoint. Must be called before the log is fully
     /// truncated.
     fn remove_recovery_point(&self) -> Result<(), DiskError> {
-        crate::load::remove_recovery_point(self.disk.as_ref(), self.log_dir())
+        crate::local_state::remove_recovery_point(self.disk.as_ref(), self.log_dir())
             .map_err(|error| self.to_disk_error(error))
     }
 

@@ -14,6 +14,7 @@
 
 mod batches;
 mod bootstrap;
+mod bootstrap_records;
 mod config_check;
 mod controller_client;
 mod damage;
@@ -28,7 +29,9 @@ mod position;
 mod publisher;
 mod recovery;
 mod replay;
+mod salvage;
 mod sessions;
+mod settings;
 mod snapshot;
 mod snapshot_file;
 mod state_lock;

@@ -1,43 +1,28 @@
 //! Loads the metadata log at startup: the bootstrap records, the latest snapshot, then the log.
 
-use super::{METADATA_DIR, METADATA_TOPIC};
+use super::METADATA_DIR;
+use crate::bootstrap_records::{read_bootstrap_records, read_file};
 use crate::local_state::{
     DAMAGED_PREFIX, StoredElectionState, is_catching_up, mark_catching_up, read_election_state,
-    set_log_aside, unused_epoch_after,
+    remove_recovery_point, set_log_aside, unused_epoch_after,
 };
 use crate::nodes::NodeAddressBook;
 use crate::position::load_position;
-use crate::recovery::readable_voters;
 use crate::replay::{LoadError, LogReplay, load_checked_snapshot};
+use crate::salvage::readable_voters;
+use crate::settings::{bootstrap_servers, duration_config, int_config, raft_settings};
 use crate::snapshot_file::{LoadedSnapshot, remove_partial_snapshots};
 use config::NodeConfig;
 use controller::{Controller, VersionedRecord};
 use log_dirs::RecoveryProgress;
 use metadata::{MetadataImage, MetadataProvenance};
-use network::PeerAddress;
-use partition_log::{
-    Disk, DiskError, Log, LogConfig, LogError, LogOptions, OffsetCheckpoint, checkpoint_name,
-};
+use partition_log::{Disk, DiskError, Log, LogConfig, LogError, LogOptions};
 use protocol::metadata_record::MetadataRecord;
-use raft::{
-    ElectionState, EpochEnd, LogEpochs, Quorum, QuorumTimeouts, Settings, SnapshotId,
-    SnapshotReader, VoterSet,
-};
-use record::control::{Voter, VoterEndpoint, Voters};
+use raft::{ElectionState, EpochEnd, LogEpochs, Quorum, Settings, SnapshotId, VoterSet};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
-use types::{LeaderEpoch, NegativeControl, NodeId, Offset, TopicPartition, Uuid};
-
-/// The contents of the bootstrap files that `format` wrote for a new cluster.
-#[derive(Clone, Debug, Default)]
-pub struct BootstrapMetadata {
-    /// The first records of the log.
-    pub records: Vec<VersionedRecord>,
-    /// The initial voters, if the cluster was formatted with a dynamic quorum.
-    pub voters: Option<Voters>,
-}
+use types::{LeaderEpoch, NegativeControl, NodeId, Offset, Uuid};
 
 /// The state loaded from the metadata log at startup.
 pub struct LoadedMetadata {
@@ -66,54 +51,6 @@ pub struct LoadedMetadata {
     pub bootstrap: Vec<VersionedRecord>,
     /// For a static quorum, the voters at the time of the last election that this node saw.
     pub(crate) last_static_voters: Vec<NodeId>,
-}
-
-fn read_file(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, LogError> {
-    Ok(disk.read(path).map_err(DiskError::context("read", path))?)
-}
-
-fn read_snapshot(disk: &dyn Disk, path: &Path) -> Result<Option<SnapshotReader>, LogError> {
-    let Some(bytes) = read_file(disk, path)? else {
-        return Ok(None);
-    };
-    SnapshotReader::read(&bytes)
-        .map(Some)
-        .map_err(|error| LogError::malformed(path, error))
-}
-
-fn decode_snapshot_records(
-    path: &Path,
-    reader: &SnapshotReader,
-) -> Result<Vec<VersionedRecord>, LogError> {
-    let decode = |frame: &Vec<u8>| {
-        let (record, version) = MetadataRecord::decode_frame(frame)
-            .map_err(|error| LogError::malformed(path, error))?;
-        Ok((record.into_owned(), version))
-    };
-    reader.frames.iter().map(decode).collect()
-}
-
-/// Reads the bootstrap records. Since Kafka 4.4 they are in a snapshot in the metadata directory (KIP-1170); earlier
-/// versions use a file in the log directory.
-pub(crate) fn read_bootstrap_records(
-    disk: &dyn Disk,
-    root: &Path,
-    dir: &Path,
-) -> Result<BootstrapMetadata, LogError> {
-    let mut found = BootstrapMetadata::default();
-    for path in [
-        dir.join(SnapshotId::BOOTSTRAP.file_name()),
-        root.join("bootstrap.checkpoint"),
-    ] {
-        if let Some(reader) = read_snapshot(disk, &path)? {
-            found.voters = found.voters.or(reader.voters.clone());
-            let records = decode_snapshot_records(&path, &reader)?;
-            if !records.is_empty() {
-                found.records = records;
-            }
-        }
-    }
-    Ok(found)
 }
 
 /// The state of the metadata directory at startup.
@@ -363,21 +300,6 @@ pub fn load(
     })
 }
 
-/// Removes the metadata log's entry from the recovery point checkpoint. Must be called before the log is fully
-/// truncated.
-pub(crate) fn remove_recovery_point(disk: &dyn Disk, root: &Path) -> Result<(), LogError> {
-    let path = root.join(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE);
-    let mut points = OffsetCheckpoint::load(disk, &path)?;
-    if points
-        .0
-        .remove(&TopicPartition::new(METADATA_TOPIC, 0))
-        .is_some()
-    {
-        points.store(disk, &path)?;
-    }
-    Ok(())
-}
-
 /// Ensures that the metadata log in the log directory `root` continues from the end of the `newest` snapshot.
 fn align_log_with_snapshot(
     log: &mut Log,
@@ -528,146 +450,6 @@ fn epoch_before_log_start(
         .or(newest.map(|id| id.epoch))
         .unwrap_or(LeaderEpoch::NONE);
     Ok(EpochEnd { epoch, end: start })
-}
-
-/// Returns the bootstrap addresses used to discover the quorum's leader.
-fn bootstrap_servers(config: &NodeConfig) -> Vec<PeerAddress> {
-    let configured = config::list_items(
-        config
-            .value("controller.quorum.bootstrap.servers")
-            .unwrap_or_default(),
-    );
-    let configured = configured.filter_map(|server| {
-        let (host, port) = server.rsplit_once(':')?;
-        let host = host
-            .trim_start_matches('[')
-            .trim_end_matches(']')
-            .to_owned();
-        Some(PeerAddress {
-            host,
-            port: port.parse().ok()?,
-        })
-    });
-    let voters = config.quorum_voters.iter().map(|voter| &voter.endpoint);
-    configured
-        .chain(voters.map(|endpoint| PeerAddress {
-            host: endpoint.host.clone(),
-            port: endpoint.port,
-        }))
-        .collect()
-}
-
-/// Builds the Raft settings. The initial voters are those chosen when the log directory was formatted, or else those in
-/// `controller.quorum.voters`.
-pub(crate) fn raft_settings(
-    config: &NodeConfig,
-    directory_id: Uuid,
-    formatted: Option<Voters>,
-    dir: &Path,
-) -> Result<Settings, LogError> {
-    let local_replica = local_voter(config, directory_id);
-    let named = config.quorum_voters.iter().map(|voter| {
-        let (host, port) = (voter.endpoint.host.clone(), voter.endpoint.port);
-        let endpoints = vec![VoterEndpoint {
-            name: String::new(),
-            host,
-            port,
-        }];
-        let node = NodeId(voter.node_id);
-        (
-            node,
-            Voter {
-                node,
-                directory_id: Uuid::ZERO,
-                endpoints,
-                ..local_replica.clone()
-            },
-        )
-    });
-    let voters = match formatted {
-        Some(formatted) => VoterSet::from_voters_record(formatted),
-        None => VoterSet {
-            kraft_version: 0,
-            voters: named.collect(),
-        },
-    };
-    let servers = bootstrap_servers(config).len();
-    if voters.voters.is_empty() && servers == 0 {
-        let message = "no quorum is configured: set controller.quorum.bootstrap.servers or controller.quorum.voters. Format \
-             with --standalone only to start a new cluster, which has none of the existing topics";
-        return Err(LogError::malformed(dir, message));
-    }
-    let auto_join = config.value("controller.quorum.auto.join.enable") == Some("true");
-    Ok(Settings {
-        seed: u64::from(local_replica.node.0.unsigned_abs()),
-        local_replica,
-        voters,
-        bootstrap: (0..servers)
-            .map(NodeAddressBook::bootstrap_server_id)
-            .collect(),
-        auto_join: config.roles.controller && auto_join,
-        timeouts: raft_timeouts(config),
-    })
-}
-
-/// Returns the voter entry that describes this node. The entry has no endpoints if the configuration gives no address
-/// that other nodes can reach.
-fn local_voter(config: &NodeConfig, directory_id: Uuid) -> Voter {
-    let listeners = config
-        .listeners
-        .iter()
-        .filter(|listener| listener.is_controller);
-    let mut endpoints: Vec<VoterEndpoint> = listeners
-        .map(|listener| VoterEndpoint {
-            name: listener.name.clone(),
-            host: listener.advertised_endpoint.host.clone(),
-            port: listener.advertised_endpoint.port,
-        })
-        .collect();
-    let is_reached = |endpoint: &VoterEndpoint| {
-        endpoint.port != 0 && !["", "0.0.0.0", "::"].contains(&endpoint.host.as_str())
-    };
-    if !endpoints.iter().all(is_reached) {
-        endpoints.clear();
-    }
-    let levels = metadata::supported_feature(metadata::KRAFT_VERSION)
-        .expect("kraft.version should be a supported feature");
-    let (min_kraft_version, max_kraft_version) = (levels.min, levels.max);
-    Voter {
-        node: NodeId(config.node_id),
-        directory_id,
-        endpoints,
-        min_kraft_version,
-        max_kraft_version,
-    }
-}
-
-/// Returns the Raft timeouts from the node configuration. Timeouts that have no Kafka config keep their defaults.
-fn raft_timeouts(config: &NodeConfig) -> QuorumTimeouts {
-    let (defaults, fetch_timeout) = (
-        QuorumTimeouts::default(),
-        duration_config(config, "controller.quorum.fetch.timeout.ms"),
-    );
-    QuorumTimeouts {
-        election_timeout: duration_config(config, "controller.quorum.election.timeout.ms"),
-        fetch_timeout,
-        // An idle leader must respond well within the fetch timeout, or its followers start an election.
-        fetch_wait: defaults.fetch_wait.min(fetch_timeout / 4),
-        fetch_request_timeout: duration_config(config, "controller.quorum.request.timeout.ms"),
-        retry_backoff: duration_config(config, "controller.quorum.retry.backoff.ms")
-            .max(Duration::from_millis(1)),
-        election_backoff_max: duration_config(config, "controller.quorum.election.backoff.max.ms")
-            .max(Duration::from_millis(1)),
-        ..defaults
-    }
-}
-
-fn int_config(config: &NodeConfig, name: &str) -> i32 {
-    i32::try_from(config.get_i64(name)).unwrap_or(i32::MAX)
-}
-
-fn duration_config(config: &NodeConfig, name: &str) -> Duration {
-    Duration::from_millis(u64::try_from(config.get_i64(name)).unwrap_or(0))
 }
 
 /// Returns the election state, and rebuilds it if it is lost. `known_epoch` is the epoch of the log's last record.

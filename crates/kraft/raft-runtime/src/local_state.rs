@@ -1,12 +1,13 @@
 //! The files that say what a node may do in the quorum, and what happens to them after a loss (RFC 0007).
 
-use crate::load::remove_recovery_point;
 use crate::replay::LoadError;
-use crate::{METADATA_DIR, replay};
-use partition_log::{Disk, DiskError, LogError, parse_file_name};
+use crate::{METADATA_DIR, METADATA_TOPIC, replay};
+use partition_log::{
+    Disk, DiskError, LogError, OffsetCheckpoint, checkpoint_name, parse_file_name,
+};
 use raft::{ElectionState, SnapshotId};
 use std::path::{Path, PathBuf};
-use types::LeaderEpoch;
+use types::{LeaderEpoch, TopicPartition};
 
 pub(crate) const QUORUM_STATE_FILE: &str = "quorum-state";
 /// An empty file that exists while the node's log may lack records that the node has acknowledged.
@@ -48,6 +49,21 @@ pub(crate) fn read_election_state(
 /// Returns an epoch in which a node that last knew `epoch` cannot have voted or led.
 pub(crate) fn unused_epoch_after(epoch: LeaderEpoch) -> LeaderEpoch {
     LeaderEpoch(epoch.0.max(0).saturating_add(QUORUM_EPOCH_GAP))
+}
+
+/// Removes the metadata log's entry from the recovery point checkpoint. Must be called before the log is fully
+/// truncated.
+pub(crate) fn remove_recovery_point(disk: &dyn Disk, root: &Path) -> Result<(), LogError> {
+    let path = root.join(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE);
+    let mut points = OffsetCheckpoint::load(disk, &path)?;
+    if points
+        .0
+        .remove(&TopicPartition::new(METADATA_TOPIC, 0))
+        .is_some()
+    {
+        points.store(disk, &path)?;
+    }
+    Ok(())
 }
 
 pub(crate) fn is_catching_up(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {

@@ -5,22 +5,22 @@
 //! is this node. All other nodes therefore replace their metadata with it, by the usual rules of KIP-630.
 
 use crate::METADATA_DIR;
-use crate::load::{raft_settings, read_bootstrap_records};
+use crate::bootstrap_records::read_bootstrap_records;
 use crate::local_state::{
     DAMAGED_PREFIX, QUORUM_STATE_FILE, StoredElectionState, mark_caught_up, read_election_state,
     set_log_aside, unused_epoch_after,
 };
 use crate::position::load_position;
-use crate::replay::{LoadError, LogReplay, damaged, load_checked_snapshot};
-use crate::snapshot::list_snapshot_ids;
-use crate::snapshot_file::{LoadedSnapshot, PartialSnapshotFile, snapshot_chunks};
+use crate::replay::{LoadError, LogReplay};
+use crate::salvage::{read_newest_intact_snapshot, replay_segments};
+use crate::settings::raft_settings;
+use crate::snapshot_file::{PartialSnapshotFile, snapshot_chunks};
 use config::NodeConfig;
 use controller::MAX_METADATA_RECOVERIES;
 use metadata::{MetadataChanges, MetadataImage};
-use partition_log::{Disk, DiskError, LogError, MetaProperties, parse_file_name};
+use partition_log::{Disk, DiskError, LogError, MetaProperties};
 use protocol::messages::abort_transaction_record::AbortTransactionRecord;
 use raft::{ElectionState, EpochEnd, QuorumStateVersion, SnapshotId, SnapshotWriter, VoterSet};
-use record::Batches;
 use record::control::{Voter, Voters};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -231,29 +231,6 @@ impl MetadataCopy {
     }
 }
 
-/// Returns the voters as of the first damage in the node's metadata, without changing any file.
-pub(crate) fn readable_voters(
-    disk: &dyn Disk,
-    config: &NodeConfig,
-    directory_id: Uuid,
-) -> Result<VoterSet, LogError> {
-    let root = &config.metadata_log_dir;
-    let dir = root.join(METADATA_DIR);
-    let formatted = match read_bootstrap_records(disk, root, &dir).map_err(LoadError::from) {
-        Ok(bootstrap) => bootstrap.voters,
-        Err(LoadError::Damaged(_)) => None,
-        Err(LoadError::Other(error)) => return Err(error),
-    };
-    let settings = raft_settings(config, directory_id, formatted, &dir)?;
-
-    let (mut position, snapshot) = read_newest_intact_snapshot(disk, &dir, &mut Vec::new())?;
-    let mut replay = LogReplay::new(position.end, snapshot.voters, &settings.voters);
-    match replay_segments(disk, &dir, &mut replay, &mut position) {
-        Ok(()) | Err(LoadError::Damaged(_)) => Ok(replay.voters.latest().clone()),
-        Err(LoadError::Other(error)) => Err(error),
-    }
-}
-
 fn list_damaged_logs(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, DiskError> {
     let mut paths = Vec::new();
     for (name, _) in disk
@@ -267,66 +244,4 @@ fn list_damaged_logs(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, DiskEr
 
     paths.sort_unstable();
     Ok(paths)
-}
-
-/// Returns the newest snapshot that is not damaged, and its position. Without one, the metadata is empty.
-fn read_newest_intact_snapshot(
-    disk: &dyn Disk,
-    dir: &Path,
-    damage: &mut Vec<LogError>,
-) -> Result<(EpochEnd, LoadedSnapshot), LogError> {
-    for id in list_snapshot_ids(disk, dir)?.into_iter().rev() {
-        match load_checked_snapshot(disk, dir, id) {
-            Ok(snapshot) => return Ok((id.into(), snapshot)),
-            Err(LoadError::Damaged(error)) => damage.push(error),
-            Err(LoadError::Other(error)) => return Err(error),
-        }
-    }
-
-    Ok((EpochEnd::EMPTY, LoadedSnapshot::default()))
-}
-
-/// Replays the batches after `position`, and advances it. Reads the files directly, because opening a log changes it.
-fn replay_segments(
-    disk: &dyn Disk,
-    dir: &Path,
-    replay: &mut LogReplay,
-    position: &mut EpochEnd,
-) -> Result<(), LoadError> {
-    let mut segments = Vec::new();
-    for (name, _) in disk
-        .list_names(dir)
-        .map_err(DiskError::context("list", dir))?
-    {
-        if let Some((base_offset, "log")) = parse_file_name(&name) {
-            segments.push((base_offset, dir.join(&name)));
-        }
-    }
-    segments.sort_unstable();
-
-    // Damage in a segment that the snapshot covers does not matter.
-    let first_needed = segments.partition_point(|(base_offset, _)| *base_offset <= position.end);
-    for (_, path) in &segments[first_needed.saturating_sub(1)..] {
-        let bytes = disk.read(path).map_err(DiskError::context("read", path))?;
-        for batch in Batches::new(&bytes.unwrap_or_default()) {
-            let batch = batch.map_err(|error| damaged(path, error))?;
-            if batch.header.next_offset() <= position.end {
-                continue;
-            }
-            if batch.header.leader_epoch < position.epoch {
-                return Err(damaged(
-                    path,
-                    "a batch has an older epoch than the record before it",
-                ));
-            }
-
-            replay.apply_batch(&batch, path)?;
-            *position = EpochEnd {
-                epoch: batch.header.leader_epoch,
-                end: replay.next_offset,
-            };
-        }
-    }
-
-    Ok(())
 }

@@ -1,7 +1,9 @@
 use super::{
-    METADATA_TOPIC, align_log_with_snapshot, epoch_before_log_start, log_epochs, raft_timeouts,
-    remove_recovery_point, skip_records_without_epochs,
+    align_log_with_snapshot, epoch_before_log_start, log_epochs, remove_recovery_point,
+    skip_records_without_epochs,
 };
+use crate::METADATA_TOPIC;
+use crate::settings::raft_timeouts;
 use config::{NodeConfig, Properties};
 use partition_log::{
     Disk, FaultyMemDisk, Log, LogConfig, LogOptions, OffsetCheckpoint, checkpoint_name,

@@ -1,0 +1,151 @@
+//! Derives the Raft settings from the node configuration.
+
+use crate::nodes::NodeAddressBook;
+use config::NodeConfig;
+use network::PeerAddress;
+use partition_log::LogError;
+use raft::{QuorumTimeouts, Settings, VoterSet};
+use record::control::{Voter, VoterEndpoint, Voters};
+use std::path::Path;
+use std::time::Duration;
+use types::{NodeId, Uuid};
+
+/// Returns the bootstrap addresses used to discover the quorum's leader.
+pub(crate) fn bootstrap_servers(config: &NodeConfig) -> Vec<PeerAddress> {
+    let configured = config::list_items(
+        config
+            .value("controller.quorum.bootstrap.servers")
+            .unwrap_or_default(),
+    );
+    let configured = configured.filter_map(|server| {
+        let (host, port) = server.rsplit_once(':')?;
+        let host = host
+            .trim_start_matches('[')
+            .trim_end_matches(']')
+            .to_owned();
+        Some(PeerAddress {
+            host,
+            port: port.parse().ok()?,
+        })
+    });
+    let voters = config.quorum_voters.iter().map(|voter| &voter.endpoint);
+    configured
+        .chain(voters.map(|endpoint| PeerAddress {
+            host: endpoint.host.clone(),
+            port: endpoint.port,
+        }))
+        .collect()
+}
+
+/// Builds the Raft settings. The initial voters are those chosen when the log directory was formatted, or else those in
+/// `controller.quorum.voters`.
+pub(crate) fn raft_settings(
+    config: &NodeConfig,
+    directory_id: Uuid,
+    formatted: Option<Voters>,
+    dir: &Path,
+) -> Result<Settings, LogError> {
+    let local_replica = local_voter(config, directory_id);
+    let named = config.quorum_voters.iter().map(|voter| {
+        let (host, port) = (voter.endpoint.host.clone(), voter.endpoint.port);
+        let endpoints = vec![VoterEndpoint {
+            name: String::new(),
+            host,
+            port,
+        }];
+        let node = NodeId(voter.node_id);
+        (
+            node,
+            Voter {
+                node,
+                directory_id: Uuid::ZERO,
+                endpoints,
+                ..local_replica.clone()
+            },
+        )
+    });
+    let voters = match formatted {
+        Some(formatted) => VoterSet::from_voters_record(formatted),
+        None => VoterSet {
+            kraft_version: 0,
+            voters: named.collect(),
+        },
+    };
+    let servers = bootstrap_servers(config).len();
+    if voters.voters.is_empty() && servers == 0 {
+        let message = "no quorum is configured: set controller.quorum.bootstrap.servers or controller.quorum.voters. Format \
+             with --standalone only to start a new cluster, which has none of the existing topics";
+        return Err(LogError::malformed(dir, message));
+    }
+    let auto_join = config.value("controller.quorum.auto.join.enable") == Some("true");
+    Ok(Settings {
+        seed: u64::from(local_replica.node.0.unsigned_abs()),
+        local_replica,
+        voters,
+        bootstrap: (0..servers)
+            .map(NodeAddressBook::bootstrap_server_id)
+            .collect(),
+        auto_join: config.roles.controller && auto_join,
+        timeouts: raft_timeouts(config),
+    })
+}
+
+/// Returns the voter entry that describes this node. The entry has no endpoints if the configuration gives no address
+/// that other nodes can reach.
+fn local_voter(config: &NodeConfig, directory_id: Uuid) -> Voter {
+    let listeners = config
+        .listeners
+        .iter()
+        .filter(|listener| listener.is_controller);
+    let mut endpoints: Vec<VoterEndpoint> = listeners
+        .map(|listener| VoterEndpoint {
+            name: listener.name.clone(),
+            host: listener.advertised_endpoint.host.clone(),
+            port: listener.advertised_endpoint.port,
+        })
+        .collect();
+    let is_reached = |endpoint: &VoterEndpoint| {
+        endpoint.port != 0 && !["", "0.0.0.0", "::"].contains(&endpoint.host.as_str())
+    };
+    if !endpoints.iter().all(is_reached) {
+        endpoints.clear();
+    }
+    let levels = metadata::supported_feature(metadata::KRAFT_VERSION)
+        .expect("kraft.version should be a supported feature");
+    let (min_kraft_version, max_kraft_version) = (levels.min, levels.max);
+    Voter {
+        node: NodeId(config.node_id),
+        directory_id,
+        endpoints,
+        min_kraft_version,
+        max_kraft_version,
+    }
+}
+
+/// Returns the Raft timeouts from the node configuration. Timeouts that have no Kafka config keep their defaults.
+pub(crate) fn raft_timeouts(config: &NodeConfig) -> QuorumTimeouts {
+    let (defaults, fetch_timeout) = (
+        QuorumTimeouts::default(),
+        duration_config(config, "controller.quorum.fetch.timeout.ms"),
+    );
+    QuorumTimeouts {
+        election_timeout: duration_config(config, "controller.quorum.election.timeout.ms"),
+        fetch_timeout,
+        // An idle leader must respond well within the fetch timeout, or its followers start an election.
+        fetch_wait: defaults.fetch_wait.min(fetch_timeout / 4),
+        fetch_request_timeout: duration_config(config, "controller.quorum.request.timeout.ms"),
+        retry_backoff: duration_config(config, "controller.quorum.retry.backoff.ms")
+            .max(Duration::from_millis(1)),
+        election_backoff_max: duration_config(config, "controller.quorum.election.backoff.max.ms")
+            .max(Duration::from_millis(1)),
+        ..defaults
+    }
+}
+
+pub(crate) fn int_config(config: &NodeConfig, name: &str) -> i32 {
+    i32::try_from(config.get_i64(name)).unwrap_or(i32::MAX)
+}
+
+pub(crate) fn duration_config(config: &NodeConfig, name: &str) -> Duration {
+    Duration::from_millis(u64::try_from(config.get_i64(name)).unwrap_or(0))
+}
