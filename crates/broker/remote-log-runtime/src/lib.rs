@@ -20,6 +20,7 @@ mod undelete;
 
 use backups::BackupStatus;
 use config::NodeConfig;
+use network::Watched;
 use parking_lot::Mutex;
 use partition::ReplicaManager;
 use partition::partition::Partition;
@@ -32,7 +33,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use store_check::StoreProblems;
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, Semaphore};
 use types::{ConfigError, MonotonicTime, Offset, Uuid};
 
 pub use backups::start_backups;
@@ -51,7 +52,7 @@ pub struct RemoteLogManager {
     reader: Arc<RemoteSegmentReader>,
     metadata_cache: Mutex<RemoteMetadataCache>,
     /// The offset up to which each metadata partition has been read.
-    consumed_offsets: watch::Sender<BTreeMap<i32, Offset>>,
+    consumed_offsets: Watched<BTreeMap<i32, Offset>>,
     /// The runtime that serves remote reads, once it is running.
     read_runtime: OnceLock<Handle>,
     /// `remote.log.reader.max.pending.tasks`.
@@ -136,7 +137,7 @@ impl RemoteLogManager {
             reader: RemoteSegmentReader::new(Arc::clone(&store)),
             store,
             metadata_cache: Mutex::default(),
-            consumed_offsets: watch::Sender::default(),
+            consumed_offsets: Watched::default(),
             read_runtime: OnceLock::new(),
             read_permits: Arc::new(Semaphore::new(reads_max)),
             send_permits: Arc::new(Semaphore::new(

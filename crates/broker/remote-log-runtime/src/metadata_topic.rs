@@ -114,11 +114,12 @@ impl MetadataTopic {
             self.producer.take();
             format!("failed to write to {METADATA_TOPIC}: {error}")
         })?;
-        let mut read_to = remote_logs.consumed_offsets.subscribe();
-        let is_read = read_to.wait_for(|read| read.get(&partition).is_some_and(|to| to.0 >= end));
+        let is_read = remote_logs
+            .consumed_offsets
+            .wait_for(|read_to| (read_to.get(&partition)?.0 >= end).then_some(()));
         match tokio::time::timeout(READ_BACK_TIMEOUT, is_read).await {
-            Ok(Ok(_)) => Ok(()),
-            _ => {
+            Ok(()) => Ok(()),
+            Err(_elapsed) => {
                 Err(format!("failed to read back the records of {METADATA_TOPIC}-{partition} before offset {end}")
                     .into())
             }
@@ -168,7 +169,7 @@ pub(super) async fn consume_metadata(
         }
         // Compare with the offsets that have been applied. The consumer's own position can be ahead of the records that
         // it has returned so far.
-        let read_to = remote_logs.consumed_offsets.borrow().clone();
+        let read_to = remote_logs.consumed_offsets.get();
         let is_reached =
             |index: &i32, end: &mut i64| read_to.get(index).is_some_and(|at| at.0 >= *end);
         let reached: Vec<i32> = ends
@@ -179,7 +180,7 @@ pub(super) async fn consume_metadata(
             remote_logs.metadata_cache.lock().complete.insert(index);
             remote_logs.update_partitions(&manager, index);
             // Wake the remote reads that are waiting for the metadata to load.
-            remote_logs.consumed_offsets.send_modify(|_| {});
+            remote_logs.consumed_offsets.update(|_| {});
         }
     }
 }
@@ -238,7 +239,7 @@ async fn assign_metadata_partitions(
             consumer
                 .assign(METADATA_TOPIC, index, Start::Offset(start))
                 .await?;
-            remote_logs.consumed_offsets.send_modify(|read_to| {
+            remote_logs.consumed_offsets.update(|read_to| {
                 read_to.insert(index, Offset(start));
             });
             ends.insert(index, end);
@@ -280,7 +281,7 @@ fn apply_records(
             remote_logs.update_partition(key, &partition);
         }
     }
-    remote_logs.consumed_offsets.send_modify(|read_to| {
+    remote_logs.consumed_offsets.update(|read_to| {
         read_to.insert(records.partition, Offset(records.next_offset()));
     });
 }

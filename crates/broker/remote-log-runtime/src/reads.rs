@@ -211,12 +211,10 @@ impl RemoteLogManager {
 
     /// Waits until a partition's remote segments are known.
     pub(super) async fn wait_for_metadata(&self, key: PartitionKey) -> Result<(), ApiError> {
-        let mut read_to = self.consumed_offsets.subscribe();
-        // Waiting on the consumed offsets channel is enough, because it is also notified whenever a metadata partition
-        // has been fully loaded.
-        let known = async {
-            while !self.metadata_cache.lock().is_complete(key) && read_to.changed().await.is_ok() {}
-        };
+        // The waiters on the consumed offsets are also woken whenever a metadata partition has been fully loaded.
+        let known = self
+            .consumed_offsets
+            .wait_for(|_| self.metadata_cache.lock().is_complete(key).then_some(()));
         let waited = tokio::time::timeout(METADATA_LOAD_TIMEOUT, known).await;
         waited
             .map_err(|_| busy_error("the partition's remote log metadata has not been loaded yet"))

@@ -31,6 +31,7 @@ mod service;
 mod shutdown;
 mod timers;
 mod transport;
+mod watched;
 
 pub use config_providers::resolve_placeholders;
 pub use error::ProtocolError;
@@ -59,3 +60,4 @@ pub use service::{
 pub use shutdown::{ShutdownSignal, ShutdownTrigger};
 pub use timers::TimerPool;
 pub use transport::tls::{ClientAuth, TlsClient, TlsServer, TlsSettings, TlsSocket};
+pub use watched::Watched;

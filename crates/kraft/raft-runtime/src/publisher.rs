@@ -11,6 +11,7 @@
 
 use arc_swap::ArcSwap;
 use metadata::{MetadataChanges, MetadataImage, MetadataProvenance};
+use network::Watched;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use protocol::metadata_record::MetadataRecord;
 use std::ops::Deref;
@@ -111,7 +112,7 @@ pub(crate) struct MetadataPublisher {
     listener: Mutex<Box<dyn MetadataListener>>,
     /// Whether the listener has deferred work. Set before the responses of the change that caused it are released.
     has_deferred_work: watch::Sender<bool>,
-    published_position: watch::Sender<PublishedPosition>,
+    published_position: Watched<PublishedPosition>,
 }
 
 impl MetadataPublisher {
@@ -134,7 +135,7 @@ impl MetadataPublisher {
             image: ArcSwap::from_pointee(image),
             listener: Mutex::new(subscriber),
             has_deferred_work: watch::Sender::new(false),
-            published_position: watch::Sender::new(PublishedPosition::UpTo(none)),
+            published_position: Watched::new(PublishedPosition::UpTo(none)),
         }
     }
 
@@ -293,7 +294,7 @@ impl MetadataPublisher {
         self.image.store(Arc::new(image));
         if let Some(up_to) = up_to {
             self.published_position
-                .send_replace(PublishedPosition::UpTo(up_to));
+                .update(|position| *position = PublishedPosition::UpTo(up_to));
         }
         true
     }
@@ -321,32 +322,23 @@ impl MetadataPublisher {
     /// Fails the requests that are waiting for records from an epoch before `epoch`. Called when another controller
     /// takes over.
     pub(crate) fn fail_waiters_before_epoch(&self, epoch: LeaderEpoch) {
-        self.published_position
-            .send_if_modified(|released| match released {
-                PublishedPosition::UpTo(reached) if reached.epoch < epoch => {
-                    reached.epoch = epoch;
-                    true
-                }
-                PublishedPosition::UpTo(_) | PublishedPosition::Failed => false,
-            });
+        self.published_position.update(|position| {
+            if let PublishedPosition::UpTo(reached) = position {
+                reached.epoch = reached.epoch.max(epoch);
+            }
+        });
     }
 
     /// Fails all waiting requests.
     pub(crate) fn fail_waiters(&self) {
         self.published_position
-            .send_replace(PublishedPosition::Failed);
+            .update(|position| *position = PublishedPosition::Failed);
     }
 
     pub(crate) async fn wait_for_commit(&self, awaited: AwaitedOffset) -> Result<(), ApiError> {
-        let mut released = self.published_position.subscribe();
-        let settled = released
-            .wait_for(|released| released.commit_result(awaited).is_some())
-            .await;
-        // `settled` is never an error, because the channel's sender lives as long as `self`.
-        settled
-            .ok()
-            .and_then(|released| released.commit_result(awaited))
-            .unwrap_or(Ok(()))
+        self.published_position
+            .wait_for(|position| position.commit_result(awaited))
+            .await
     }
 }
 

@@ -444,6 +444,14 @@ fn swarm_run_with_backups_survives_full_and_replaced_disks() {
 }
 
 #[test]
+fn run_with_tiered_storage_is_deterministic() {
+    let factors: Factors = [Factor::TieredStorage].into_iter().collect();
+    let options = Options::for_factors(1507, SWARM_STEPS, factors);
+
+    assert_eq!(run(&options).hash, run(&options).hash);
+}
+
+#[test]
 fn swarm_run_with_transactions_and_share_groups_survives_crashes() {
     assert_swarm_run_passes(
         1,
