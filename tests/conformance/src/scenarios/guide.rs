@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The guide's pages in reading order. Each page relies on the cluster state that the earlier pages created.
-const GUIDE_PAGES: [&str; 20] = [
+const GUIDE_PAGES: [&str; 21] = [
     "start.md",
     "quickstart.md",
     "sql.md",
@@ -37,6 +37,7 @@ const GUIDE_PAGES: [&str; 20] = [
     "service.md",
     "monitor.md",
     "disk-full.md",
+    "recovery.md",
     "backup.md",
     "upgrade.md",
     "troubleshoot.md",
