@@ -27,6 +27,7 @@ const LOGGERS: &[&str] = &[
     "thalweg_mirror_runtime",
     "thalweg_network",
     "thalweg_partition",
+    "thalweg_partition_log",
     "thalweg_raft_runtime",
     "thalweg_remote_log_runtime",
     "thalweg_remote_storage",
