@@ -185,6 +185,10 @@ pub(super) fn services_restart_and_exit_with_node(
         || "a service outlived its node".to_owned(),
         || Ok((!children.into_iter().any(is_running)).then_some(())),
     )?;
+
+    // The services can exit before their node has released the lock of its log directory, so wait for the node too.
+    node.process.kill()?;
+
     // Restart the node on the same log directory, which now contains SQL state. A clean shutdown must wait for the
     // service processes to exit.
     let node = Node::start(context, "num.partitions=1")?;
