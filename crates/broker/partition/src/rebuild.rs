@@ -5,8 +5,8 @@
 //! nor the ELR. The quarantine is deleted when the replica has rejoined the ISR with the records that the old log was
 //! known to have.
 //!
-//! A rebuild never fills the disk. If a second copy of the damaged files does not fit, they are deleted first, provided
-//! that two other replicas are in sync. Otherwise the rebuild waits.
+//! A rebuild never fills the disk. If a second copy of the damaged files does not fit, they are deleted first,
+//! provided that two other replicas are in sync. Otherwise the rebuild waits.
 
 use crate::damage_reports::PartitionKey;
 use crate::lifecycle::{KnownEnd, Quarantine, Released, ReplicaEvent, ReplicaState, UnopenableLog};
@@ -486,8 +486,8 @@ impl PartitionRegistry {
     }
 }
 
-/// Returns whether a damaged log may have acknowledged records that the leader lacks, although no operator has accepted
-/// their loss. That needs a crash, and an election since the log's last known record.
+/// Returns whether a damaged log may have acknowledged records that the leader lacks, although no operator has
+/// accepted their loss. That needs a crash, and an election since the log's last known record.
 fn may_have_unique_records(
     log: &UnopenableLog,
     known_end: Option<(LeaderEpoch, Offset)>,

@@ -81,8 +81,8 @@ pub fn plan_drain(cluster: &ClusterLoad, node: i32) -> Result<Vec<PlannedReassig
 }
 
 /// Plans only the [urgent](Reason::is_urgent) reassignments. They replace the replicas on brokers missing from
-/// [`ClusterLoad::brokers`], and relieve the disks that are above the limit. A replica that no eligible broker can take
-/// stays where it is.
+/// [`ClusterLoad::brokers`], and relieve the disks that are above the limit. A replica that no eligible broker can
+/// take stays where it is.
 #[must_use]
 pub fn plan_urgent(cluster: &ClusterLoad) -> Vec<PlannedReassignment> {
     let mut layout = Layout::new(cluster, None);

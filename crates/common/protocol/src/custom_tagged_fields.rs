@@ -46,8 +46,8 @@ pub const FULL_LOG_DIR_TAG: u32 = 10_011;
 /// [`REPLICA_STATUS_TAG`]. Its value is empty.
 pub const SLOW_LOG_DIR_TAG: u32 = 10_110;
 
-/// The tag of an AssignReplicasToDirs request in which a broker reports which of its disks are full, and how long their
-/// syncs take. The encoding is defined in crates/kraft/controller/src/disk_report.rs.
+/// The tag of an AssignReplicasToDirs request in which a broker reports which of its disks are full, and how long
+/// their syncs take. The encoding is defined in crates/kraft/controller/src/disk_report.rs.
 pub const DISK_REPORT_TAG: u32 = 10_111;
 
 /// The tag that lists a broker's demoted log directories in `RegisterBrokerRecord` and

@@ -1,8 +1,8 @@
 //! Handles disk reports: records which log directories are demoted, and moves leaders and ISRs away from them.
 //!
-//! A broker with a demoted directory reports every second, and each report produces the next batch of partition changes
-//! from the current metadata. That also covers new partitions, ISRs that have grown, and the unfinished work of a
-//! previous controller.
+//! A broker with a demoted directory reports every second, and each report produces the next batch of partition
+//! changes from the current metadata. That also covers new partitions, ISRs that have grown, and the unfinished work
+//! of a previous controller.
 
 use crate::disk_report::DiskReport;
 use crate::partition_change::PartitionChangeSpec;
