@@ -283,6 +283,11 @@ pub trait SendFile: fmt::Debug + Send + Sync {
         let _ = (position, len);
     }
 
+    /// Called when a connection is about to close because the file could not be read at `position`, or ends there.
+    fn on_read_failed(&self, position: u64) {
+        let _ = position;
+    }
+
     /// Hints that a previously loaded range no longer needs to be cached in memory.
     fn evict_from_cache(&self, position: u64, len: usize) {
         let _ = (position, len);

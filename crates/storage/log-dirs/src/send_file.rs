@@ -43,6 +43,10 @@ impl SendFile for SegmentFile {
         }
     }
 
+    fn on_read_failed(&self, position: u64) {
+        self.file.record_failed_read(position);
+    }
+
     fn evict_from_cache(&self, position: u64, len: usize) {
         if let Some(file) = self.file.file_if_open() {
             file.evict_from_cache(position, len);

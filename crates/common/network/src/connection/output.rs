@@ -197,7 +197,13 @@ impl SendQueue {
                 }
                 Err(SendError::SocketFull) => {}
                 Err(SendError::Peer) => return Err(None),
-                Err(SendError::File(reason)) => return Err(Some(reason)),
+                Err(SendError::File(reason)) => {
+                    let range = &self.queue[0].files[self.ranges_sent];
+                    let position = range.position + self.range_bytes_sent as u64;
+                    range.file.on_read_failed(position);
+
+                    return Err(Some(reason));
+                }
             }
         }
         match transport.poll_flush(cx) {

@@ -2,6 +2,7 @@
 
 use super::*;
 use std::os::unix::fs::FileExt;
+use std::sync::atomic::{AtomicU64, Ordering};
 use test_util::TempDir;
 
 #[derive(Debug)]
@@ -190,6 +191,50 @@ async fn file_ranges_are_sent_at_correct_positions() {
         },
     )
     .await;
+}
+
+/// A file that `sendfile` cannot read beyond its first byte.
+#[derive(Debug, Default)]
+struct UnreadableFile {
+    attempts: AtomicU64,
+    failed_at: AtomicU64,
+}
+
+impl SendFile for UnreadableFile {
+    fn with_fd(
+        &self,
+        _: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>,
+    ) -> Option<io::Result<usize>> {
+        match self.attempts.fetch_add(1, Ordering::Relaxed) {
+            0 => Some(Ok(1)),
+            _ => Some(Err(rustix::io::Errno::IO.into())),
+        }
+    }
+
+    fn on_read_failed(&self, position: u64) {
+        self.failed_at.store(position, Ordering::Relaxed);
+    }
+
+    fn read_at(&self, _: u64, _: &mut [u8]) -> io::Result<usize> {
+        Err(rustix::io::Errno::IO.into())
+    }
+}
+
+#[tokio::test]
+async fn file_learns_where_sendfile_failed_to_read_it() {
+    let file = Arc::new(UnreadableFile::default());
+    let service = Rc::new(ScriptedService::default());
+    let range = (Arc::clone(&file) as Arc<dyn SendFile>, 70, 30);
+    set_up_response(&service, &[4, 0], &[range], &test_content(100));
+
+    let request_file = async |running: RunningListener| {
+        let mut stream = running.connect().await;
+        stream.write_all(&with_size_prefix(b"f")).await.unwrap();
+        stream.read_to_end(&mut Vec::new()).await.unwrap();
+    };
+    with_listener(test_listener_options(), service, request_file).await;
+
+    assert_eq!(file.failed_at.load(Ordering::Relaxed), 71);
 }
 
 #[tokio::test]

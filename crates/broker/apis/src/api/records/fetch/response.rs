@@ -188,6 +188,10 @@ fn partition_data(
                 .file
                 .read_at(&mut bytes, slice.position)
                 .map_err(|error| format!("failed to read the log segment: {error}"))?;
+            if got < slice.len {
+                slice.file.record_failed_read(slice.position);
+            }
+
             bytes.truncate(got);
             Records::Bytes(Cow::Owned(bytes))
         }
