@@ -72,6 +72,8 @@ pub struct DisabledSafetyChecks {
     pub logs: partition_log::DisabledSafetyChecks,
     /// The safety checks that are disabled in the replication state machine.
     pub replicas: replication::DisabledSafetyChecks,
+    /// The recovery mechanisms that are disabled in the controller.
+    pub controller: controller::DisabledSafetyChecks,
     /// Allows a replica whose log directory is missing to be re-created empty, even though the partition still depends
     /// on that replica's data.
     pub allow_unsafe_replica_recreate: types::NegativeControl,

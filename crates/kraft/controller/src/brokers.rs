@@ -236,6 +236,14 @@ impl Controller {
         topic: &TopicImage,
         partition: &PartitionRegistration,
     ) -> bool {
+        if self
+            .disabled_checks
+            .skip_eligibility_after_crash
+            .is_active()
+        {
+            return false;
+        }
+
         let Some(previous) = self.image.broker(NodeId(request.broker_id)) else {
             return false;
         };

@@ -81,6 +81,14 @@ impl Controller {
     /// Returns whether a broker may have failed: at most half a session timeout is left of its session, or it has sent
     /// no heartbeat since the whole quorum restarted.
     pub(crate) fn is_silent(&self, node: NodeId, now: MonotonicTime) -> bool {
+        if self
+            .disabled_checks
+            .skip_eligibility_after_crash
+            .is_active()
+        {
+            return false;
+        }
+
         let Some(session_end) = self.sessions.get(&node) else {
             return false;
         };

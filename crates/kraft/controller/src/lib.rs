@@ -145,10 +145,20 @@ pub struct Settings {
     pub tokens: Option<DelegationTokenConfig>,
 }
 
+/// Recovery mechanisms that a test can disable, to prove that it detects the failures that they prevent.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DisabledSafetyChecks {
+    /// Fences brokers one at a time, and treats every crash as a loss of records, as Kafka does.
+    pub skip_eligibility_after_crash: types::NegativeControl,
+    /// Refuses to restart a partition that has lost all its logs.
+    pub skip_restart_without_log: types::NegativeControl,
+}
+
 /// The quorum controller's state: the replayed metadata log and the brokers' heartbeat sessions.
 #[derive(Debug)]
 pub struct Controller {
     settings: Settings,
+    disabled_checks: DisabledSafetyChecks,
     image: MetadataImage,
     /// The registrations that the quorum's controllers have sent to the active controller.
     controllers: BTreeMap<NodeId, RegisterControllerRecord<'static>>,
@@ -179,6 +189,7 @@ impl Controller {
         let (sessions, heartbeat_times, metadata_offsets, shutdown_offsets) = Default::default();
         Self {
             settings,
+            disabled_checks: DisabledSafetyChecks::default(),
             image: MetadataImage::default(),
             controllers: BTreeMap::new(),
             sessions,
@@ -191,6 +202,15 @@ impl Controller {
             load_reports: BTreeMap::new(),
             disk_health: DiskHealth::default(),
             rng,
+        }
+    }
+
+    /// Disables recovery mechanisms. Has no effect without the Cargo feature `negative-controls`.
+    #[must_use]
+    pub fn with_disabled_checks(self, disabled_checks: DisabledSafetyChecks) -> Self {
+        Self {
+            disabled_checks,
+            ..self
         }
     }
 

@@ -522,6 +522,7 @@ fn build_controller(
         }),
     };
     Controller::new(settings, SeededRng::new(rng.next_u64()))
+        .with_disabled_checks(environment.disabled_checks.controller)
 }
 
 /// Becomes the leader of a quorum that has no other voter.

@@ -56,11 +56,9 @@ impl Controller {
         index: i32,
         partition: &PartitionRegistration,
     ) -> Option<PartitionChangeRecord> {
-        if partition
-            .replicas
-            .iter()
-            .any(|node| self.can_lead(partition, *node))
-        {
+        let mut nodes = partition.replicas.iter();
+        let has_log = nodes.any(|node| self.can_lead(partition, *node));
+        if has_log || self.disabled_checks.skip_restart_without_log.is_active() {
             return None;
         }
 
