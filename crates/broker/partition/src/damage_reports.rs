@@ -143,15 +143,13 @@ impl PartitionRegistry {
         registration: &PartitionRegistration,
         checkpointed: Option<Offset>,
     ) {
-        let loss = self.describe_loss(partition, checkpointed);
+        let loss = self.find_loss(key.0, partition, checkpointed);
         let is_replicated = registration.replicas.len() > 1;
-        if let Some(reason) = &loss {
+        if let Some(Rebuild { reason, .. }) = &loss {
             tracing::warn!(partition = %partition.tp, reason, is_replicated, "the replica has lost records");
         }
 
-        let loss = loss
-            .filter(|_| is_replicated)
-            .map(|reason| Rebuild::new(key.0, reason));
+        let loss = loss.filter(|_| is_replicated);
         self.on_replica_event(&partition.tp, ReplicaEvent::Opened { loss });
 
         // A log that replaces a quarantined one has lost records too.
@@ -166,12 +164,23 @@ impl PartitionRegistry {
         });
     }
 
-    /// Returns why a log that has just been opened or created lacks committed records, if it does.
-    fn describe_loss(&self, partition: &Partition, checkpointed: Option<Offset>) -> Option<String> {
+    /// Returns the rebuild that a log which has just been opened or created needs, if it lacks committed records.
+    fn find_loss(
+        &self,
+        topic_id: Uuid,
+        partition: &Partition,
+        checkpointed: Option<Offset>,
+    ) -> Option<Rebuild> {
+        let rebuild = |end: Offset, reason: String| Rebuild {
+            checkpointed_end: Some(end),
+            ..Rebuild::new(topic_id, reason)
+        };
+
         if let ReplicaState::DirectoryMissing { end } = self.lifecycle.lock().state(&partition.tp) {
-            return Some(format!(
+            let reason = format!(
                 "the partition directory is missing, but it had records up to offset {end}"
-            ));
+            );
+            return Some(rebuild(*end, reason));
         }
 
         let committed = checkpointed?;
@@ -180,9 +189,35 @@ impl PartitionRegistry {
         if committed <= log_end || !partition.requires_fsync() {
             return None;
         }
-        Some(format!(
+
+        let reason = format!(
             "the log ends at offset {log_end}, but records were committed up to offset {committed}"
-        ))
+        );
+        Some(rebuild(committed, reason))
+    }
+
+    /// Returns the checkpointed offsets that prove a loss of records which the controller may not know of. The high
+    /// watermark checkpoint must keep them, or the replica would pass for complete after the next restart.
+    pub(crate) fn unreported_losses(&self) -> Vec<(TopicPartition, Offset)> {
+        let mut losses = Vec::new();
+        for (tp, state) in self.lifecycle.lock().unsettled() {
+            let end = match state {
+                ReplicaState::DirectoryMissing { end } => Some(*end),
+                ReplicaState::CatchingUp(rebuild) => {
+                    let key = (rebuild.topic_id, tp.partition.0);
+                    let is_known =
+                        rebuild.has_left_isr && !self.log_reports.has_unsent_loss(Some(key));
+                    if is_known {
+                        None
+                    } else {
+                        rebuild.checkpointed_end
+                    }
+                }
+                _ => None,
+            };
+            losses.extend(end.map(|end| (tp.clone(), end)));
+        }
+        losses
     }
 
     /// Reports the log of a leaderless partition, and completes the rebuild of a replica that has rejoined the ISR.

@@ -252,6 +252,14 @@ pub fn write_offset_checkpoint(
         unopened.extend(manager.partitions.unopened_partitions_in(at));
 
         let mut checkpoint = partitions_checkpoint(name, &partitions, unopened);
+
+        // A missing partition directory belongs to no log directory. Startup ignores the entries of the others.
+        if name == checkpoint_name::HIGH_WATERMARK {
+            for (tp, end) in manager.partitions.unreported_losses() {
+                let high_watermark = checkpoint.0.entry(tp).or_insert(end);
+                *high_watermark = end.max(*high_watermark);
+            }
+        }
         if let Some(offset) = metadata {
             checkpoint
                 .0

@@ -104,6 +104,8 @@ pub(crate) struct Rebuild {
     pub(crate) quarantines: Vec<Quarantine>,
     /// Whether the metadata has shown the replica outside the ISR since the loss.
     pub(crate) has_left_isr: bool,
+    /// The checkpointed offset that the log failed to reach when it was opened, if that is how the loss was found.
+    pub(crate) checkpointed_end: Option<Offset>,
 }
 
 impl Rebuild {
@@ -113,6 +115,7 @@ impl Rebuild {
             reason,
             quarantines: Vec::new(),
             has_left_isr: false,
+            checkpointed_end: None,
         }
     }
 }

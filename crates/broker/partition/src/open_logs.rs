@@ -329,9 +329,9 @@ impl PartitionRegistry {
         let handle = &self.dirs[at];
         log.attach_wal(Arc::clone(&handle.wal), id);
         let checkpointed = (!is_new).then_some(high_watermark);
-        // Only committed records can be deleted, so the high watermark is at least the log start offset, even if the
-        // checkpointed high watermark is lower.
-        let high_watermark = high_watermark.max(log.log_start());
+        // Only committed records are deleted or left to tiered storage, so the high watermark is at least the local log
+        // start offset, even if the checkpointed high watermark is lower.
+        let high_watermark = high_watermark.max(log.local_start());
         let replica = Replica::new(self.node, true, log.log_end(), high_watermark)
             .with_disabled_checks(self.disabled_checks.replicas);
         let dir_context = Arc::clone(&self.dir_contexts[at]);

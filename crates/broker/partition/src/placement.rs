@@ -159,13 +159,17 @@ impl PartitionRegistry {
         self.is_data_dir[at] && !self.dirs[at].is_offline()
     }
 
-    /// Returns whether a replica whose log directory is missing may be re-created empty in another log directory. All
-    /// of the following must hold:
+    /// Returns whether a replica whose log directory is missing may be re-created empty in another log directory. As in
+    /// Kafka, it waits while a log directory is offline, because the log may be in there.
+    pub(super) fn can_recreate_replica(&self, partition: &PartitionRegistration) -> bool {
+        self.is_spare_replica(partition) && !self.has_offline_dir()
+    }
+
+    /// Returns whether the partition does not depend on this replica's records. Both of these must hold:
     /// - Another node is the leader.
     /// - This process is registered, and the replica is in neither the ISR nor the ELR. It therefore cannot become
     ///   leader before it has caught up.
-    /// - No log directory is offline. As in Kafka, the replica waits for an offline directory to return.
-    pub(super) fn can_recreate_replica(&self, partition: &PartitionRegistration) -> bool {
+    pub(super) fn is_spare_replica(&self, partition: &PartitionRegistration) -> bool {
         let is_counted_on =
             partition.isr.contains(&self.node) || partition.elr.contains(&self.node);
         let is_spare = (partition.leader != NodeId::NONE && !is_counted_on)
@@ -173,7 +177,7 @@ impl PartitionRegistry {
                 .disabled_checks
                 .allow_unsafe_replica_recreate
                 .is_active();
-        is_spare && self.is_metadata_current() && !self.has_offline_dir()
+        is_spare && self.is_metadata_current()
     }
 
     /// Returns whether an operator has accepted the loss of this replica's log directory with an unclean election. The
@@ -237,14 +241,29 @@ impl PartitionRegistry {
         missing: &UnopenedPartition<'_>,
         counts: &[usize],
     ) -> Result<usize, OfflineLogDirId> {
-        self.assigned_dir(missing, counts).or_else(|offline_dir| {
-            let at = self.least_loaded_dir(missing, counts).filter(|_| self.can_recreate_replica(missing.registration)).ok_or(offline_dir)?;
-            tracing::info!(partition = %missing.tp, "the replica's log directory is missing; re-creating the replica and replicating it from the leader");
-            // Send the assignment even if the metadata already names this directory, because an earlier report that the
-            // replica is lost may still be on its way to the controller.
-            self.dirs[at].dir.meta().directory_id.into_iter().for_each(|id| self.queue_dir_assignment(missing, id));
-            Ok(at)
-        })
+        let offline_dir = match self.assigned_dir(missing, counts) {
+            Ok(at) => return Ok(at),
+            Err(offline_dir) => offline_dir,
+        };
+
+        // The log of a replica that is being rebuilt has just been quarantined, so it is not in an offline directory.
+        let is_rebuilt = matches!(
+            self.lifecycle.lock().state(&missing.tp),
+            ReplicaState::Replacing { .. }
+        );
+        if !is_rebuilt && !self.can_recreate_replica(missing.registration) {
+            return Err(offline_dir);
+        }
+
+        let at = self.least_loaded_dir(missing, counts).ok_or(offline_dir)?;
+        tracing::info!(partition = %missing.tp, "the replica's log directory is missing; re-creating the replica and replicating it from the leader");
+
+        // Send the assignment even if the metadata already names this directory, because an earlier report that the
+        // replica is lost may still be on its way to the controller.
+        if let Some(id) = self.dirs[at].dir.meta().directory_id {
+            self.queue_dir_assignment(missing, id);
+        }
+        Ok(at)
     }
 
     /// Returns the best log directory for a new replica. A replica that a reassignment adds is about to grow to the

@@ -49,11 +49,10 @@ impl PartitionRegistry {
         partition: &Partition,
         registration: &PartitionRegistration,
     ) {
-        let Some(first) = partition.corruptions().into_iter().next() else {
+        let Some(bytes) = bytes_to_rebuild(partition) else {
             return;
         };
 
-        let bytes = partition.size_bytes_from(first.segment);
         let space = self.repair_space(partition.log_dir_index(), bytes, registration);
         if space == RepairSpace::Lacking && !partition.is_leader() {
             tracing::warn!(partition = %partition.tp, bytes, "cannot rebuild the damaged replica until its disk has space for these bytes, or two other replicas are in sync");
@@ -102,12 +101,20 @@ impl PartitionRegistry {
         partition: &Partition,
         registration: &PartitionRegistration,
     ) -> bool {
-        if !self.can_recreate_replica(registration) {
+        if !self.is_spare_replica(registration) {
             return false;
         }
         let Some(error) = partition.damage_to_rebuild_before(registration.leader_epoch) else {
             return false;
         };
+
+        // A former leader whose rebuild does not fit follows with the log that it has. A closed log could neither
+        // rejoin the ISR nor shrink.
+        let bytes = bytes_to_rebuild(partition).unwrap_or(0);
+        let space = self.repair_space(partition.log_dir_index(), bytes, registration);
+        if space == RepairSpace::Lacking {
+            return false;
+        }
 
         self.close_damaged_log(key, partition, error);
         true
@@ -165,7 +172,7 @@ impl PartitionRegistry {
                 continue;
             }
 
-            if !self.can_recreate_replica(registration) {
+            if !self.is_spare_replica(registration) {
                 self.report_unopenable_log(&tp, &log, registration);
                 continue;
             }
@@ -484,6 +491,12 @@ impl PartitionRegistry {
             DelayedDeletion::for_dir(quarantine.path, ReleasedFiles::default(), 0, reason);
         self.dirs[quarantine.dir].deletions.add(deletion);
     }
+}
+
+/// Returns the size of the segments that a rebuild would fetch again, or `None` if the log is not damaged.
+fn bytes_to_rebuild(partition: &Partition) -> Option<u64> {
+    let first = partition.corruptions().into_iter().next()?;
+    Some(partition.size_bytes_from(first.segment))
 }
 
 /// Returns whether a damaged log may have acknowledged records that the leader lacks, although no operator has

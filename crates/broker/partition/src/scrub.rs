@@ -25,8 +25,6 @@ const STEP_BYTES: u64 = 1 << 20;
 const MIN_STEP_COST_BYTES: u64 = 32 << 10;
 /// The maximum number of logs without any record that a pass skips in one step.
 const MAX_SKIPPED_LOGS: usize = 1_024;
-/// The number of bytes verified after a suspicious offset. It exceeds the default size of a fetch.
-const NEAR_BYTES: u64 = 4 << 20;
 
 /// The verification of one log, or of a part of it.
 struct Job {
@@ -44,7 +42,7 @@ struct Job {
 impl Job {
     fn new(key: (Uuid, i32), partition: &Arc<Partition>, extent: VerificationExtent) -> Job {
         let (next, bytes_left) = match extent {
-            VerificationExtent::Near(offset) => (offset, NEAR_BYTES),
+            VerificationExtent::Near(offset) => (offset, VerificationExtent::NEAR_BYTES),
             VerificationExtent::From(offset) => (offset, u64::MAX),
         };
         Job {
@@ -76,7 +74,7 @@ impl Job {
                 .partitions
                 .on_corruption_found(self.key, &partition, &corruption);
             // A client that keeps failing at this batch must not keep the scrubber busy with the batches after it.
-            if self.bytes_left <= NEAR_BYTES {
+            if self.bytes_left <= VerificationExtent::NEAR_BYTES {
                 self.bytes_left = 0;
             }
             0

@@ -5,7 +5,8 @@
 //! 1. Lower their recovery points, and write that checkpoint once per log directory.
 //! 2. Truncate the logs.
 //! 3. Write the checkpoints of the other offsets that have decreased, once per log directory. Otherwise a restart would
-//!    apply the old values to newly appended records. This is rare, except after an unclean election.
+//!    apply the old values to newly appended records. This is rare, except after an unclean election. A tiered log also
+//!    needs the checkpoint of a log start offset that has increased.
 
 use crate::ReplicaManager;
 use crate::flush::write_offset_checkpoint;
@@ -85,6 +86,21 @@ pub fn checkpoint_recovery_point(
         RECOVERY_POINT_CHECKPOINT_FILE,
     )
     .map_err(checkpoint_error)
+}
+
+/// Makes the log start offset of a tiered log durable after the log was restarted. Its local segments do not show it.
+///
+/// # Errors
+/// Returns a storage error.
+pub fn checkpoint_log_start(
+    manager: &ReplicaManager,
+    partition: &Partition,
+) -> Result<(), ApiError> {
+    if partition.checkpoints().log_start == Offset::ZERO {
+        return Ok(());
+    }
+
+    write_offset_checkpoint(manager, partition.log_dir_index(), LOG_START).map_err(checkpoint_error)
 }
 
 /// Writes a checkpoint file, given the index of its log directory and its name.
@@ -181,7 +197,12 @@ fn truncate(truncation: &Truncation, offset: Offset, write: CheckpointWriter<'_>
         // restart would then delete its new records.
         write(partition.log_dir_index(), LOG_START).map_err(checkpoint_error)?;
     }
+
     let mut names = Vec::new();
+    // Without its checkpoint, a tiered log starts at its oldest remote segment, which would revive deleted records.
+    if after.log_start > before.log_start && partition.is_tiered() {
+        names.push(LOG_START);
+    }
     names.extend((after.high_watermark < before.high_watermark).then_some(HIGH_WATERMARK));
     names.extend((after.cleaner_offset < before.cleaner_offset).then_some(CLEANER_CHECKPOINT_FILE));
     Ok(((), names))
@@ -217,10 +238,11 @@ fn checkpoint_error(error: DiskError) -> ApiError {
 #[cfg(test)]
 mod tests {
     use super::{
-        HIGH_WATERMARK, RECOVERY_POINT_CHECKPOINT_FILE, Truncation, TruncationTarget, truncate_with,
+        HIGH_WATERMARK, LOG_START, RECOVERY_POINT_CHECKPOINT_FILE, Truncation, TruncationTarget,
+        truncate_with,
     };
     use crate::partition::testing::{
-        drain_commits, elect_leader, new_leader_partition, sample_batch,
+        drain_commits, elect_leader, new_leader_partition, new_leader_with_configs, sample_batch,
     };
     use log_dirs::Committer;
     use partition_log::{Disk, DiskError, FaultyMemDisk};
@@ -287,6 +309,33 @@ mod tests {
             [Ok(())]
         );
         assert_eq!(truncations[0].partition.log_end(), Offset(7));
+    }
+
+    /// Regression test: after a crash, the log started before records that had been deleted.
+    #[test]
+    fn tiered_replica_checkpoints_the_offset_at_which_it_restarts() {
+        let disk = FaultyMemDisk::new(1);
+        disk.create_dir(Path::new("/d")).unwrap();
+        let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
+        let configs = [("remote.storage.enable".to_owned(), "true".to_owned())].into();
+        let partition = new_leader_with_configs(&disk, &committer, 0, &configs);
+        elect_leader(&partition, 2, 1, (2, 1));
+
+        let restart = Truncation {
+            partition: Arc::clone(&partition),
+            leader_epoch: LeaderEpoch(1),
+            target: TruncationTarget::Restart(Offset(7)),
+        };
+        let written = RefCell::new(Vec::new());
+        let results = truncate_with(&[restart], &|_, name| {
+            written
+                .borrow_mut()
+                .push((name.to_owned(), partition.checkpoints().log_start));
+            Ok(())
+        });
+
+        assert_eq!(results, [Ok(())]);
+        assert_eq!(written.into_inner(), [(LOG_START.to_owned(), Offset(7))]);
     }
 
     #[test]

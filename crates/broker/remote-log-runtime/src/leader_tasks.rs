@@ -383,6 +383,9 @@ impl TieringWorker {
         partition
             .restore_from_remote(end, log_start, &state.epochs, &state.producers, now)
             .map_err(|e| e.to_string())?;
+        partition::truncation::checkpoint_log_start(&self.replica_manager, partition)
+            .map_err(|error| error.to_string())?;
+
         match is_undeleted {
             true => {
                 tracing::info!(partition = %partition.tp, %log_start, %end, "restored the deleted topic's records")

@@ -5,19 +5,20 @@
 //! follower, and two replicas that are corrupt in different places can repair each other.
 //!
 //! If an in-sync replica responds but its copy cannot be used, the replica is rebuilt from the damaged segment
-//! onward instead. That is also how a missing segment is repaired.
+//! onward instead. That is also how a missing segment is repaired. A rebuild discards intact segments too, so it waits
+//! until one in-sync replica has all of them. If replicas lack different segments, the latest gap is filled first.
 
 use crate::{PartitionKey, ReplicationContext};
 use metadata::PartitionRegistration;
 use partition::partition::Partition;
-use partition_log::{Corruption, PatchOutcome};
+use partition_log::{Corruption, PatchOutcome, SegmentStart};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::fetch_response::FetchResponse;
 use protocol::wire::Records;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::time::Duration;
-use types::{ErrorCode, NodeId};
+use types::{ErrorCode, NodeId, Offset};
 
 const FETCH_VERSION: i16 = 18;
 const FETCH_BYTES: i32 = 1 << 20;
@@ -46,23 +47,30 @@ pub(super) async fn run(deps: Arc<ReplicationContext>) {
                 continue;
             };
 
-            let mut has_source = false;
+            let mut attempts = Vec::new();
             for corruption in partition.corruptions() {
-                let attempt = try_to_patch(&deps, key, &partition, registration, &corruption).await;
-                has_source |= attempt != RepairAttempt::NoSource;
-                if attempt != RepairAttempt::NeedsRebuild {
-                    continue;
-                }
+                attempts
+                    .push(try_to_patch(&deps, key, &partition, registration, &corruption).await);
+            }
 
-                // Rebuild only after a second mismatch, because a follower does not serve a committed batch until it
-                // has learned the high watermark, and because this replica may be about to delete the segment.
-                mismatched.insert((key, corruption.offset));
-                if mismatched_before.contains(&(key, corruption.offset)) {
+            let can_rebuild = attempts.contains(&RepairAttempt::NeedsRebuild)
+                && !attempts.contains(&RepairAttempt::NoSource)
+                && has_complete_source(&deps, key, &partition, registration).await;
+
+            // Rebuild only after a second mismatch, because a follower does not serve a committed batch until it has
+            // learned the high watermark, and because this replica may be about to delete the segment.
+            if can_rebuild && let Some(first) = partition.corruptions().first() {
+                mismatched.insert((key, first.offset));
+                if mismatched_before.contains(&(key, first.offset)) {
                     partitions.request_rebuild(key.0, &partition, registration);
                 }
             }
 
-            if has_source {
+            // Consumers must not skip records that another replica has, even if the repair needs an operator.
+            if attempts
+                .iter()
+                .any(|attempt| *attempt != RepairAttempt::NoSource)
+            {
                 partition.on_repair_source_found();
             } else {
                 let timeout_ms = deps
@@ -92,9 +100,9 @@ pub(super) async fn run(deps: Arc<ReplicationContext>) {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RepairAttempt {
     Patched,
-    /// An in-sync replica responded, but its copy does not fit. No in-sync replica has the same damage.
+    /// An in-sync replica responded, but its copy does not fit.
     NeedsRebuild,
-    /// No in-sync replica responded, or one of them has the same damage.
+    /// No in-sync replica has shown that it can help.
     NoSource,
 }
 
@@ -122,9 +130,11 @@ async fn try_to_patch(
         }
     }
 
-    if outcomes.contains(&PatchOutcome::Mismatch)
-        && !outcomes.contains(&PatchOutcome::SourceCorrupt)
-    {
+    // A batch that is corrupt on two replicas was probably replicated in that state. Files are lost independently.
+    let may_be_corrupt_everywhere =
+        outcomes.contains(&PatchOutcome::SourceCorrupt) && !corruption.is_missing_segment();
+
+    if outcomes.contains(&PatchOutcome::Mismatch) && !may_be_corrupt_everywhere {
         RepairAttempt::NeedsRebuild
     } else {
         RepairAttempt::NoSource
@@ -136,19 +146,81 @@ async fn try_to_patch(
 async fn patch_from(
     deps: &ReplicationContext,
     source: NodeId,
-    (topic_id, index): PartitionKey,
+    key: PartitionKey,
     partition: &Arc<Partition>,
     corruption: &Corruption,
 ) -> Option<PatchOutcome> {
-    let address = deps.context.broker_address(source)?;
+    let request = fetch_request(key, corruption.offset, FETCH_BYTES);
+
+    match fetch(deps, source, &request).await? {
+        // A disk error has already been reported to the log directory, which logs it.
+        Fetched::Batches(bytes) => partition.patch(corruption, &bytes).ok(),
+        Fetched::NotServed => Some(PatchOutcome::Mismatch),
+        Fetched::Corrupt => Some(PatchOutcome::SourceCorrupt),
+    }
+}
+
+/// Returns whether another in-sync replica lacks none of the segments that a rebuild of `partition` would discard.
+async fn has_complete_source(
+    deps: &ReplicationContext,
+    key: PartitionKey,
+    partition: &Partition,
+    registration: &PartitionRegistration,
+) -> bool {
+    let segments = partition.segments_to_rebuild();
+
+    for source in &registration.isr {
+        if *source != deps.context.node_id && has_segments(deps, *source, key, &segments).await {
+            return true;
+        }
+    }
+    false
+}
+
+async fn has_segments(
+    deps: &ReplicationContext,
+    source: NodeId,
+    key: PartitionKey,
+    segments: &[SegmentStart],
+) -> bool {
+    for start in segments {
+        // A fetch returns its first batch regardless of the limit.
+        let request = fetch_request(key, start.offset, 1);
+
+        let may_be_missing = match fetch(deps, source, &request).await {
+            Some(Fetched::Batches(bytes)) => start.is_skipped_by(&bytes),
+            Some(Fetched::NotServed) => false,
+            Some(Fetched::Corrupt) | None => true,
+        };
+        if may_be_missing {
+            return false;
+        }
+    }
+    true
+}
+
+/// Another replica's answer to a fetch.
+enum Fetched {
+    Batches(Vec<u8>),
+    /// The replica does not serve the offset to this node, which is no sign of damage.
+    NotServed,
+    Corrupt,
+}
+
+fn fetch_request(
+    (topic_id, index): PartitionKey,
+    offset: Offset,
+    max_bytes: i32,
+) -> FetchRequest<'static> {
     let partitions = vec![FetchPartition {
         partition: index,
-        fetch_offset: corruption.offset.0,
-        partition_max_bytes: FETCH_BYTES,
+        fetch_offset: offset.0,
+        partition_max_bytes: max_bytes,
         ..FetchPartition::default()
     }];
-    let request = FetchRequest {
-        max_bytes: FETCH_BYTES,
+
+    FetchRequest {
+        max_bytes,
         session_epoch: -1,
         topics: vec![FetchTopic {
             topic_id,
@@ -156,27 +228,34 @@ async fn patch_from(
             ..FetchTopic::default()
         }],
         ..FetchRequest::default()
-    };
-    let apply = |response: FetchResponse<'_>| {
+    }
+}
+
+/// Sends a fetch for one partition. Returns `None` if it failed for a reason that may be temporary.
+async fn fetch(
+    deps: &ReplicationContext,
+    source: NodeId,
+    request: &FetchRequest<'_>,
+) -> Option<Fetched> {
+    let address = deps.context.broker_address(source)?;
+
+    let classify = |response: FetchResponse<'_>| {
         let data = response.responses.first()?.partitions.first()?;
         match (ErrorCode::from_code(data.error_code)?, &data.records) {
-            // A disk error has already been reported to the log directory, which logs it.
-            (ErrorCode::None, Records::Bytes(bytes)) => partition.patch(corruption, bytes).ok(),
+            (ErrorCode::None, Records::Bytes(bytes)) => Some(Fetched::Batches(bytes.to_vec())),
             (
                 ErrorCode::None
                 | ErrorCode::OffsetOutOfRange
                 | ErrorCode::OffsetNotAvailable
                 | ErrorCode::TopicAuthorizationFailed,
                 _,
-            ) => Some(PatchOutcome::Mismatch),
-            (ErrorCode::CorruptMessage, _) => Some(PatchOutcome::SourceCorrupt),
+            ) => Some(Fetched::NotServed),
+            (ErrorCode::CorruptMessage, _) => Some(Fetched::Corrupt),
             _ => None,
         }
     };
-    deps.replicas
-        .peers
-        .send_request(&address, &request, FETCH_VERSION, REQUEST_TIMEOUT, apply)
-        .await
-        .ok()
-        .flatten()
+
+    let peers = &deps.replicas.peers;
+    let sent = peers.send_request(&address, request, FETCH_VERSION, REQUEST_TIMEOUT, classify);
+    sent.await.ok().flatten()
 }

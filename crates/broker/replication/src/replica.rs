@@ -604,6 +604,15 @@ impl Replica {
         progress.sends_without_progress == SUSPICIOUS_SEND_COUNT
     }
 
+    /// Records that a follower was sent records that this leader knows to be corrupt. The follower then counts as
+    /// caught up. If those records are not committed, it thus stays in the ISR, from where it can take over.
+    pub fn on_corrupt_records_sent(&mut self, node: NodeId) {
+        if let Some(progress) = self.progress_mut(node) {
+            let (_, fetched_at) = progress.last_fetch_log_end_and_time;
+            progress.last_caught_up = progress.last_caught_up.max(fetched_at);
+        }
+    }
+
     /// Records a follower's log start offset. Returns true if it changed.
     pub fn on_follower_log_start(&mut self, node: NodeId, log_start: Offset) -> bool {
         let Some(progress) = self.progress_mut(node) else {
@@ -725,9 +734,18 @@ impl Replica {
             if progress.is_paused {
                 return false;
             }
+
+            let is_lagging = progress.last_caught_up.plus_millis(lag_max_ms) <= now;
             if others.isr.contains(&progress.node) {
-                return progress.last_caught_up.plus_millis(lag_max_ms) > now;
+                return !is_lagging;
             }
+
+            // A follower that keeps requesting the same records may be the reason why the high watermark stays at its
+            // offset. It would rejoin at once, so the outage would be hidden for half of the time.
+            if is_lagging && progress.sends_without_progress > 1 {
+                return false;
+            }
+
             let is_complete = progress.end >= committed && progress.log_start >= others.log_start;
             let has_fetched = progress.broker_epoch.0 >= 0
                 && progress

@@ -68,6 +68,7 @@ pub use log::{
 };
 pub use log::{
     Corruption, DamagedSuffix, PatchOutcome, PendingReopen, SEGMENT_LIST_FILE, SegmentScan,
+    SegmentStart, listed_segments,
 };
 pub use log_config::{DisabledSafetyChecks, LogConfig};
 pub use mem_disk::{DiskFault, FaultyMemDisk};

@@ -48,10 +48,10 @@ pub use future_replica::{has_move_marker, remove_move_marker};
 pub use read::{SegmentSlice, TimestampLookupResult};
 pub use recover::{RecoveryListener, RecoveryStats};
 pub use repair::{DamagedSuffix, PendingReopen};
-pub use segment_list::SEGMENT_LIST_FILE;
+pub use segment_list::{SEGMENT_LIST_FILE, listed_segments};
 pub(crate) use swap::SWAP_SUFFIX;
 pub use tiered::{ClosedSegment, SegmentFiles, SegmentIndexes};
-pub use verify::{Corruption, PatchOutcome, SegmentScan};
+pub use verify::{Corruption, PatchOutcome, SegmentScan, SegmentStart};
 
 /// Options for opening a log.
 #[derive(Clone, Debug)]

@@ -5,7 +5,8 @@ use super::{LockedPartitionState, LogStatus, Partition};
 use crate::lifecycle::KnownEnd;
 use controller::{LogCondition, LogReport, MAX_REPORTED_EPOCHS};
 use parking_lot::Mutex;
-use partition_log::{Corruption, DiskError, LogError, PatchOutcome, SegmentScan};
+use partition_log::{Corruption, DiskError, LogError, PatchOutcome, SegmentScan, SegmentStart};
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use types::{LeaderEpoch, MonotonicTime, NodeId, Offset, Uuid};
@@ -80,6 +81,20 @@ pub(crate) enum VerificationExtent {
     From(Offset),
 }
 
+impl VerificationExtent {
+    /// The number of bytes that [`VerificationExtent::Near`] covers. It exceeds the default size of a fetch.
+    pub(crate) const NEAR_BYTES: u64 = 4 << 20;
+
+    /// Returns the smallest extent that covers a read of `bytes` from `offset`.
+    pub(super) fn covering(offset: Offset, bytes: usize) -> VerificationExtent {
+        if bytes as u64 <= VerificationExtent::NEAR_BYTES {
+            VerificationExtent::Near(offset)
+        } else {
+            VerificationExtent::From(offset)
+        }
+    }
+}
+
 /// The parts of a log directory's logs that are suspected of being corrupt, and that the scrubber verifies first.
 #[derive(Default)]
 pub struct VerificationRequests(Mutex<Vec<(Weak<Partition>, VerificationExtent)>>);
@@ -124,6 +139,12 @@ impl LockedPartitionState {
             damage.repair_source = RepairSource::Expected;
         }
         &damage.corruptions
+    }
+
+    /// Returns whether a read from `offset`, which covers `positions` of its segment, may have a known corrupt batch.
+    pub(super) fn has_corruption_within(&mut self, offset: Offset, positions: &Range<u64>) -> bool {
+        let mut known = self.corruptions().iter();
+        known.any(|batch| batch.offset >= offset && positions.contains(&batch.position))
     }
 
     /// Returns whether consumers continue after a missing segment instead of getting an error. They do only on a leader
@@ -304,6 +325,16 @@ impl Partition {
     /// Returns the total size in bytes of the segments whose base offset is at least `base`.
     pub(crate) fn size_bytes_from(&self, base: Offset) -> u64 {
         self.lock().log.size_bytes_from(base)
+    }
+
+    /// Returns the start of each segment that a rebuild would discard.
+    pub fn segments_to_rebuild(&self) -> Vec<SegmentStart> {
+        let mut state = self.lock();
+        let Some(first) = state.corruptions().first().map(|first| first.segment) else {
+            return Vec::new();
+        };
+
+        state.log.segment_starts_from(first)
     }
 
     /// Returns where the committed records of this log end.

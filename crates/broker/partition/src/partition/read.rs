@@ -1,5 +1,6 @@
 //! Reading a partition: batches by offset, offsets by timestamp, and epoch end offsets.
 
+use super::damage::VerificationExtent;
 use super::{
     CommitQueueStatus, EventWaiter, HighWatermarkWakeups, Isolation, LockedPartitionState,
     Partition, PartitionEvent, WakeupSignal, offline_error,
@@ -346,6 +347,22 @@ impl LockedPartitionState {
         }
     }
 
+    /// Records that `slice` is about to be sent. Returns whether earlier attempts suggest that it has unknown damage.
+    fn on_slice_read(&mut self, request: &ReadRequest, slice: &SegmentSlice) -> bool {
+        let positions = slice.position..slice.position + slice.len as u64;
+        let has_failed_before = slice.file.take_failed_read(positions.clone());
+
+        let Some(follower) = request.follower.map(|fetch| fetch.identity.node) else {
+            return has_failed_before;
+        };
+        if self.has_corruption_within(request.offset, &positions) {
+            self.replica.on_corrupt_records_sent(follower);
+            return false;
+        }
+
+        self.replica.on_records_sent(follower) || has_failed_before
+    }
+
     /// Returns OFFSET_NOT_AVAILABLE until the high watermark reaches the start of the leader's epoch.
     fn check_offset_available(&self, isolation: Isolation) -> Result<(), ApiError> {
         if isolation != Isolation::LogEnd
@@ -356,12 +373,6 @@ impl LockedPartitionState {
         }
         Ok(())
     }
-}
-
-/// Returns whether an earlier attempt to send these batches failed to read them from the disk.
-fn has_failed_before(slice: &SegmentSlice) -> bool {
-    let end = slice.position + slice.len as u64;
-    slice.file.take_failed_read(slice.position..end)
 }
 
 /// Converts the error of a read at an offset. Corruption is not logged here, because the caller reports it, and the
@@ -537,15 +548,12 @@ impl Partition {
         } else {
             state.read_into(request, &mut outcome)
         };
-        let is_suspicious = match (&read, request.follower) {
+        let is_suspicious = match (&read, &outcome.slice) {
             (Err(error), _) => matches!(
                 error.code,
                 ErrorCode::CorruptMessage | ErrorCode::KafkaStorageError
             ),
-            (Ok(()), _) if outcome.slice.as_ref().is_some_and(has_failed_before) => true,
-            (Ok(()), Some(fetch)) => {
-                outcome.slice.is_some() && state.replica.on_records_sent(fetch.identity.node)
-            }
+            (Ok(()), Some(slice)) => state.on_slice_read(request, slice),
             (Ok(()), None) => false,
         };
         let enqueue = match watch.filter(|_| read.is_ok() && diverging.is_none()) {
@@ -556,7 +564,7 @@ impl Partition {
         self.enqueue_commit(enqueue);
         moved.notify();
         if is_suspicious {
-            self.report_invalid_batch(request.offset);
+            self.request_verification(VerificationExtent::covering(request.offset, outcome.len()));
         }
         if is_delayed {
             self.expire_commit_delay(self.now());

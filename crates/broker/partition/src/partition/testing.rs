@@ -32,9 +32,17 @@ pub fn new_leader_partition(
     committer: &Arc<Committer>,
     index: i32,
 ) -> Arc<Partition> {
+    new_leader_with_configs(disk, committer, index, &BTreeMap::new())
+}
+
+pub(crate) fn new_leader_with_configs(
+    disk: &FaultyMemDisk,
+    committer: &Arc<Committer>,
+    index: i32,
+    configs: &BTreeMap<String, String>,
+) -> Arc<Partition> {
     let topic = Arc::new(
-        TopicConfig::resolve(&|_| None, &BTreeMap::new())
-            .expect("the test fixture should be valid"),
+        TopicConfig::resolve(&|_| None, configs).expect("the test fixture should be valid"),
     );
     let options = LogOptions {
         partition_dir: Path::new("/d").join(format!("t-{index}")).into(),

@@ -6,7 +6,9 @@ use super::{FetchOutcome, Fetcher};
 use crate::PartitionKey;
 use node_context::DynamicConfig;
 use partition::partition::{FetchPosition, Partition};
-use partition::truncation::{Truncation, TruncationTarget, prepare_restart, truncate_all};
+use partition::truncation::{
+    Truncation, TruncationTarget, checkpoint_log_start, prepare_restart, truncate_all,
+};
 use protocol::custom_tagged_fields::LEADER_COMPACTION_TAG;
 use protocol::messages::fetch_response::PartitionData;
 use protocol::messages::list_offsets_request::{
@@ -173,6 +175,7 @@ impl Fetcher {
             let RemoteLogAuxState { epochs, producers } = remote_logs.fetch_state(copied).await?;
             prepare_restart(&self.deps.replica_manager, partition, epoch)?;
             partition.truncate_to_remote_log_end(epoch, (end, log_start), &epochs, &producers)?;
+            checkpoint_log_start(&self.deps.replica_manager, partition)?;
             tracing::info!(partition = %partition.tp, %log_start, from = %end, "restarted the replica's local log after the records that are in tiered storage");
             return Ok(());
         }

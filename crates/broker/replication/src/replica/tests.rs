@@ -479,3 +479,37 @@ fn sole_replica_keeps_committing_while_it_is_reassigned() {
         assert_eq!(replica.high_watermark(), high_watermark);
     }
 }
+
+/// Regression test: the follower kept rejoining at the high watermark that it held back.
+#[test]
+fn lagging_follower_does_not_rejoin_while_it_keeps_requesting_the_same_records() {
+    let mut replica = leader_replica(&[1]);
+    replica.on_appended(Offset(20));
+    replica.on_durable(Offset(20));
+
+    let now = at_ms(LAG_MAX_MS + 1);
+    for _ in 0..2 {
+        replica.on_follower_fetch(now, follower(2), Offset(10));
+        replica.on_records_sent(NodeId(2));
+    }
+    assert_eq!(replica.propose_isr(now, LAG_MAX_MS, |_| true), None);
+
+    let mut with_corrupt_log = replica.clone();
+    with_corrupt_log.on_corrupt_records_sent(NodeId(2));
+    replica.on_follower_fetch(now, follower(2), Offset(15));
+
+    for mut replica in [replica, with_corrupt_log] {
+        let proposal = replica.propose_isr(now, LAG_MAX_MS, |_| true).unwrap();
+        assert_eq!(proposal.followers, [follower(2)]);
+    }
+}
+
+/// Regression test: the high watermark stayed below a log start offset that came from tiered storage.
+#[test]
+fn high_watermark_follows_the_log_start_offset() {
+    let mut replica = leader_replica(&[1, 2]);
+    assert_eq!(replica.high_watermark(), Offset(7));
+
+    replica.on_log_start_advanced(Offset(9));
+    assert_eq!(replica.high_watermark(), Offset(9));
+}

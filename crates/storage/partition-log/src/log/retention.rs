@@ -182,6 +182,13 @@ impl Log {
             self.roll()?;
         }
         self.sync_producer_snapshot(self.segments[count].base)?;
+
+        // The leader epochs of a tiered log identify its remote segments. Recovery rebuilds unflushed epochs from the
+        // batches, so they must be on disk before any batch is gone.
+        if self.config.tiered && self.epochs_dirty {
+            self.epochs
+                .store(self.disk.as_ref(), &self.partition_dir.path())?;
+        }
         self.begin_removal(0..count, None, reason)?;
 
         let mut dropped: Vec<Segment> = self.segments.drain(..count).collect();
@@ -201,9 +208,7 @@ impl Log {
         // base offset. Also keep the epochs of records in tiered storage, because they identify which remote segments
         // belong to this log.
         let is_shorter = self.epochs.truncate_from_start(first.min(self.log_start()));
-        // For a tiered log, also write any unflushed epochs now. Recovery normally rebuilds them from the batches, but
-        // the deleted batches are no longer on local disk.
-        if is_shorter || (self.config.tiered && self.epochs_dirty) {
+        if is_shorter {
             self.epochs
                 .store(self.disk.as_ref(), &self.partition_dir.path())?;
         }

@@ -88,7 +88,11 @@ impl Log {
         // A log that Kafka wrote has no list yet. Writing it without a sync keeps the first start fast.
         let is_first_list = found.is_well_formed && found.bases.is_empty();
         if is_first_list {
-            return self.extend_segment_list();
+            return match self.extend_segment_list() {
+                // The log must open, so that retention can free the disk. The next roll writes the list.
+                Err(error) if error.is_resource_shortage() => Ok(()),
+                result => result,
+            };
         }
 
         self.replace_segment_list(&closed)
@@ -170,6 +174,21 @@ impl SegmentList {
         }
         segments.sort_by_key(|segment| segment.base);
     }
+}
+
+/// Returns the base offsets of the closed segments that the log in the partition directory `dir` should have. The list
+/// is empty if the log has none.
+///
+/// # Errors
+///
+/// Fails on a disk error.
+pub fn listed_segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<Offset>, DiskError> {
+    let path = dir.join(SEGMENT_LIST_FILE);
+    let bytes = disk
+        .read(&path)
+        .map_err(DiskError::context("read", &path))?;
+
+    Ok(decode(&String::from_utf8_lossy(&bytes.unwrap_or_default())))
 }
 
 fn base_offsets(segments: &[Segment]) -> Vec<Offset> {

@@ -40,6 +40,34 @@ pub struct Corruption {
     kind: CorruptionKind,
 }
 
+impl Corruption {
+    /// Returns whether the whole segment is missing.
+    #[must_use]
+    pub fn is_missing_segment(&self) -> bool {
+        self.kind == CorruptionKind::MissingSegment
+    }
+}
+
+/// The first readable offset of a segment. A fetch from there shows whether another replica has the segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SegmentStart {
+    /// The offset to fetch.
+    pub offset: Offset,
+    may_be_compacted: bool,
+}
+
+impl SegmentStart {
+    /// Returns whether a replica that answered that fetch with the batches in `fetched` has skipped records.
+    #[must_use]
+    pub fn is_skipped_by(self, fetched: &[u8]) -> bool {
+        let Some(Ok(first)) = Batches::new(fetched).next() else {
+            return false;
+        };
+
+        first.header.base_offset > self.offset && !self.may_be_compacted
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CorruptionKind {
     /// The batch is invalid or cannot be read.
@@ -289,6 +317,20 @@ impl Log {
             kind: CorruptionKind::MissingSegment,
         };
         self.missing_segments().map(describe).collect()
+    }
+
+    /// Returns the start of each segment whose base offset is at least `base`, including the missing ones.
+    #[must_use]
+    pub fn segment_starts_from(&self, base: Offset) -> Vec<SegmentStart> {
+        let mut starts = Vec::new();
+        for segment in self.segments.iter().filter(|segment| segment.base >= base) {
+            let offset = segment.base.max(self.log_start);
+            starts.push(SegmentStart {
+                offset,
+                may_be_compacted: self.may_have_gap_before(offset.plus(1)),
+            });
+        }
+        starts
     }
 
     /// Starts verifying the local segment that contains `from`, at or shortly before that offset. Returns `None` if the

@@ -117,6 +117,26 @@ async fn damaged_last_leader_is_repaired_after_all_replicas_stop() {
     }
 }
 
+/// Regression test: the checkpoints forgot the lost records, so the empty replica was eligible after the next restart.
+#[tokio::test]
+async fn loss_that_the_controller_has_not_heard_of_outlasts_a_restart() {
+    let mut cluster = Cluster::start_with("unreported-loss", 2, 1, &[]);
+    cluster.wait_ready().await;
+    create_filled_topic(&cluster, "t", &[2, 1]).await;
+    cluster.stop(2).await;
+    cluster.stop(1).await;
+
+    cluster.remove_partition_dir(2, "t-0");
+    cluster.start_node(2);
+    cluster.stop(2).await;
+
+    let high_watermarks = cluster.read_text(2, "replication-offset-checkpoint");
+    assert!(
+        high_watermarks.contains(&format!("t 0 {RECORDS}")),
+        "{high_watermarks}"
+    );
+}
+
 /// Regression test: the quarantined log was deleted, although its last records were on no other replica.
 #[tokio::test]
 async fn unreadable_log_of_the_only_in_sync_replica_is_kept() {

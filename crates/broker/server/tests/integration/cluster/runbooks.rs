@@ -103,6 +103,32 @@ async fn removed_segments_are_fetched_again_and_an_only_replica_serves_the_rest(
     );
 }
 
+/// Regression test: two replicas that lacked the same segment were never repaired, and the third gave up its copy of
+/// it.
+#[tokio::test]
+async fn replicas_that_lack_different_segments_repair_each_other() {
+    let mut cluster = Cluster::start_with("different-segments", 3, 1, &[]);
+    cluster.wait_ready().await;
+    create_filled_topic(&cluster, "t", &[2, 3, 1], &[]).await;
+    cluster.wait_in_sync("t", 3).await;
+
+    let removed = [(3, 3), (2, 3), (1, 1)];
+    for (node, base) in removed {
+        cluster.stop(node).await;
+        remove_segment(&cluster, node as usize, "t", base);
+    }
+    for node in 1..=3 {
+        cluster.start_node(node);
+    }
+
+    for (node, base) in removed {
+        let is_back = async || segment(&cluster, node as usize, "t", base).exists();
+        wait_until("the segment is fetched again", is_back).await;
+    }
+    cluster.wait_in_sync("t", 3).await;
+    assert_has_all_records(&cluster, "t").await;
+}
+
 /// Regression test: the partition waited forever for the last member of its ISR.
 #[tokio::test]
 async fn partition_serves_after_a_power_cut_although_its_leader_never_returns() {

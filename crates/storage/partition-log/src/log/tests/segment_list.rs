@@ -118,6 +118,18 @@ fn missing_segment_is_forgotten_once_the_log_start_offset_passes_it() {
 }
 
 #[test]
+fn log_without_a_list_opens_on_a_full_disk() {
+    let disk = FaultyMemDisk::new(1);
+    let (mut log, _) = filled_log(&disk);
+    log.close().unwrap();
+    disk.remove_file(&list_path()).unwrap();
+    disk.limit_free_space(Some(0));
+
+    let (reopened, _) = reopen_log(&disk, true, log.log_end()).unwrap();
+    assert_eq!(reopened.log_end(), log.log_end());
+}
+
+#[test]
 fn reopened_log_keeps_its_records_and_rebuilds_a_missing_index() {
     let disk = FaultyMemDisk::new(1);
     let (mut log, bases) = filled_log(&disk);

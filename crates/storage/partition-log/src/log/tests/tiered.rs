@@ -79,6 +79,39 @@ fn only_segments_in_tiered_storage_are_deleted_locally() {
     );
 }
 
+/// Regression test: the uploaded records no longer matched the log's leader epochs, so they could not be read.
+#[test]
+fn epochs_of_uploaded_records_survive_an_interrupted_local_deletion() {
+    for operations in 0.. {
+        let disk = FaultyMemDisk::new(1);
+        disk.create_dir(Path::new("/d")).unwrap();
+        let options = || tiered_log_options(Offset::ZERO, false);
+        let mut log = Log::create(Arc::new(disk.clone()), options()).unwrap();
+        for _ in 0..60 {
+            append_batch(&mut log, 3, 20);
+        }
+        let pending = log.prepare_sync().unwrap().unwrap();
+        commit_pending_syncs(&disk, Path::new("/d"), None, &[pending]).unwrap();
+
+        let end = log.log_end();
+        let closed = log.closed_segments(end).unwrap();
+        log.set_tiered(Offset::ZERO, closed[1].base_offset);
+        disk.fail_after_operations(Some(operations));
+        let is_complete = log.apply_retention(Timestamp(i64::MAX), end).is_ok();
+        disk.fail_after_operations(None);
+
+        let (log, _) = Log::open(Arc::new(disk), options()).unwrap();
+        assert_eq!(
+            log.epochs().entries()[0].start,
+            Offset::ZERO,
+            "{operations}"
+        );
+        if is_complete {
+            return;
+        }
+    }
+}
+
 #[test]
 fn uploaded_segments_are_kept_while_tiered_storage_is_unreadable() {
     let disk = FaultyMemDisk::new(1);
