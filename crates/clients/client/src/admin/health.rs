@@ -135,7 +135,12 @@ impl Admin {
             }
             Ok(quorum) => Some(quorum?),
         };
-        problems.extend(quorum.iter().flat_map(lagging_voter_problems));
+        if let Some(quorum) = &quorum {
+            problems.extend(lagging_voter_problems(quorum));
+            for (node, _) in cluster.brokers.iter().filter(|(_, is_fenced)| !is_fenced) {
+                problems.extend(stale_broker_problem(quorum, node.id));
+            }
+        }
         let (fenced, facts) = tokio::join!(
             self.probe_fenced_brokers(&cluster.brokers),
             self.collect_facts(&cluster.brokers, &topics)
@@ -250,6 +255,41 @@ fn slow_disk_problem(broker: i32, path: &str) -> HealthProblem {
         format!("has a slow disk: syncs in {path} take much longer than on other brokers"),
         "check the device, its I/O limits and the kernel log; other replicas take over where they can until it is fast",
     )
+}
+
+/// Reports an unfenced broker that no longer fetches the metadata log. Its heartbeats may still succeed, for example
+/// while the only controller's disk hangs, and its view of the partitions may then be out of date.
+fn stale_broker_problem(quorum: &QuorumDescription, broker: i32) -> Option<HealthProblem> {
+    let is_voter = quorum.voters.iter().any(|voter| voter.node_id == broker);
+    let leader = quorum
+        .voters
+        .iter()
+        .find(|voter| voter.node_id == quorum.leader_id)?;
+
+    // A broker whose disk was replaced is listed with both directories for a while.
+    let entries = quorum
+        .observers
+        .iter()
+        .filter(|observer| observer.node_id == broker);
+    let last_fetch_ms = entries.map(|observer| observer.last_fetch_ms).max()?;
+
+    let silence_ms = leader.last_caught_up_ms - last_fetch_ms;
+    if is_voter || last_fetch_ms <= 0 || silence_ms <= LAG_MAX_MS {
+        return None;
+    }
+
+    Some(HealthProblem::new(
+        HealthSeverity::Degraded,
+        format!("broker {broker}"),
+        format!(
+            "has not fetched the metadata log for {} s",
+            silence_ms / 1_000
+        ),
+        format!(
+            "check the logs and disks of broker {broker} and controller {}, and the network between them",
+            quorum.leader_id
+        ),
+    ))
 }
 
 fn lagging_voter_problems(quorum: &QuorumDescription) -> Vec<HealthProblem> {

@@ -21,6 +21,8 @@ pub(super) struct ClusterFacts {
     /// The number of replicas that do not count toward the cap of `min.insync.replicas` because a reassignment is
     /// adding them, by topic and partition. Omits partitions with an Apache Kafka leader, which counts them.
     pub(super) uncounted_replicas: BTreeMap<(String, i32), usize>,
+    /// The eligible leader replicas (KIP-966) of the leaderless partitions, by topic and partition.
+    pub(super) eligible_replicas: BTreeMap<(String, i32), Vec<i32>>,
     /// The broker and path of each log directory whose free space is below the disk reserve.
     pub(super) full_dirs: BTreeSet<(i32, String)>,
     /// The broker and path of each log directory that the controller has demoted as slow.
@@ -80,8 +82,8 @@ impl ClusterFacts {
     }
 
     fn diagnose_leaderless(&self, topic: &str, partition: &PartitionMetadata) -> HealthProblem {
-        // When eligible leader replicas (ELR, KIP-966) are enabled, a leaderless partition has an empty ISR. Metadata
-        // responses do not include the ELR, so we cannot tell which of the offline replicas has all records.
+        // When eligible leader replicas (KIP-966) are enabled, a leaderless partition has an empty ISR. The controller
+        // may then wait for any of the replicas, to compare their logs.
         let candidates = if partition.isr.is_empty() {
             &partition.replicas
         } else {
@@ -93,19 +95,21 @@ impl ClusterFacts {
             .filter_map(|broker| self.offline_cause(topic, partition, *broker))
             .collect();
         let (mut reason, mut fix) = join_causes(&causes);
-        if causes.is_empty() {
-            "no replica is known to have all records".clone_into(&mut reason);
-        }
-        let has_online = partition
-            .replicas
-            .iter()
-            .any(|broker| self.offline_cause(topic, partition, *broker).is_none());
-        let may_have_new_disk = partition
-            .offline
-            .iter()
-            .any(|broker| self.serving.contains(broker));
-        if has_online || may_have_new_disk {
-            if !causes.is_empty() {
+
+        if let Some(broker) = self.running_eligible_replica(topic, partition) {
+            if causes.is_empty() {
+                "the controller is comparing the logs".clone_into(&mut reason);
+            } else {
+                fix += ", or ";
+            }
+            fix += &format!(
+                "wait: broker {broker} was in sync at the last commit, and leads after \
+                 thalweg.unclean.recovery.timeout.ms at the latest, unless the active controller logs a reason why not"
+            );
+        } else if self.may_elect_uncleanly(topic, partition) {
+            if causes.is_empty() {
+                "no replica is known to have all records".clone_into(&mut reason);
+            } else {
                 fix += "; if that is impossible, ";
             }
             fix += "`thalweg cluster elect --topic TOPIC --unclean --dry-run` shows which replica can lead instead, and \
@@ -124,6 +128,22 @@ impl ClusterFacts {
                 fix,
             )
         }
+    }
+
+    /// Returns a broker whose replica is online and known to have all committed records.
+    fn running_eligible_replica(&self, topic: &str, partition: &PartitionMetadata) -> Option<i32> {
+        let key = (topic.to_owned(), partition.partition);
+        let mut brokers = self.eligible_replicas.get(&key)?.iter().copied();
+
+        brokers.find(|broker| self.offline_cause(topic, partition, *broker).is_none())
+    }
+
+    /// Returns whether an unclean election has a candidate: an online replica, or a broker that may have a new disk.
+    fn may_elect_uncleanly(&self, topic: &str, partition: &PartitionMetadata) -> bool {
+        let is_online = |broker: &i32| self.offline_cause(topic, partition, *broker).is_none();
+        let is_serving = |broker: &i32| self.serving.contains(broker);
+
+        partition.replicas.iter().any(is_online) || partition.offline.iter().any(is_serving)
     }
 
     fn diagnose_replicas(
@@ -317,13 +337,14 @@ fn explain_state(state: ReplicaCondition, broker: i32, leader: i32) -> (String, 
             "has a corrupt batch in its log".into(),
             format!(
                 "check the disk of broker {broker}; if no running replica has an intact copy, restore the segment from \
-                 a backup. `thalweg topic trim` past the batch instead destroys all earlier records of the partition"
+                 a backup. As a last resort, `thalweg storage salvage --dry-run` shows which records you would give up"
             ),
         ),
         ReplicaCondition::UnreadableLog => (
             "cannot open its log".into(),
             format!(
-                "see the `failed to open the log` error of broker {broker}, and restore the file that it names"
+                "see the `failed to open the log` error of broker {broker}, and restore the file that it names. As a \
+                 last resort, `thalweg storage salvage --dry-run` shows which records you would give up"
             ),
         ),
     }

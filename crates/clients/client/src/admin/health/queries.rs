@@ -11,6 +11,9 @@ use protocol::custom_tagged_fields::{FULL_LOG_DIR_TAG, REPLICA_STATUS_TAG, SLOW_
 use protocol::messages::describe_log_dirs_request::{
     DescribableLogDirTopic, DescribeLogDirsRequest,
 };
+use protocol::messages::describe_topic_partitions_request::{
+    Cursor, DescribeTopicPartitionsRequest, TopicRequest,
+};
 use protocol::replica_status::ReplicaStatus;
 use protocol::wire::UnknownTags;
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,6 +80,10 @@ impl Admin {
             facts.uncounted_replicas = found;
         }
 
+        // Without the answer, no replica counts as complete. Kafka before 3.8 cannot give one.
+        let query = self.find_eligible_replicas(topics, &mut facts);
+        let _may_be_incomplete = tokio::time::timeout(QUERY_TIMEOUT, query).await;
+
         for (id, report) in queries.join_all().await {
             let statuses = report.map(|report| {
                 let with_broker = |dir: String| (id, dir);
@@ -117,6 +124,52 @@ impl Admin {
             request_timeout: QUERY_TIMEOUT,
             ..options
         }
+    }
+
+    /// Fills in [`ClusterFacts::eligible_replicas`].
+    async fn find_eligible_replicas(
+        &self,
+        topics: &[TopicMetadata],
+        facts: &mut ClusterFacts,
+    ) -> Result<(), Error> {
+        let mut request = DescribeTopicPartitionsRequest::default();
+        for topic in topics {
+            if topic
+                .partitions
+                .iter()
+                .any(|partition| partition.leader < 0)
+            {
+                request.topics.push(TopicRequest {
+                    name: topic.name.clone().into(),
+                    ..TopicRequest::default()
+                });
+            }
+        }
+
+        while !request.topics.is_empty() {
+            let channel = self.client.any_channel().await?;
+            let frame = self.client.send(&channel, &request).await?;
+            let response = frame.decode()?;
+
+            for topic in response.topics {
+                let name = topic.name.unwrap_or_default();
+                for partition in topic.partitions {
+                    let key = (name.to_string(), partition.partition_index);
+                    let eligible = partition.eligible_leader_replicas.unwrap_or_default();
+                    facts.eligible_replicas.insert(key, eligible);
+                }
+            }
+
+            let Some(next) = response.next_cursor else {
+                break;
+            };
+            request.cursor = Some(Cursor {
+                topic_name: next.topic_name.into_owned().into(),
+                partition_index: next.partition_index,
+                ..Cursor::default()
+            });
+        }
+        Ok(())
     }
 
     /// Returns [`ClusterFacts::uncounted_replicas`] for the partitions that would otherwise be below their minimum ISR.

@@ -253,3 +253,21 @@ fn replicas_being_added_do_not_put_a_partition_below_its_minimum_isr() {
     assert_ne!(severity(&facts, &[1, 2]), HealthSeverity::UnderMinIsr);
     assert_eq!(severity(&facts, &[1]), HealthSeverity::UnderMinIsr);
 }
+
+#[test]
+fn unclean_election_is_suggested_only_if_no_running_replica_is_complete() {
+    let fix_with = |eligible: &[i32]| {
+        let facts = ClusterFacts {
+            serving: [1].into(),
+            eligible_replicas: [(("t".to_owned(), 0), eligible.to_vec())].into(),
+            ..ClusterFacts::default()
+        };
+        facts.diagnose("t", &partition(0, -1, &[])).unwrap().fix
+    };
+
+    assert!(fix_with(&[2]).contains("--unclean"));
+
+    let fix = fix_with(&[2, 1]);
+    assert!(fix.contains("wait: broker 1 was in sync"), "{fix}");
+    assert!(!fix.contains("--unclean"), "{fix}");
+}
