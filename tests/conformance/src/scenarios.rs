@@ -46,6 +46,7 @@ mod postgres_comparison;
 mod record_commands;
 mod record_formats;
 mod rolling_migration;
+mod salvage;
 mod schema_benchmarks;
 mod schema_races;
 mod schemas;
@@ -169,6 +170,7 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("dump_log_segments_reads_the_metadata_log", disk::dump_metadata_log),
     ("storage_dump_reads_kafkas_files", disk::storage_dump_matches_kafka),
     ("storage_dump_prints_records_and_commits_as_json", dump_commands::dump_outputs_json),
+    ("salvaged_log_serves_its_intact_records_on_both_brokers", salvage::salvaged_log_is_served),
     ("files_of_the_same_workload_match_kafka", files::same_workload_writes_same_files),
     (
         "kafka_takes_over_a_data_dir_that_thalweg_formatted_automatically",

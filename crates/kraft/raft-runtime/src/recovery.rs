@@ -48,8 +48,8 @@ pub struct MetadataCopy {
     pub image: MetadataImage,
     /// The damage that makes a snapshot or the rest of the log unusable.
     pub damage: Vec<LogError>,
-    /// The directories with logs that were set aside as damaged. They are not read, but may have later metadata.
-    pub damaged_logs: Vec<PathBuf>,
+    /// The `damaged-N` directory that this copy was read from, if that has later metadata than the current log.
+    pub set_aside_in: Option<PathBuf>,
     voters: VoterSet,
     local_voter: Voter,
     /// The highest quorum epoch in any of the node's files.
@@ -59,7 +59,8 @@ pub struct MetadataCopy {
 
 impl MetadataCopy {
     /// Reads the node's metadata up to the first damage, without changing any file. `meta` is the `meta.properties` of
-    /// its metadata log directory.
+    /// its metadata log directory. The logs that were set aside as damaged count too, because the node may have
+    /// replaced its only copy with an empty log.
     ///
     /// # Errors
     /// Returns an error if a file cannot be read for another reason than damage.
@@ -68,6 +69,31 @@ impl MetadataCopy {
         config: &NodeConfig,
         meta: &MetaProperties,
     ) -> Result<MetadataCopy, LogError> {
+        let dir = config.metadata_log_dir.join(METADATA_DIR);
+        let mut best = MetadataCopy::read_log(disk, config, meta, &dir)?;
+
+        for damaged_dir in list_damaged_logs(disk, &dir)? {
+            match MetadataCopy::read_log(disk, config, meta, &damaged_dir) {
+                Ok(copy) if copy.position > best.position => {
+                    best = MetadataCopy {
+                        set_aside_in: Some(damaged_dir),
+                        ..copy
+                    };
+                }
+                Ok(_) => {}
+                Err(error) => best.damage.push(error),
+            }
+        }
+        Ok(best)
+    }
+
+    /// Reads the snapshots and segments in `log_dir`.
+    fn read_log(
+        disk: &dyn Disk,
+        config: &NodeConfig,
+        meta: &MetaProperties,
+        log_dir: &Path,
+    ) -> Result<MetadataCopy, LogError> {
         let root = config.metadata_log_dir.clone();
         let dir = root.join(METADATA_DIR);
         let bootstrap = read_bootstrap_records(disk, &root, &dir)?;
@@ -75,9 +101,9 @@ impl MetadataCopy {
         let settings = raft_settings(config, directory_id, bootstrap.voters, &dir)?;
 
         let mut damage = Vec::new();
-        let (mut position, snapshot) = read_newest_intact_snapshot(disk, &dir, &mut damage)?;
+        let (mut position, snapshot) = read_newest_intact_snapshot(disk, log_dir, &mut damage)?;
         let mut replay = LogReplay::new(position.end, snapshot.voters, &settings.voters);
-        match replay_segments(disk, &dir, &mut replay, &mut position) {
+        match replay_segments(disk, log_dir, &mut replay, &mut position) {
             Ok(()) => {}
             Err(LoadError::Damaged(error)) => damage.push(error),
             Err(LoadError::Other(error)) => return Err(error),
@@ -106,7 +132,7 @@ impl MetadataCopy {
             committed_position,
             image,
             damage,
-            damaged_logs: list_damaged_logs(disk, &dir)?,
+            set_aside_in: None,
             voters: replay.voters.latest().clone(),
             local_voter: settings.local_replica,
             epoch,
@@ -233,11 +259,11 @@ impl MetadataCopy {
 
 fn list_damaged_logs(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, DiskError> {
     let mut paths = Vec::new();
-    for (name, _) in disk
+    for (name, is_dir) in disk
         .list_names(dir)
         .map_err(DiskError::context("list", dir))?
     {
-        if name.starts_with(DAMAGED_PREFIX) {
+        if is_dir && name.starts_with(DAMAGED_PREFIX) {
             paths.push(dir.join(&name));
         }
     }

@@ -7,6 +7,7 @@ mod files;
 mod format;
 mod info;
 mod recover_metadata;
+mod salvage;
 mod schema;
 mod verify;
 
@@ -82,6 +83,12 @@ pub(crate) enum StorageCommand {
         #[arg(long, short, value_enum, default_value_t = OutputFormat::Text)]
         output: OutputFormat,
     },
+    /// Last resort: give up the corrupt and missing records of a partition that no other replica can repair
+    ///
+    /// Keeps every intact batch at its offset. Empty batches take the place of the lost records, so consumers skip
+    /// them and no offset is used twice. The damaged files are kept in a stray directory.
+    #[command(after_help = examples!("thalweg storage salvage --dry-run -c server.properties rides-0"))]
+    Salvage(salvage::SalvageArgs),
     /// Last resort: restart the metadata quorum from this controller's copy, after losing a majority or metadata
     ///
     /// Stop all nodes, and compare their copies with --dry-run. Then run this command on one controller only, and start
@@ -125,6 +132,10 @@ pub(crate) fn run(command: StorageCommand) -> Result<(), Failure> {
                 convert::Mode::Convert
             };
             convert::run(&dir, mode, output)
+        }
+        StorageCommand::Salvage(args) => {
+            cli_common::hardening::restrict_umask();
+            salvage::run(&args)
         }
         StorageCommand::RecoverMetadata(args) => {
             // The snapshot has the credentials of the users.

@@ -108,6 +108,22 @@ fn recover_metadata(disk: &FaultyMemDisk) {
         .expect("the metadata should be recovered");
 }
 
+/// Regression test: the recovery started from the empty log that had replaced the only copy of the metadata.
+#[tokio::test]
+async fn recovery_uses_metadata_that_was_set_aside_as_damaged() {
+    let disk = disk_with_topics(&["t"]);
+    let dir = Path::new("/d1/__cluster_metadata-0");
+    let segment = "00000000000000000000.log";
+    disk.create_dir(&dir.join("damaged-1")).unwrap();
+    disk.rename(&dir.join(segment), &dir.join("damaged-1").join(segment))
+        .unwrap();
+
+    recover_metadata(&disk);
+
+    assert_eq!(start(&disk, "/d2", 6).produce("t", 1, -1), [0]);
+    assert_eq!(partition_dirs(&disk), ["t-0"]);
+}
+
 /// Regression test: a topic that the metadata had forgotten was deleted after the retention time.
 #[tokio::test]
 async fn node_with_damaged_metadata_serves_only_after_a_recovery_and_keeps_forgotten_topics() {

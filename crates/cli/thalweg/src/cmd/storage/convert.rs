@@ -6,7 +6,9 @@
 use super::path_error;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_thousands};
-use partition_log::{LogDir, RealDisk, WRITE_AHEAD_FILE, parse_file_name, parse_partition_dir};
+use partition_log::{
+    LogDir, LogDirState, RealDisk, WRITE_AHEAD_FILE, parse_file_name, parse_partition_dir,
+};
 use record::{BATCH_OVERHEAD, BatchHeader, LegacyMessage};
 use serde_json::json;
 use std::fs::{self, File};
@@ -87,7 +89,7 @@ pub(super) fn run(log_dir: &Path, mode: Mode, format: OutputFormat) -> Result<()
 }
 
 /// Locks the log directory, so that no node can use it while its files are changed.
-pub(super) fn lock_log_dir(path: &Path) -> Result<LogDir, Failure> {
+pub(super) fn lock_log_dir(path: &Path) -> Result<(LogDir, LogDirState), Failure> {
     let owner = fs::metadata(path).map_err(path_error(path))?.uid();
     if owner != 0 && rustix::process::geteuid().is_root() {
         return Err(Failure::msg(format!(
@@ -98,7 +100,7 @@ pub(super) fn lock_log_dir(path: &Path) -> Result<LogDir, Failure> {
 
     let (dir, state) = LogDir::open(Arc::new(RealDisk::default()), path).map_err(Failure::msg)?;
 
-    // The write-ahead file refers to byte positions, which the conversion changes.
+    // The write-ahead file refers to byte positions, which change when a segment is rewritten.
     if state.clean_shutdown.is_none() && path.join(WRITE_AHEAD_FILE).exists() {
         let replayed = dir.replay_wal().map_err(Failure::msg)?;
         for reason in replayed.skipped_segments {
@@ -106,7 +108,7 @@ pub(super) fn lock_log_dir(path: &Path) -> Result<LogDir, Failure> {
         }
     }
 
-    Ok(dir)
+    Ok((dir, state))
 }
 
 fn list_segments(log_dir: &Path) -> Result<Vec<PathBuf>, Failure> {

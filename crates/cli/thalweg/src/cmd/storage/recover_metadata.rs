@@ -54,7 +54,7 @@ pub(super) fn run(args: &RecoverMetadataArgs) -> Result<(), Failure> {
         "is_outdated": copy.position < copy.committed_position,
         "topics": copy.image.topics().names().collect::<Vec<_>>(),
         "other_voters": copy.other_voters().iter().map(|node| node.0).collect::<Vec<_>>(),
-        "damaged_logs": copy.damaged_logs.iter().map(|path| path.display().to_string()).collect::<Vec<_>>(),
+        "set_aside_in": copy.set_aside_in.as_ref().map(|path| path.display().to_string()),
         "damage": copy.damage.iter().map(ToString::to_string).collect::<Vec<_>>(),
     });
 
@@ -98,9 +98,9 @@ fn describe(copy: &MetadataCopy) -> String {
     for error in &copy.damage {
         lines.push(format!("left out because of damage: {error}"));
     }
-    for path in &copy.damaged_logs {
+    if let Some(path) = &copy.set_aside_in {
         lines.push(format!(
-            "not read: {}, which was set aside as damaged and may have later metadata",
+            "it is in {}, which was set aside as damaged but has later metadata than the current log",
             path.display()
         ));
     }
