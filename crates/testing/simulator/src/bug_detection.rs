@@ -1,10 +1,11 @@
 //! Checks that the simulator detects a deliberately injected bug.
 
 use crate::negative_controls::{
-    InjectedBug, MIRROR_INJECTED_BUGS, STREAMS_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS,
+    InjectedBug, MIRROR_INJECTED_BUGS, STREAMS_INJECTED_BUGS, SWARM_INJECTED_BUGS,
+    TIERED_STORAGE_INJECTED_BUGS,
 };
 use crate::options::{Degradation, Options};
-use crate::swarm::Factor;
+use crate::swarm::Factors;
 use crate::world::{RunOutcome, run};
 use std::ops::Range;
 
@@ -16,6 +17,8 @@ pub fn find_detecting_seed(
     mut seeds: Range<u64>,
     steps: u64,
 ) -> Option<(u64, RunOutcome)> {
+    let factors = required_factors(control);
+
     seeds.find_map(|seed| {
         let options = match control.required_node_count() {
             _ if TIERED_STORAGE_INJECTED_BUGS.contains(&control) => {
@@ -25,9 +28,7 @@ pub fn find_detecting_seed(
                 Options::for_streams_app(seed, steps, 1)
             }
             _ if MIRROR_INJECTED_BUGS.contains(&control) => Options::for_mirror(seed, steps),
-            _ if control == InjectedBug::SegmentListIgnored => {
-                Options::for_factors(seed, steps, [Factor::RemovedSegments].into_iter().collect())
-            }
+            _ if factors != Factors::default() => Options::for_factors(seed, steps, factors),
             1 => Options::new(seed, steps),
             nodes => Options::for_cluster(seed, steps, nodes),
         };
@@ -44,11 +45,24 @@ pub fn find_detecting_seed(
     })
 }
 
+/// Returns the factors of the swarm run that exposes `control`, which are none if it needs no such run.
+fn required_factors(control: InjectedBug) -> Factors {
+    let mut factors = Factors::default();
+    for (bug, factor) in SWARM_INJECTED_BUGS {
+        if bug == control {
+            factors.insert(factor);
+        }
+    }
+    factors
+}
+
 /// Returns the degradation without which `control` has no effect.
 fn required_degradation(control: InjectedBug) -> Option<Degradation> {
     match control {
         InjectedBug::ProgressIgnored => Some(Degradation::SlowLinks),
-        InjectedBug::DiskStallIgnored => Some(Degradation::SlowDisks),
+        InjectedBug::DiskStallIgnored | InjectedBug::SlowDiskIgnored => {
+            Some(Degradation::SlowDisks)
+        }
         InjectedBug::NoDiskReserve => Some(Degradation::FullDisks),
         InjectedBug::NoScrub => Some(Degradation::CorruptReplicas),
         _ => None,

@@ -19,6 +19,7 @@ use server::{
     NetworkMode, NodeEnvironment, PeerConnections, SequentialExecutor, SteppedNode,
     TieredStorageDeps,
 };
+use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::sync::Arc;
@@ -33,8 +34,6 @@ const WAL_REGION_BYTES: u64 = 1 << 20;
 pub(crate) const CLIENT_PORT: u16 = 9092;
 const CONTROLLER_PORT: u16 = 9093;
 const PORTS_PER_MACHINE: u16 = 10;
-/// `thalweg.unclean.recovery.timeout.ms` in runs in which a node stays dead.
-pub(crate) const UNCLEAN_RECOVERY_TIMEOUT_MS: i64 = 15_000;
 
 /// How far a committer has progressed in its current group commit (one disk sync shared by many writes).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +55,8 @@ pub(crate) struct Machine {
     /// For each committer of the running node, how far its current group commit (shared disk sync) has progressed. Each
     /// log directory has several committers, so that commits overlap and finish out of order.
     pub(crate) commit_stages: Vec<GroupCommitStage>,
+    /// For each committer, when its current group commit started.
+    pub(crate) commit_start_times: BTreeMap<usize, MonotonicTime>,
     /// The number of disk faults that had occurred when the node started.
     pub(crate) disk_faults_at_start: u64,
     /// Whether the machine is powered off. It then sends nothing, not even a connection refusal.
@@ -133,7 +134,7 @@ impl Machine {
         if options.has_factor(Factor::DeadNodes) {
             properties.set(
                 "thalweg.unclean.recovery.timeout.ms",
-                UNCLEAN_RECOVERY_TIMEOUT_MS.to_string(),
+                unclean_recovery_timeout_ms(options).to_string(),
             );
         }
         if options.has_factor(Factor::Backups) {
@@ -146,6 +147,7 @@ impl Machine {
             node: None,
             log_dirs: 0,
             commit_stages: Vec::new(),
+            commit_start_times: BTreeMap::new(),
             disk_faults_at_start: 0,
             is_powered_off: false,
             shutdown_deadline: None,
@@ -284,7 +286,11 @@ impl Machine {
         let node = self.node.as_mut()?;
         let stage = &mut self.commit_stages[committer];
         *stage = match *stage {
-            GroupCommitStage::Idle if node.begin_commit(committer) => GroupCommitStage::Started,
+            GroupCommitStage::Idle if node.begin_commit(committer) => {
+                self.commit_start_times
+                    .insert(committer, self.clock.monotonic());
+                GroupCommitStage::Started
+            }
             GroupCommitStage::Idle => return None,
             GroupCommitStage::Started => {
                 node.sync_commit(committer);
@@ -333,6 +339,22 @@ impl Machine {
         )?;
         self.was_wiped = true;
         Ok(())
+    }
+
+    /// Returns the configuration with which the node starts.
+    pub(crate) fn config(&self) -> NodeConfig {
+        NodeConfig::from_properties(&self.properties)
+            .expect("the node has started with this configuration")
+            .config
+    }
+
+    /// Makes the node look for the quorum's leader among all controllers, instead of taking them for the voters.
+    pub(crate) fn configure_dynamic_quorum(&mut self, options: &Options) {
+        self.properties.set("controller.quorum.voters", "");
+        self.properties.set(
+            "controller.quorum.bootstrap.servers",
+            bootstrap_servers(options),
+        );
     }
 
     /// Stops the node cleanly.
@@ -465,6 +487,16 @@ fn node_properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Pro
     properties
 }
 
+/// Returns `thalweg.unclean.recovery.timeout.ms` for a run in which a node stays dead.
+pub(crate) fn unclean_recovery_timeout_ms(options: &Options) -> i64 {
+    // A controller that stops waiting for the other replicas may elect one whose damage nobody has noticed.
+    if options.has_factor(Factor::CorruptReplicas) {
+        15_000
+    } else {
+        2_000
+    }
+}
+
 /// Shortens the timeouts that the run's degradations are meant to exceed.
 fn set_degradation_properties(properties: &mut Properties, options: &Options) {
     let degradations = options.faults.degradations;
@@ -477,6 +509,16 @@ fn set_degradation_properties(properties: &mut Properties, options: &Options) {
             "thalweg.disk.stall.timeout.ms",
             if is_disabled { "0" } else { "1000" },
         );
+    }
+    if options.has_factor(Factor::SlowDisks) {
+        let is_disabled = options.control == Some(InjectedBug::SlowDiskIgnored);
+        properties.set(
+            "thalweg.disk.slow.threshold.ms",
+            if is_disabled { "0" } else { "100" },
+        );
+    }
+    if options.has_factor(Factor::LastingFaults) && options.control.is_none() {
+        properties.set("thalweg.disk.stall.timeout.ms", "1000");
     }
     if degradations.contains(Degradation::CorruptReplicas) {
         let is_disabled = options.control == Some(InjectedBug::NoScrub);
@@ -540,17 +582,18 @@ fn set_roles_and_listeners(properties: &mut Properties, at: usize, options: &Opt
             format!("127.0.0.1:{controllers}"),
         );
     }
-    let address = |at: usize| format!("127.0.0.1:{}", Machine::controller_port(at));
     if options.has_dynamic_quorum() {
-        let all: Vec<String> = options.controller_indexes().map(address).collect();
-        properties.set("controller.quorum.bootstrap.servers", all.join(","));
+        properties.set(
+            "controller.quorum.bootstrap.servers",
+            bootstrap_servers(options),
+        );
         properties.set("controller.quorum.auto.join.enable", "true");
     } else {
         let voters = options
             .controller_indexes()
             .filter(|voter| options.cluster_of(*voter) == options.cluster_of(at));
         let voters: Vec<String> = voters
-            .map(|at| format!("{}@{}", at + 1, address(at)))
+            .map(|at| format!("{}@{}", at + 1, controller_address(at)))
             .collect();
         properties.set("controller.quorum.voters", voters.join(","));
     }
@@ -583,6 +626,18 @@ fn set_roles_and_listeners(properties: &mut Properties, at: usize, options: &Opt
             if has_deadline { "2000" } else { "200" },
         );
     }
+}
+
+fn controller_address(at: usize) -> String {
+    format!("127.0.0.1:{}", Machine::controller_port(at))
+}
+
+fn bootstrap_servers(options: &Options) -> String {
+    let addresses: Vec<String> = options
+        .controller_indexes()
+        .map(controller_address)
+        .collect();
+    addresses.join(",")
 }
 
 /// Writes and syncs the files that `thalweg storage format` writes. With `is_founder`, the node is the quorum's initial

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 use thalweg_simulator::{
     CLUSTER_INJECTED_BUGS, Degradation, Factor, Factors, InjectedBug, MIRROR_INJECTED_BUGS,
-    Options, PairCoverage, SINGLE_NODE_INJECTED_BUGS, STREAMS_INJECTED_BUGS,
+    Options, PairCoverage, SINGLE_NODE_INJECTED_BUGS, STREAMS_INJECTED_BUGS, SWARM_INJECTED_BUGS,
     TIERED_STORAGE_INJECTED_BUGS, find_detecting_seed, run, shrink,
 };
 
@@ -138,15 +138,14 @@ fn parse_args() -> Result<Args, String> {
         || args.streams
         || args.mirror
         || args.disk_errors
-        || args.negative_controls
         || !args.degradations.is_empty();
     if args.swarm && selects_runs {
         return Err(
             "--swarm draws its own clusters and faults; use --factors to choose them".to_owned(),
         );
     }
-    if args.factors.is_some() && !args.swarm {
-        return Err("--factors needs --swarm".to_owned());
+    if args.factors.is_some() && (!args.swarm || args.negative_controls) {
+        return Err("--factors needs --swarm, and excludes --controls".to_owned());
     }
     if args.mirror && (args.is_cluster() || args.tiered_storage || args.streams || args.disk_errors)
     {
@@ -316,6 +315,7 @@ fn run_seeds(args: &Args) -> Result<(), String> {
 
 fn run_negative_controls(args: &Args) -> Result<(), String> {
     let controls: &[InjectedBug] = match args.nodes {
+        _ if args.swarm => &SWARM_INJECTED_BUGS.map(|(bug, _)| bug),
         _ if args.tiered_storage => &TIERED_STORAGE_INJECTED_BUGS,
         _ if args.streams => &STREAMS_INJECTED_BUGS,
         _ if args.mirror => &MIRROR_INJECTED_BUGS,

@@ -211,6 +211,8 @@ pub struct EventCounts {
     pub repaired_replicas: u64,
     /// Episodes after which the node had to be back in sync within a time limit.
     pub checked_recoveries: u64,
+    /// Outages that lasted long enough for the health check to have to report them.
+    pub checked_outages: u64,
     /// Batches that a mirror had copied at its cutover.
     pub mirrored_batches: u64,
     /// Commit markers among the mirrored batches.
@@ -271,7 +273,7 @@ impl EventCounts {
         self.power_losses + self.recovery_power_losses + self.kills + self.clean_stops
     }
 
-    fn counters_mut(&mut self) -> [&mut u64; 71] {
+    fn counters_mut(&mut self) -> [&mut u64; 72] {
         /// Builds an array of the given fields. Destructures `EventCounts`, so that compilation fails if a field is
         /// left out.
         macro_rules! all {
@@ -287,6 +289,7 @@ impl EventCounts {
             store_faults counted streams_instance_exits checked_records clock_skews false_exit_notifications reappended_record_partitions late_responses
             slow_links slow_fetches_stored slow_syncs hung_disks hung_disk_failovers acked_during_hangs full_disks full_disk_rejections
             long_absences compactions_during_absences corrupted_replicas corrupted_leaders corruptions_in_outages repaired_replicas checked_recoveries
+            checked_outages
             mirrored_batches mirrored_commits mirrored_commits_without_epoch_bump rejected_writes isolated_brokers
             overtaken_partitions unclean_truncations promotions failovers exact_failovers
             failovers_without_recovery_point rollbacks cutover_commits cutover_aborts cutover_leader_changes
@@ -368,7 +371,7 @@ impl ExpectedStateModel {
     }
 
     /// Checks the offsets that a node holds internally for each partition. Called after a simulation step.
-    pub(crate) fn check_node_state(&mut self, views: &[PartitionView]) {
+    pub(crate) fn check_node_state(&mut self, views: &[&PartitionView]) {
         for view in views {
             if view.is_offline {
                 continue;
@@ -424,7 +427,7 @@ impl ExpectedStateModel {
     pub(crate) fn check_replicas(
         &mut self,
         at: usize,
-        views: &[PartitionView],
+        views: &[&PartitionView],
         quorum: &raft_runtime::QuorumStatus,
     ) {
         self.scenario_detector.observe_quorum(at, quorum);
@@ -464,7 +467,7 @@ impl ExpectedStateModel {
     pub(crate) fn check_committed(
         &mut self,
         node: NodeId,
-        views: &[PartitionView],
+        views: &[&PartitionView],
         quorum: raft_runtime::QuorumStatus,
         snapshot_end: Offset,
     ) {
@@ -499,7 +502,7 @@ impl ExpectedStateModel {
         &mut self,
         at: usize,
         node: &SteppedNode,
-        views: &[PartitionView],
+        views: &[&PartitionView],
         new_disk: Option<Uuid>,
     ) {
         let found = self.candidates.check_metadata(

@@ -10,6 +10,7 @@
 //! - In a cluster, a field is removed from a request, or a node's stored vote is erased.
 
 use crate::disk::FakeSyncMode;
+use crate::swarm::Factor;
 use network::PeerRequest;
 use protocol::ApiKey;
 use protocol::messages::fetch_request::FetchRequest;
@@ -74,6 +75,14 @@ pub enum InjectedBug {
     NoScrub,
     /// A log does not check that it has all of its segments.
     SegmentListIgnored,
+    /// Replicas that lose power together are not known to be complete, so they wait for a node that never returns.
+    CrashEndsEligibility,
+    /// A partition that has lost all its disks cannot be restarted empty.
+    LostPartitionStaysOffline,
+    /// A voter with a replaced disk votes before it has caught up.
+    EmptyVoterVotes,
+    /// A disk whose syncs are slow is neither demoted nor reported.
+    SlowDiskIgnored,
     /// The object store acknowledges uploads that it does not persist, and loses them after they were read back.
     UploadsNotPersisted,
     /// A streams application commits its output and its offsets separately.
@@ -123,6 +132,15 @@ pub const STREAMS_INJECTED_BUGS: [InjectedBug; 1] = [InjectedBug::OffsetsCommitt
 
 /// The negative controls (injected bugs) that only a run with a mirror can detect.
 pub const MIRROR_INJECTED_BUGS: [InjectedBug; 1] = [InjectedBug::FailoverKeepsAll];
+
+/// The negative controls (injected bugs) that only a swarm run can detect, each with the factor that exposes it.
+pub const SWARM_INJECTED_BUGS: [(InjectedBug, Factor); 5] = [
+    (InjectedBug::SegmentListIgnored, Factor::RemovedSegments),
+    (InjectedBug::CrashEndsEligibility, Factor::DeadNodes),
+    (InjectedBug::LostPartitionStaysOffline, Factor::AllDisksLost),
+    (InjectedBug::EmptyVoterVotes, Factor::ReplacedDisks),
+    (InjectedBug::SlowDiskIgnored, Factor::SlowDisks),
+];
 
 impl InjectedBug {
     /// Returns the number of nodes needed to detect this injected bug.
@@ -214,7 +232,15 @@ impl InjectedBug {
             allow_unsafe_replica_recreate: types::NegativeControl::new(
                 self == InjectedBug::WipedReplicaLeads,
             ),
-            ..DisabledSafetyChecks::default()
+            controller: controller::DisabledSafetyChecks {
+                skip_eligibility_after_crash: types::NegativeControl::new(
+                    self == InjectedBug::CrashEndsEligibility,
+                ),
+                skip_restart_without_log: types::NegativeControl::new(
+                    self == InjectedBug::LostPartitionStaysOffline,
+                ),
+            },
+            skip_voter_catch_up: types::NegativeControl::new(self == InjectedBug::EmptyVoterVotes),
         }
     }
 }

@@ -434,9 +434,9 @@ impl Options {
     /// Returns whether the run uses a dynamic quorum, in which the first controller starts as the only voter and the
     /// other controllers join later. One third of the cluster runs do; two thirds use a static voter set.
     pub(crate) fn has_dynamic_quorum(&self) -> bool {
-        // Only a dynamic quorum can replace a voter whose disk is new.
+        // The two kinds of quorum replace a voter's disk in different ways, which get half of these runs each.
         if self.has_factor(Factor::ReplacedDisks) {
-            return true;
+            return self.seed % 4 >= 2;
         }
 
         self.nodes > 1 && self.seed % 3 == 2 && !self.mirror
@@ -460,7 +460,7 @@ impl Options {
         self.nodes > 1 && self.seed % 4 == 1 && is_plain && has_mover && !self.has_disk_wipes()
     }
 
-    /// Returns whether the run replaces disks with empty ones.
+    /// Returns whether the ordinary faults replace disks with empty ones.
     ///
     /// Half of the runs with a dynamic quorum replace disks. In the other half, a simulated operator removes voters.
     /// The two are never combined, because the quorum could permanently lose its majority. A run that corrupts replicas
@@ -468,7 +468,7 @@ impl Options {
     /// both, but not at the same time.
     pub(crate) fn has_disk_wipes(&self) -> bool {
         if self.swarm.is_some() {
-            return self.has_factor(Factor::ReplacedDisks);
+            return self.has_factor(Factor::ReplacedDisks) && self.has_dynamic_quorum();
         }
 
         self.has_dynamic_quorum()

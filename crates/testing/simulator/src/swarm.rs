@@ -5,8 +5,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use types::SeededRng;
 
-/// One in this many runs has a mirror. Those runs are long, and support few other factors.
+/// One in this many dense runs has a mirror. Those runs are long, and support few other factors.
 const RUNS_PER_MIRROR: u64 = 12;
+/// One in this many runs is dense. The others draw each factor half as often, so they are short and reach the states
+/// that one feature or fault would keep another from reaching.
+const RUNS_PER_DENSE_RUN: u64 = 4;
 
 /// A feature, fault or operator action that a swarm run may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,9 +50,11 @@ pub enum Factor {
     LongAbsences,
     /// A thread panics while it holds a replica's lock.
     Panics,
+    /// A fault outlasts the time within which the health check must notice it.
+    LastingFaults,
     /// A closed segment is removed from a stopped replica.
     RemovedSegments,
-    /// An older metadata snapshot is restored. No run supports this.
+    /// The controllers get an older copy of the metadata at the end of the run.
     RestoredSnapshots,
     /// One machine's disk is replaced by an empty one.
     ReplacedDisks,
@@ -72,7 +77,7 @@ impl Factor {
         Factor::Balancing,
     ];
 
-    const FAULTS: [Factor; 9] = [
+    const FAULTS: [Factor; 10] = [
         Factor::PowerLosses,
         Factor::Kills,
         Factor::DiskErrors,
@@ -82,6 +87,7 @@ impl Factor {
         Factor::CorruptReplicas,
         Factor::LongAbsences,
         Factor::Panics,
+        Factor::LastingFaults,
     ];
 
     const OPERATOR_ACTIONS: [Factor; 5] = [
@@ -115,10 +121,6 @@ impl Factor {
     #[must_use]
     pub fn is_supported_with(self, other: Factor) -> bool {
         let pair = [self, other];
-        if pair.contains(&Factor::RestoredSnapshots) {
-            return false;
-        }
-
         if pair.contains(&Factor::Mirroring) {
             return pair
                 .iter()
@@ -140,7 +142,7 @@ impl Factor {
         }
     }
 
-    /// Returns n, where one in n runs draws this factor.
+    /// Returns n, where one in n dense runs draws this factor.
     fn runs_per_draw(self) -> u64 {
         if self == Factor::Mirroring {
             RUNS_PER_MIRROR
@@ -159,9 +161,15 @@ pub struct Factors(u32);
 impl Factors {
     /// Draws the factors of a run. All their pairs are supported.
     pub(crate) fn draw(rng: &mut SeededRng) -> Factors {
+        let sparsity = if rng.below(RUNS_PER_DENSE_RUN) == 0 {
+            1
+        } else {
+            2
+        };
+
         let mut drawn = Factors::default();
         for factor in Factor::all() {
-            if rng.below(factor.runs_per_draw()) == 0 && factor.is_supported_with(factor) {
+            if rng.below(factor.runs_per_draw() * sparsity) == 0 {
                 drawn.insert(factor);
             }
         }

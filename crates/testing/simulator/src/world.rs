@@ -10,6 +10,7 @@ mod mirror;
 mod observations;
 mod operator;
 mod phases;
+mod restored_metadata;
 mod share_group;
 mod swarm;
 mod tiered_storage;
@@ -33,6 +34,7 @@ use crate::options::{
 };
 use crate::swarm::Factors;
 use crate::trace::Trace;
+use actions::{Activity, PossibleActions};
 use observations::{AffectedNodes, NodeObservation, NodeObservations};
 use remote_storage::FaultyMemStore;
 use server::TieredStorageDeps;
@@ -290,15 +292,22 @@ impl Simulation {
             return self.run_swarm().await;
         }
         // The steps of episodes do not count, so that they take nothing away from the ordinary faults.
-        for _ in self.trace.step_count()..self.options.step_count {
-            if self.is_finished() {
-                break;
-            }
-            match self.episodes.take_due() {
-                Some(kind) => self.run_episode(kind).await,
-                None => self.step().await,
+        let mut remaining = self
+            .options
+            .step_count
+            .saturating_sub(self.trace.step_count());
+        while remaining > 0 && !self.is_finished() {
+            let steps = self.episodes.take_steps_until_next(remaining);
+            self.run_steps(steps).await;
+            remaining -= steps;
+
+            if remaining > 0 && !self.is_finished() {
+                let kind = self.episodes.take_next();
+                self.run_episode(kind).await;
+                remaining -= 1;
             }
         }
+
         if !self.is_finished() {
             self.run_final_phase().await;
         }
@@ -336,32 +345,56 @@ impl Simulation {
         (0..self.machines.len()).filter(|at| self.machines[*at].node.is_some())
     }
 
+    /// Executes up to `count` steps, and stops early if that finishes the run.
+    async fn run_steps(&mut self, count: u64) {
+        let mut possible = PossibleActions::default();
+
+        for _ in 0..count {
+            if self.step(&mut possible).await == Activity::Active {
+                possible.invalidate();
+            }
+            if self.is_finished() {
+                return;
+            }
+        }
+    }
+
     /// Executes one action or fault, then checks the invariants.
-    async fn step(&mut self) {
+    async fn step(&mut self, possible: &mut PossibleActions) -> Activity {
         self.trace.start_step();
         if self.options.mirror {
-            return self.step_with_mirror().await;
+            self.step_with_mirror(possible).await;
+            return Activity::Active;
         }
-        let is_slow = self.is_cluster() || self.options.streams;
-        let steps_per_fault = if is_slow {
+
+        let affected = if self.is_fault_due() {
+            self.inject_random_fault().await;
+            AffectedNodes::All
+        } else {
+            let action = self.choose_action(possible);
+            if self.execute_action(action).await == Activity::Idle {
+                return Activity::Idle;
+            }
+            action.affected_nodes()
+        };
+
+        self.poll_peer_network();
+        self.check_invariants(affected);
+        Activity::Active
+    }
+
+    fn is_fault_due(&mut self) -> bool {
+        if !self.may_inject_faults() {
+            return false;
+        }
+
+        let steps_per_fault = if self.is_cluster() || self.options.streams {
             CLUSTER_STEPS_PER_FAULT[self.options.seed as usize % 4]
         } else {
             STEPS_PER_FAULT
         };
-        let mut affected = AffectedNodes::All;
-        if self.may_inject_faults()
-            && self
-                .scheduler_rng
-                .below(steps_per_fault * Options::step_factor(self.options.nodes))
-                == 0
-        {
-            self.inject_random_fault().await;
-        } else if let Some(action) = self.choose_action() {
-            affected = action.affected_nodes();
-            self.execute_action(action).await;
-        }
-        self.poll_peer_network();
-        self.check_invariants(affected);
+        let steps = steps_per_fault * Options::step_factor(self.options.nodes);
+        self.scheduler_rng.below(steps) == 0
     }
 
     /// Advances simulated time, usually by a small amount. Cluster runs rarely use large jumps, because a large jump
@@ -375,6 +408,8 @@ impl Simulation {
         let millis = match self.time.below(kinds) {
             // A sample of a mirror's source takes tens of round trips, which must fit between two faults.
             _ if self.options.mirror => 1 + self.time.below(4),
+            // The deadlines of a swarm run do not allow for the failovers that a jump causes.
+            0 if self.options.swarm.is_some() && !self.may_inject_faults() => 1,
             0 => 100 + self.time.below(2_000),
             1..=6 => 10 + self.time.below(100),
             _ => 1 + self.time.below(10),
@@ -403,19 +438,51 @@ impl Simulation {
     /// Applies any power loss that occurred during the step, then checks the invariants of the running nodes.
     fn check_invariants(&mut self, affected: AffectedNodes) {
         self.apply_power_losses();
-        let is_due = self.observations.refresh(&self.machines, affected);
-        (0..self.machines.len()).for_each(|at| self.check_node(at, is_due));
-        if self.is_cluster() && is_due {
+        self.check_nodes_have_not_failed(affected);
+        if !self.observations.refresh(&self.machines, affected) {
+            return;
+        }
+
+        // The node that has changed comes first, because what it reveals may be a violation on another node.
+        let first = self.observations.last_changed_machine();
+        for at in (first..self.machines.len()).chain(0..first) {
+            self.check_node(at);
+        }
+        if self.is_cluster() {
             self.model.check_acked_durability();
+        }
+        self.observations.on_checked();
+    }
+
+    fn check_nodes_have_not_failed(&mut self, affected: AffectedNodes) {
+        for at in (0..self.machines.len()).filter(|at| affected.contains(*at)) {
+            let Some(node) = &self.machines[at].node else {
+                continue;
+            };
+
+            if let Some(reason) = node.halt_reason() {
+                self.model
+                    .force_record_violation(format!("node {} halted: {reason}", at + 1));
+            }
+            if let Some(reason) = node.failure_reason()
+                && !self.may_have_offline_log_dir(at)
+            {
+                self.model.record_violation(format!(
+                    "node {} failed without a disk error: {reason}",
+                    at + 1
+                ));
+            }
         }
     }
 
-    /// Checks the invariants of node `at`. In a cluster, the checks that compare nodes with each other only run if
-    /// `is_due` is set.
-    fn check_node(&mut self, at: usize, is_due: bool) {
+    fn may_have_offline_log_dir(&self, at: usize) -> bool {
+        self.machines[at].disk.faults_triggered() > 0 && self.episodes.full_disk != Some(at)
+    }
+
+    /// Checks the invariants of node `at`, for the partitions that have changed on any node.
+    fn check_node(&mut self, at: usize) {
         let machine = &self.machines[at];
-        let Some((node, observation)) =
-            machine.node.as_ref().zip(self.observations.for_machine(at))
+        let (Some(node), Some(observation)) = (&machine.node, self.observations.for_machine(at))
         else {
             return;
         };
@@ -425,62 +492,52 @@ impl Simulation {
             snapshot_end,
             ..
         } = observation;
+
         if let Some(named) = &self.options.logs {
-            self.replica_changes.record_changes(
-                named,
-                self.trace.step_count(),
-                at,
-                partition_views,
-            );
+            let step = self.trace.step_count();
+            self.replica_changes
+                .record_changes(named, step, at, partition_views);
         }
-        match self.machines.len() {
-            1 => self.model.check_node_state(partition_views),
-            _ if !is_due => {}
+
+        let views = self.observations.changed_among(partition_views);
+        if !self.is_cluster() {
+            self.model.check_node_state(&views);
+        } else if self.options.mirror {
             // The other checks assume one cluster, whose committed records are never truncated.
-            _ if self.options.mirror => partition_views
-                .iter()
-                .for_each(|view| self.model.check_offset_order(view)),
-            _ => {
-                self.model.check_replicas(at, partition_views, quorum);
-                self.model.check_committed(
-                    types::NodeId(at as i32 + 1),
-                    partition_views,
-                    quorum.clone(),
-                    *snapshot_end,
-                );
-                self.model.check_leader_candidate(
-                    at,
-                    node,
-                    partition_views,
-                    machine.was_wiped.then_some(machine.directory),
-                );
-                self.model
-                    .scenario_detector
-                    .observe_metadata(at, node.metadata());
+            for view in &views {
+                self.model.check_offset_order(view);
             }
-        }
-        let is_damaged = |view: &server::PartitionView| {
-            self.model.damage.is_some_and(|damage| {
-                damage.affects(at, (view.topic_id, view.partition.partition.0))
-            })
-        };
-        let is_offline = partition_views
-            .iter()
-            .any(|view| view.is_offline && !is_damaged(view));
-        if is_offline {
-            self.model.event_counts.offline = 1;
-        }
-        if let Some(reason) = node.halt_reason() {
+        } else {
+            let node_id = NodeId(at as i32 + 1);
+            let new_disk = machine.was_wiped.then_some(machine.directory);
+
+            self.model.check_replicas(at, &views, quorum);
             self.model
-                .force_record_violation(format!("node {} halted: {reason}", at + 1));
+                .check_committed(node_id, &views, quorum.clone(), *snapshot_end);
+            self.model
+                .check_leader_candidate(at, node, &views, new_disk);
+            self.model
+                .scenario_detector
+                .observe_metadata(at, node.metadata());
         }
-        let failed = node.failure_reason();
-        let is_excused = machine.disk.faults_triggered() > 0 && self.episodes.full_disk != Some(at);
-        if (is_offline || failed.is_some()) && !is_excused {
-            let node = at + 1;
-            self.model.record_violation(format!(
-                "a log dir of node {node} is offline without a disk error: {failed:?}"
-            ));
+
+        for view in partition_views.iter().filter(|view| view.is_offline) {
+            let key = (view.topic_id, view.partition.partition.0);
+            if self
+                .model
+                .damage
+                .is_some_and(|damage| damage.affects(at, key))
+            {
+                continue;
+            }
+
+            self.model.event_counts.offline = 1;
+            if !self.may_have_offline_log_dir(at) {
+                self.model.record_violation(format!(
+                    "a log dir of node {} is offline without a disk error",
+                    at + 1
+                ));
+            }
         }
     }
 }

@@ -4,7 +4,7 @@
 use thalweg_simulator::{
     ALL_SCENARIOS, CLUSTER_INJECTED_BUGS, Degradation, EventCounts, Factor, Factors, InjectedBug,
     Options, PairCoverage, RiskyScenario, SINGLE_NODE_INJECTED_BUGS, STREAMS_INJECTED_BUGS,
-    TIERED_STORAGE_INJECTED_BUGS, find_detecting_seed, run,
+    SWARM_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS, find_detecting_seed, run,
 };
 
 #[global_allocator]
@@ -415,7 +415,7 @@ fn simulator_detects_partial_transaction_after_failover_that_keeps_all_records()
 }
 
 /// Runs a swarm seed with the `required` factors, which must all take effect, and the `optional` ones.
-fn assert_swarm_run_passes(seed: u64, required: &[Factor], optional: &[Factor]) {
+fn assert_swarm_run_passes(seed: u64, required: &[Factor], optional: &[Factor]) -> EventCounts {
     let factors: Factors = required.iter().chain(optional).copied().collect();
     let outcome = run(&Options::for_factors(seed, SWARM_STEPS, factors));
 
@@ -432,6 +432,7 @@ fn assert_swarm_run_passes(seed: u64, required: &[Factor], optional: &[Factor]) 
             "{factor:?} had no effect; replay: {replay}"
         );
     }
+    outcome.counts
 }
 
 #[test]
@@ -475,15 +476,28 @@ fn swarm_run_recovers_from_a_panic_and_from_each_loss() {
 }
 
 #[test]
-fn simulator_detects_removed_segment_without_segment_list() {
-    let seeds = 0..MAX_SEEDS_TO_DETECT_BUG;
-    let (_, outcome) =
-        find_detecting_seed(InjectedBug::SegmentListIgnored, seeds, SWARM_STEPS).unwrap();
-    assert!(
-        outcome.observed.contains(Factor::RemovedSegments),
-        "{:?}",
-        outcome.violation
-    );
+fn health_check_reports_a_lasting_outage() {
+    let has_outage = |seed| {
+        let counts = assert_swarm_run_passes(seed, &[Factor::LastingFaults], &[]);
+        counts.checked_outages > 0
+    };
+    assert!((0..MAX_SEEDS_TO_DETECT_BUG).any(has_outage));
+}
+
+#[test]
+fn swarm_run_recovers_from_restored_metadata() {
+    assert_swarm_run_passes(0, &[Factor::RestoredSnapshots], &[]);
+}
+
+#[test]
+fn simulator_detects_each_disabled_recovery_mechanism() {
+    for (control, factor) in SWARM_INJECTED_BUGS {
+        let caught = find_detecting_seed(control, 0..MAX_SEEDS_TO_DETECT_BUG, SWARM_STEPS);
+        let (seed, _) = caught.unwrap_or_else(|| panic!("{control:?} was not caught"));
+
+        // The same seed passes with the mechanism, so the violation has no other cause.
+        assert_swarm_run_passes(seed, &[factor], &[]);
+    }
 }
 
 #[test]

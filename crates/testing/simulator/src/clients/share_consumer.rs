@@ -187,6 +187,7 @@ impl SimShareConsumer {
             step: cx.step,
             sent_at: cx.now,
             epoch: cx.model.leader_epoch(*key),
+            may_reach_former_leader: cx.model.replicas.has_former_leader(*key),
             end,
         };
         self.in_flight

@@ -6,7 +6,7 @@
 use super::PartitionKey;
 use metadata::PartitionRegistration;
 use server::PartitionView;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use types::NodeId;
 
 /// The leaders observed so far.
@@ -16,6 +16,8 @@ pub(crate) struct ObservedLeaders {
     controllers: BTreeMap<i32, NodeId>,
     /// The leader epoch and machine index of each partition's latest leader.
     leaders: BTreeMap<PartitionKey, (i32, usize)>,
+    /// The partition and machine index of each former leader that has not learned of its successor.
+    former_leaders: BTreeSet<(PartitionKey, usize)>,
     election_count: u64,
     /// The target replicas of each partition's last acknowledged reassignment.
     pub(crate) reassignments: BTreeMap<PartitionKey, Vec<i32>>,
@@ -30,6 +32,12 @@ impl ObservedLeaders {
     /// Returns a partition's latest leader epoch, or -1.
     pub(crate) fn leader_epoch(&self, key: PartitionKey) -> i32 {
         self.leaders.get(&key).map_or(-1, |(epoch, _)| *epoch)
+    }
+
+    /// Returns whether a former leader of a partition may still serve requests.
+    pub(crate) fn has_former_leader(&self, key: PartitionKey) -> bool {
+        let mut former = self.former_leaders.range((key, 0)..=(key, usize::MAX));
+        former.next().is_some()
     }
 
     /// Returns whether a partition's replicas match its last reassignment, including their order.
@@ -77,13 +85,14 @@ impl ObservedLeaders {
         view: &PartitionView,
         confirmed_end: i64,
     ) -> Result<(), String> {
+        self.former_leaders.remove(&(key, at));
         if !view.is_local_leader {
             return Ok(());
         }
         let epoch = view.leader_epoch.0;
         let (newest, leader) = self.leaders.get(&key).copied().unwrap_or((-1, 0));
         if epoch < newest {
-            // Skip a former leader that has not yet learned that it was replaced.
+            self.former_leaders.insert((key, at));
             return Ok(());
         }
         if epoch == newest && leader != at {

@@ -19,6 +19,8 @@ pub(crate) struct ShareFetchContext {
     pub(crate) sent_at: MonotonicTime,
     /// The partition's latest leader epoch.
     pub(crate) epoch: i32,
+    /// Whether a former leader, whose locks its successor does not know, may answer the request.
+    pub(crate) may_reach_former_leader: bool,
     /// The end offset of the records known to be committed.
     pub(crate) end: i64,
 }
@@ -68,14 +70,20 @@ impl ShareGroupModel {
         }
         for offset in first..=last {
             let record = self.records.entry((key, offset)).or_default();
-            if record.completed_step.is_some_and(|done| done < fetch.step) {
+
+            // A former leader does not know what its successor has confirmed.
+            let is_completed = record.completed_step.is_some_and(|done| done < fetch.step);
+            if is_completed && !fetch.may_reach_former_leader {
                 return Err(format!(
                     "offset {offset} was redelivered after it was accepted or rejected"
                 ));
             }
             let is_locked = |acquisition: &RecordAcquisition| {
-                let lasts = now < acquisition.fetch.sent_at.plus_millis(LOCK_MS)
-                    && acquisition.fetch.epoch == fetch.epoch;
+                let has_same_leader = acquisition.fetch.epoch == fetch.epoch
+                    && !acquisition.fetch.may_reach_former_leader
+                    && !fetch.may_reach_former_leader;
+                let lasts = has_same_leader && now < acquisition.fetch.sent_at.plus_millis(LOCK_MS);
+
                 acquisition.member != member && acquisition.response_step < fetch.step && lasts
             };
             if let Some(acquisition) = record.acquisition.filter(is_locked) {

@@ -57,6 +57,9 @@ impl Action {
             Action::Network(
                 NetworkStep::DeliverRequest((.., port)) | NetworkStep::AdvanceResponse((.., port)),
             ) => AffectedNodes::One(Machine::index_for_port(port)),
+            Action::Network(NetworkStep::ReceiveResponse((source, ..))) => {
+                AffectedNodes::One(source)
+            }
             _ => AffectedNodes::All,
         }
     }
@@ -77,32 +80,81 @@ pub(super) enum NodeTask {
     LogDirMoves,
 }
 
-impl Simulation {
-    pub(super) fn choose_action(&mut self) -> Option<Action> {
-        let mut actions: Vec<(u64, Action)> = Vec::with_capacity(96);
-        actions.push((8, Action::AdvanceTime));
-        let down = (0..self.machines.len()).filter(|at| self.machines[*at].node.is_none());
-        actions.extend(down.map(|at| (2, Action::Start(at))));
-        actions.extend(
-            (self.application.is_some() || self.options.mirror)
-                .then_some((20, Action::Application)),
-        );
-        if self.running_nodes().next().is_some() {
-            self.add_node_actions(&mut actions);
-            self.add_client_actions(&mut actions);
-            self.add_disk_actions(&mut actions);
-            self.add_disconnect_actions(&mut actions);
+/// Whether an action found anything to do. Most do not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Activity {
+    /// Nothing has changed.
+    Idle,
+    /// Something may have changed.
+    Active,
+}
+
+impl Activity {
+    fn from_has_run(has_run: bool) -> Activity {
+        if has_run {
+            Activity::Active
+        } else {
+            Activity::Idle
         }
-        actions.retain(|(_, action)| !self.is_blocked(*action));
-        let total = actions.iter().map(|(weight, _)| weight).sum();
-        let mut at = self.scheduler_rng.below(total);
-        actions.into_iter().find_map(|(weight, action)| {
-            if at < weight {
-                return Some(action);
+    }
+}
+
+/// The actions that are possible, each with its weight. They stay valid as long as all steps are idle.
+#[derive(Default)]
+pub(super) struct PossibleActions {
+    weighted: Vec<(u64, Action)>,
+    total_weight: u64,
+}
+
+impl PossibleActions {
+    pub(super) fn invalidate(&mut self) {
+        self.weighted.clear();
+    }
+}
+
+impl Simulation {
+    pub(super) fn choose_action(&mut self, possible: &mut PossibleActions) -> Action {
+        if possible.weighted.is_empty() {
+            self.add_possible_actions(&mut possible.weighted);
+            possible.total_weight = possible.weighted.iter().map(|(weight, _)| weight).sum();
+        }
+
+        let disconnect = self.possible_disconnect();
+        let total_weight = possible.total_weight + u64::from(disconnect.is_some());
+
+        let mut remaining = self.scheduler_rng.below(total_weight);
+        for (weight, action) in &possible.weighted {
+            if remaining < *weight {
+                return *action;
             }
-            at -= weight;
-            None
-        })
+            remaining -= weight;
+        }
+        disconnect.expect("the remaining weight should be that of the disconnect")
+    }
+
+    fn add_possible_actions(&self, actions: &mut Vec<(u64, Action)>) {
+        actions.reserve(96);
+        actions.push((8, Action::AdvanceTime));
+
+        for (at, machine) in self.machines.iter().enumerate() {
+            if machine.node.is_none() {
+                actions.push((2, Action::Start(at)));
+            }
+        }
+        if self.application.is_some() || self.options.mirror {
+            actions.push((20, Action::Application));
+        }
+
+        if self.running_nodes().next().is_some() {
+            self.add_node_actions(actions);
+            self.add_client_actions(actions);
+            self.add_disk_actions(actions);
+            for at in 0..self.abandoned_connections.len() {
+                actions.push((1, Action::DeliverLateFrame(at)));
+            }
+        }
+
+        actions.retain(|(_, action)| !self.is_blocked(*action));
     }
 
     /// Adds the actions for the nodes' background work and inter-node messages.
@@ -131,11 +183,9 @@ impl Simulation {
                 actions.push((2, Action::StopNode(node_index)));
             }
         }
-        actions.extend(
-            self.peer_network
-                .possible_steps()
-                .map(|hop| (6, Action::Network(hop))),
-        );
+        self.peer_network
+            .possible_steps()
+            .for_each(|hop| actions.push((6, Action::Network(hop))));
     }
 
     /// Adds the actions for the clients and their messages to and from the nodes.
@@ -204,21 +254,25 @@ impl Simulation {
         }
     }
 
-    fn add_disconnect_actions(&self, actions: &mut Vec<(u64, Action)>) {
-        actions.extend(
-            (0..self.abandoned_connections.len()).map(|at| (1, Action::DeliverLateFrame(at))),
-        );
-        if self.options.faults.disconnects && !self.is_final_phase && !self.connections.is_empty() {
-            let client = (self.trace.step_count() % self.connections.len() as u64) as usize;
-            if self.connections[client].is_open() && self.trace.step_count().is_multiple_of(7) {
-                actions.push((1, Action::Disconnect(client)));
-            }
+    /// Returns the disconnect that may happen in this step. Its weight is 1.
+    fn possible_disconnect(&self) -> Option<Action> {
+        let step = self.trace.step_count();
+        let is_enabled = self.options.faults.disconnects && !self.is_final_phase;
+        if !is_enabled || !step.is_multiple_of(7) || self.running_nodes().next().is_none() {
+            return None;
         }
+
+        let client = (step % self.connections.len() as u64) as usize;
+        self.connections[client]
+            .is_open()
+            .then_some(Action::Disconnect(client))
     }
 
-    pub(super) async fn execute_action(&mut self, action: Action) {
+    pub(super) async fn execute_action(&mut self, action: Action) -> Activity {
         match action {
-            Action::RunClient(client) => self.run_client(client),
+            Action::RunClient(client) => {
+                return self.with_client(client, |client, cx| client.maybe_send_requests(cx));
+            }
             Action::DeliverRequest { client, node } => {
                 self.trace
                     .record("deliver", [client as i64, node as i64, 0, 0]);
@@ -237,7 +291,7 @@ impl Simulation {
             Action::Commit {
                 node_index,
                 committer,
-            } => self.advance_group_commit(node_index, committer),
+            } => return self.advance_group_commit(node_index, committer),
             Action::Network(hop) => {
                 self.trace.record("hop", hop.trace_fields());
                 self.peer_network.execute_step(hop, &mut self.trace);
@@ -256,21 +310,23 @@ impl Simulation {
                     self.model.record_if_violation(found);
                 }
             }
-            Action::NodeTask { node_index, task } => self.run_node_task(node_index, task),
+            Action::NodeTask { node_index, task } => return self.run_node_task(node_index, task),
         }
+        Activity::Active
     }
 
     /// Runs one iteration of one of a node's threads.
-    fn run_node_task(&mut self, at: usize, task: NodeTask) {
+    fn run_node_task(&mut self, at: usize, task: NodeTask) -> Activity {
         let Some(node) = &mut self.machines[at].node else {
-            return;
+            return Activity::Idle;
         };
         let node_index = at as i64;
         match task {
             NodeTask::MetadataPublisher => {
-                if node.step_publisher() {
-                    self.trace.record("publish", [node_index, 0, 0, 0]);
+                if !node.step_publisher() {
+                    return Activity::Idle;
                 }
+                self.trace.record("publish", [node_index, 0, 0, 0]);
             }
             NodeTask::Housekeeping => {
                 self.trace.record("housekeep", [node_index, 0, 0, 0]);
@@ -295,7 +351,7 @@ impl Simulation {
                 node.load_coordinator_shards();
                 node.step_coordinator_thread();
             }
-            NodeTask::UncachedReads => drop(node.run_cold_read()),
+            NodeTask::UncachedReads => return Activity::from_has_run(node.run_cold_read()),
             NodeTask::Cleaner(dir) => {
                 if node.compact_one_log(dir) {
                     self.trace.record("clean", [dir as i64, node_index, 0, 0]);
@@ -309,29 +365,31 @@ impl Simulation {
                 }
             }
             NodeTask::Tasks => {
-                if node.run_tasks() {
-                    self.trace.record("tasks", [node_index, 0, 0, 0]);
+                if !node.run_tasks() {
+                    return Activity::Idle;
                 }
+                self.trace.record("tasks", [node_index, 0, 0, 0]);
             }
         }
+        Activity::Active
     }
 
     /// Runs the next stage (start, sync or finish) of a committer's group commit, in which several writes share one
     /// sync to disk.
-    pub(super) fn advance_group_commit(&mut self, at: usize, committer: usize) {
-        if let Some(stage) = self.machines[at].advance_group_commit(committer) {
-            self.trace
-                .record("commit", [committer as i64, stage as i64, at as i64, 0]);
-            if let Some(disk) = self
-                .episodes
-                .slow_disk
-                .as_mut()
-                .filter(|_| stage == GroupCommitStage::Synced)
-            {
-                self.model.event_counts.slow_syncs +=
-                    u64::from(disk.on_sync(at, self.clock.monotonic()));
-            }
+    pub(super) fn advance_group_commit(&mut self, at: usize, committer: usize) -> Activity {
+        let Some(stage) = self.machines[at].advance_group_commit(committer) else {
+            return Activity::Idle;
+        };
+        self.trace
+            .record("commit", [committer as i64, stage as i64, at as i64, 0]);
+
+        if stage == GroupCommitStage::Synced
+            && let Some(disk) = &mut self.episodes.slow_disk
+        {
+            let was_slow = disk.on_sync(at, self.clock.monotonic());
+            self.model.event_counts.slow_syncs += u64::from(was_slow);
         }
+        Activity::Active
     }
 
     /// Calls `does` with a client and its context, then sends the frames that it queued.
@@ -339,7 +397,7 @@ impl Simulation {
         &mut self,
         client: usize,
         does: impl FnOnce(&mut dyn Client, &mut SimClientContext<'_>),
-    ) {
+    ) -> Activity {
         let mut outbox = Vec::new();
         let mut cx = SimClientContext {
             now: self.clock.monotonic(),
@@ -359,6 +417,10 @@ impl Simulation {
         };
         does(self.clients[client].as_mut(), &mut cx);
         let disconnect = cx.should_disconnect;
+        if outbox.is_empty() && !disconnect {
+            return Activity::Idle;
+        }
+
         if !outbox.is_empty() {
             self.trace
                 .record("send", [client as i64, outbox.len() as i64, 0, 0]);
@@ -374,6 +436,7 @@ impl Simulation {
         } else if disconnect {
             self.disconnect_client(client);
         }
+        Activity::Active
     }
 
     /// Routes a client's frame to its destination node. Returns `false` if there is no running node to send it to.
@@ -388,10 +451,6 @@ impl Simulation {
             SimConnection::new(node, client)
         });
         true
-    }
-
-    fn run_client(&mut self, client: usize) {
-        self.with_client(client, |client, cx| client.maybe_send_requests(cx));
     }
 
     fn receive_response(&mut self, client: usize) {

@@ -9,8 +9,10 @@
 
 mod corruption;
 mod dead_node;
+mod lasting_fault;
 mod panic;
 mod removed_segment;
+mod replaced_disk;
 mod slow_disk;
 mod slow_link;
 
@@ -42,8 +44,8 @@ pub(super) struct Episodes {
     pub(super) full_disk: Option<usize>,
     /// The number of disk faults that occurred because another program had filled a disk.
     pub(super) full_disk_faults: u64,
-    /// The machine whose node must not start.
-    pub(super) absent: Option<usize>,
+    /// The machines whose nodes must not start.
+    pub(super) absent: Vec<usize>,
 }
 
 impl Episodes {
@@ -58,18 +60,25 @@ impl Episodes {
             slow_disk: None,
             full_disk: None,
             full_disk_faults: 0,
-            absent: None,
+            absent: Vec::new(),
         }
     }
 
-    /// Counts a step, and returns the fault of the episode that starts now, if any.
-    pub(super) fn take_due(&mut self) -> Option<Degradation> {
-        if self.kinds.is_empty() || self.steps_until_next > 0 {
-            self.steps_until_next = self.steps_until_next.saturating_sub(1);
-            return None;
+    /// Returns the number of steps before the next episode, or `limit` if that is less.
+    pub(super) fn take_steps_until_next(&mut self, limit: u64) -> u64 {
+        if self.kinds.is_empty() {
+            return limit;
         }
+
+        let steps = self.steps_until_next.min(limit);
+        self.steps_until_next -= steps;
+        steps
+    }
+
+    /// Returns the fault of the episode that starts now, and schedules the next one.
+    pub(super) fn take_next(&mut self) -> Degradation {
         self.steps_until_next = self.rng.below(MAX_STEPS_BETWEEN_EPISODES);
-        Some(self.kinds[self.rng.below(self.kinds.len() as u64) as usize])
+        self.kinds[self.rng.below(self.kinds.len() as u64) as usize]
     }
 
     /// Returns a random number of milliseconds below `limit`.
@@ -132,21 +141,9 @@ impl Simulation {
         (self.options.faults, self.episodes.is_isolated) = (faults, false);
     }
 
-    /// Replaces a broker's disk as soon as the quorum can tolerate it, which is rare among the ordinary faults.
-    pub(super) async fn run_replaced_disk_episode(&mut self) {
-        let at = self.episodes.pick(self.options.broker_indexes());
-
-        self.isolate().await;
-        if self.quorum_survives_without(at).await {
-            self.wipe_disk(at);
-        }
-
-        self.episodes.is_isolated = false;
-    }
-
     /// Returns whether the current episode keeps `action` from running.
     pub(super) fn is_blocked(&self, action: Action) -> bool {
-        matches!(action, Action::Start(at) if self.episodes.absent == Some(at))
+        matches!(action, Action::Start(at) if self.episodes.absent.contains(&at))
             || self
                 .episodes
                 .slow_disk
@@ -173,20 +170,15 @@ impl Simulation {
     ) -> bool {
         let deadline = self.clock.monotonic().plus_millis(limit_ms);
         while !is_done(self) {
-            if self.clock.monotonic() >= deadline {
+            if self.clock.monotonic() >= deadline || self.is_finished() {
                 return false;
             }
-            for _ in 0..STEPS_PER_POLL {
-                if self.is_finished() {
-                    return false;
-                }
-                self.step().await;
-            }
+            self.run_steps(STEPS_PER_POLL).await;
         }
         true
     }
 
-    async fn run_for(&mut self, millis: i64) {
+    pub(super) async fn run_for(&mut self, millis: i64) {
         self.run_until(millis, |_| false).await;
     }
 
@@ -292,12 +284,12 @@ impl Simulation {
         if self.machines[at].node.is_some() {
             self.kill_node(at);
         }
-        self.episodes.absent = Some(at);
+        self.episodes.absent = vec![at];
         let before = self.model.event_counts.compactions;
         let millis = super::txn_topic::MAX_DELETE_RETENTION_MS.cast_signed()
             + self.episodes.millis_below(3_000);
         self.run_for(millis).await;
-        self.episodes.absent = None;
+        self.episodes.absent.clear();
         let counts = &mut self.model.event_counts;
         counts.long_absences += 1;
         counts.compactions_during_absences += counts.compactions - before;

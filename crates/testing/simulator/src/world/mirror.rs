@@ -13,7 +13,7 @@ mod history;
 mod operator;
 mod workload;
 
-use super::actions::{Action, NodeTask};
+use super::actions::{Action, NodeTask, PossibleActions};
 use super::{AffectedNodes, Simulation};
 use crate::application::{SimProcess, retry_until_ok};
 use crate::machine::Machine;
@@ -173,9 +173,10 @@ impl Simulation {
     }
 
     /// Executes one action or fault.
-    pub(super) async fn step_with_mirror(&mut self) {
+    pub(super) async fn step_with_mirror(&mut self, possible: &mut PossibleActions) {
         let is_fault = self.may_inject_faults() && self.step_mirror_faults().await;
-        if !is_fault && let Some(action) = self.choose_action() {
+        if !is_fault {
+            let action = self.choose_action(possible);
             if let Action::NodeTask {
                 node_index,
                 task: NodeTask::Cleaner(_) | NodeTask::Housekeeping,
@@ -423,7 +424,7 @@ impl Simulation {
             + steps.start
             + self.mirror.rng.below(steps.end - steps.start + 1);
         while self.trace.step_count() < until && !self.is_finished() {
-            self.step().await;
+            self.run_steps(1).await;
         }
     }
 

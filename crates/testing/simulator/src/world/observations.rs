@@ -3,15 +3,12 @@
 //! cache, those checks took 80% of the run time.
 
 use crate::machine::Machine;
+use crate::model::PartitionKey;
 use metadata::MetadataImage;
 use raft_runtime::{QuorumStatus, ReplicaStatus};
 use server::PartitionView;
 use std::sync::Arc;
 use types::Offset;
-
-/// How many times the invariants of all nodes are checked after a state change. One pass is not enough, because a fact
-/// learned from one node may reveal a violation on a node that was checked earlier in the same pass.
-const CHECK_PASSES_PER_CHANGE: u8 = 2;
 
 /// The parts of a node's state that the invariant checks read.
 pub(super) struct NodeObservation {
@@ -30,17 +27,34 @@ pub(super) enum AffectedNodes {
     All,
 }
 
+impl AffectedNodes {
+    pub(super) fn contains(self, at: usize) -> bool {
+        self == AffectedNodes::All || self == AffectedNodes::One(at)
+    }
+}
+
+/// What has changed since the invariants were last checked.
+#[derive(PartialEq, Eq)]
+enum Changes {
+    Nothing,
+    /// The state of the quorum may have changed, and that of these partitions has.
+    Partitions(Vec<PartitionKey>),
+    Anything,
+}
+
 /// The observed state of all machines, with `None` where no node is running.
 pub(super) struct NodeObservations {
     by_machine: Vec<Option<NodeObservation>>,
-    remaining_check_passes: u8,
+    changes: Changes,
+    last_changed_machine: usize,
 }
 
 impl NodeObservations {
     pub(super) fn new(machines: usize) -> NodeObservations {
         NodeObservations {
             by_machine: (0..machines).map(|_| None).collect(),
-            remaining_check_passes: 0,
+            changes: Changes::Nothing,
+            last_changed_machine: 0,
         }
     }
 
@@ -48,34 +62,93 @@ impl NodeObservations {
         self.by_machine[at].as_ref()
     }
 
-    /// Schedules the checks that compare nodes with each other. Call this when the expected state changes, for example
-    /// when a record is acknowledged.
+    /// Schedules the checks of all partitions. Call this when the expected state changes, for example when a record is
+    /// acknowledged.
     pub(super) fn schedule_checks(&mut self) {
-        self.remaining_check_passes = CHECK_PASSES_PER_CHANGE;
+        self.changes = Changes::Anything;
     }
 
-    /// Refreshes the state of the machines that a step may have changed, and returns whether the cross-node checks are
-    /// due.
+    pub(super) fn last_changed_machine(&self) -> usize {
+        self.last_changed_machine
+    }
+
+    pub(super) fn on_checked(&mut self) {
+        self.changes = Changes::Nothing;
+    }
+
+    /// Returns those of `views` whose partitions must be checked.
+    pub(super) fn changed_among<'v>(&self, views: &'v [PartitionView]) -> Vec<&'v PartitionView> {
+        match &self.changes {
+            Changes::Nothing => Vec::new(),
+            Changes::Partitions(keys) => views
+                .iter()
+                .filter(|view| keys.contains(&key_of(view)))
+                .collect(),
+            Changes::Anything => views.iter().collect(),
+        }
+    }
+
+    /// Refreshes the state of the machines that a step may have changed, and returns whether any check is due.
     pub(super) fn refresh(&mut self, machines: &[Machine], affected: AffectedNodes) -> bool {
         for (at, machine) in machines.iter().enumerate() {
-            let is_affected = affected == AffectedNodes::All || affected == AffectedNodes::One(at);
-            if !is_affected
-                && self.by_machine[at]
-                    .as_ref()
-                    .is_some_and(|known| known.has_same_image_and_disk(machine))
+            let known = self.by_machine[at].as_ref();
+            if !affected.contains(at)
+                && known.is_some_and(|known| known.has_same_image_and_disk(machine))
             {
                 continue;
             }
-            let before = self.by_machine[at].take();
-            self.by_machine[at] = NodeObservation::from_machine(machine, before.as_ref());
-            if self.by_machine[at] != before {
-                self.schedule_checks();
+
+            let current = NodeObservation::from_machine(machine, known);
+            let changes = match (known, &current) {
+                (None, None) => Changes::Nothing,
+                (Some(before), Some(after)) => Changes::between(before, after),
+                (Some(_), None) | (None, Some(_)) => Changes::Anything,
+            };
+
+            if changes != Changes::Nothing {
+                self.last_changed_machine = at;
+            }
+            self.changes.add(changes);
+            self.by_machine[at] = current;
+        }
+
+        self.changes != Changes::Nothing
+    }
+}
+
+impl Changes {
+    fn between(before: &NodeObservation, after: &NodeObservation) -> Changes {
+        let old_keys = before.partition_views.iter().map(key_of);
+        let has_same_replicas = old_keys.eq(after.partition_views.iter().map(key_of));
+        if !has_same_replicas || !Arc::ptr_eq(&before.image, &after.image) {
+            return Changes::Anything;
+        }
+
+        let mut changed = Vec::new();
+        for (old, new) in before.partition_views.iter().zip(&after.partition_views) {
+            if old != new {
+                changed.push(key_of(new));
             }
         }
-        let is_due = self.remaining_check_passes > 0;
-        self.remaining_check_passes = self.remaining_check_passes.saturating_sub(1);
-        is_due
+
+        if changed.is_empty() && before.has_same_quorum(after) {
+            Changes::Nothing
+        } else {
+            Changes::Partitions(changed)
+        }
     }
+
+    fn add(&mut self, more: Changes) {
+        match (&mut *self, more) {
+            (Changes::Anything, _) | (_, Changes::Nothing) => {}
+            (Changes::Partitions(keys), Changes::Partitions(more)) => keys.extend(more),
+            (Changes::Nothing, more) | (_, more @ Changes::Anything) => *self = more,
+        }
+    }
+}
+
+pub(super) fn key_of(view: &PartitionView) -> PartitionKey {
+    (view.topic_id, view.partition.partition.0)
 }
 
 impl NodeObservation {
@@ -106,12 +179,9 @@ impl NodeObservation {
             .is_some_and(|node| Arc::ptr_eq(&self.image, &node.metadata()))
             && self.disk_operations == machine.disk.operation_count()
     }
-}
 
-/// Compares two observations of a node. Timestamps, addresses and quorum observers are ignored, because no invariant
-/// check reads them.
-impl PartialEq for NodeObservation {
-    fn eq(&self, other: &NodeObservation) -> bool {
+    /// Compares the state of the quorum. Timestamps, addresses and observers are ignored, because no check reads them.
+    fn has_same_quorum(&self, other: &NodeObservation) -> bool {
         let summary = |status: &QuorumStatus| {
             (
                 status.leader,
@@ -123,8 +193,7 @@ impl PartialEq for NodeObservation {
         };
         let voter =
             |status: &ReplicaStatus| (status.node, status.directory_id, status.log_end_offset);
-        Arc::ptr_eq(&self.image, &other.image)
-            && self.snapshot_end == other.snapshot_end
+        self.snapshot_end == other.snapshot_end
             && summary(&self.quorum) == summary(&other.quorum)
             && self
                 .quorum
@@ -132,6 +201,5 @@ impl PartialEq for NodeObservation {
                 .iter()
                 .map(voter)
                 .eq(other.quorum.voters.iter().map(voter))
-            && self.partition_views == other.partition_views
     }
 }

@@ -6,31 +6,35 @@ use crate::machine::Machine;
 use crate::model::PartitionKey;
 use crate::swarm::Factor;
 use client::{Admin, ClientOptions, HealthProblem, HealthSeverity};
-use metadata::MetadataImage;
+use metadata::{MetadataImage, is_online_dir};
 use server::{PartitionView, SteppedNode};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use types::{Clock, Offset};
+use types::{Clock, NodeId, Offset};
 
 /// The number of the machine that runs the operator's commands. It is higher than that of any node.
 const OPERATOR_MACHINE: usize = 20;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time within which a command must succeed, and the cluster must react to it, in milliseconds.
 const OPERATOR_LIMIT_MS: i64 = 30_000;
+/// The number of steps between two polls of a command.
+const STEPS_PER_POLL: u64 = 8;
 /// The time between two health checks while the operator waits for the cluster to recover.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Simulation {
-    /// Ends a swarm run: the partitions without a leader must get one through the suggested command, and the health
-    /// check must then find no problem. The clients no longer run, because that command may lose their records.
+    /// Checks that the partitions without a leader get one through the suggested command, and that the health check
+    /// then finds no problem. The clients no longer run, because that command may lose their records.
     pub(super) async fn check_recovery_by_operator(&mut self) {
-        if self.options.has_factor(Factor::AllDisksLost) && !self.cannot_continue {
-            self.replace_all_broker_disks().await;
-        }
+        let leaderless = self.leaderless_partitions();
+        self.recover_as_suggested(&leaderless).await;
+    }
 
-        if !self.leaderless_partitions().is_empty() {
-            self.elect_leaders_as_suggested().await;
+    /// Works like [`Simulation::check_recovery_by_operator`], for the given partitions without a leader.
+    pub(super) async fn recover_as_suggested(&mut self, leaderless: &BTreeSet<PartitionKey>) {
+        if self.model.first_violation().is_none() && !leaderless.is_empty() {
+            self.elect_leaders_as_suggested(leaderless).await;
         }
 
         if self.model.first_violation().is_none() {
@@ -38,7 +42,7 @@ impl Simulation {
         }
     }
 
-    async fn replace_all_broker_disks(&mut self) {
+    pub(super) async fn replace_all_broker_disks(&mut self) {
         self.trace.record("all disks lost", [0; 4]);
         self.observed.insert(Factor::AllDisksLost);
 
@@ -53,10 +57,12 @@ impl Simulation {
             (0..world.machines.len()).find_map(|at| world.service_problem(at))
         })
         .await;
+
+        self.check_recovery_by_operator().await;
     }
 
     /// Checks that the health report names each leaderless partition and suggests an election, and runs that election.
-    async fn elect_leaders_as_suggested(&mut self) {
+    async fn elect_leaders_as_suggested(&mut self, leaderless: &BTreeSet<PartitionKey>) {
         let Some(problems) = self.check_health().await else {
             return;
         };
@@ -65,7 +71,7 @@ impl Simulation {
         };
 
         let mut partitions = Vec::new();
-        for (topic_id, index) in self.leaderless_partitions() {
+        for &(topic_id, index) in leaderless {
             let Some(topic) = image.topics().by_id(topic_id) else {
                 continue;
             };
@@ -109,7 +115,7 @@ impl Simulation {
     }
 
     /// Returns the highest high watermark of each partition's replicas on running nodes.
-    fn highest_high_watermarks(&self) -> BTreeMap<PartitionKey, Offset> {
+    pub(super) fn highest_high_watermarks(&self) -> BTreeMap<PartitionKey, Offset> {
         let mut highest = BTreeMap::new();
         for view in self.replica_views() {
             let key = (view.topic_id, view.partition.partition.0);
@@ -119,7 +125,7 @@ impl Simulation {
         highest
     }
 
-    async fn wait_for_healthy_report(&mut self) {
+    pub(super) async fn wait_for_healthy_report(&mut self) {
         let deadline = self.clock.monotonic().plus_millis(OPERATOR_LIMIT_MS);
         while let Some(problems) = self.check_health().await {
             if problems.is_empty() {
@@ -139,11 +145,37 @@ impl Simulation {
         }
     }
 
-    /// Returns the problems that `thalweg cluster health` reports, or `None` if the run has failed.
+    /// Returns the problems that `thalweg cluster health` reports, or `None` if the run has failed. The report must not
+    /// suggest an unclean election for a partition that can do without.
     pub(super) async fn check_health(&mut self) -> Option<Vec<HealthProblem>> {
+        let complete_before = self.leaderless_with_complete_replica();
+
         let check = async |admin: Admin| retry_until_ok(async || admin.check_health().await).await;
         let health = self.run_command("the health check", check).await?;
+
+        let complete_after = self.leaderless_with_complete_replica();
+        for subject in complete_before.intersection(&complete_after) {
+            let mut problems = health.problems.iter();
+            if let Some(problem) = problems.find(|problem| suggests_election(problem, subject)) {
+                self.model.record_violation(format!(
+                    "a running replica of {subject} is complete, but the health check reports {problem:?}"
+                ));
+            }
+        }
+
         Some(health.problems)
+    }
+
+    /// Returns the names of the leaderless partitions in which every running broker sees an eligible leader replica
+    /// that is online.
+    fn leaderless_with_complete_replica(&self) -> BTreeSet<String> {
+        let brokers = &self.machines[self.options.broker_indexes()];
+        let nodes = brokers.iter().flat_map(|machine| &machine.node);
+
+        nodes
+            .map(|node| leaderless_with_eligible_replica(&node.metadata()))
+            .reduce(|agreed, next| &agreed & &next)
+            .unwrap_or_default()
     }
 
     /// Runs the simulation until `command` has finished. Returns `None` if the run fails first.
@@ -178,7 +210,7 @@ impl Simulation {
             if self.is_final_phase {
                 self.run_background_once().await;
             } else {
-                self.step().await;
+                self.run_steps(STEPS_PER_POLL).await;
             }
 
             // The client's connections run as tasks on the runtime.
@@ -191,7 +223,7 @@ impl Simulation {
     }
 
     /// Works like [`Simulation::expect`], but runs neither the clients nor the invariant checks.
-    async fn expect_without_clients(
+    pub(super) async fn expect_without_clients(
         &mut self,
         when: &str,
         problem: impl Fn(&Simulation) -> Option<String>,
@@ -222,6 +254,25 @@ impl Simulation {
             .flat_map(SteppedNode::partitions)
             .filter(|view| !view.is_offline)
     }
+}
+
+fn leaderless_with_eligible_replica(image: &MetadataImage) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for topic in image.topics().iter() {
+        for (index, partition) in topic.partitions_from(0) {
+            let is_online = |node: &NodeId| {
+                image.broker(*node).is_some_and(|broker| {
+                    let directory = partition.directory_of(*node);
+                    !broker.is_fenced() && is_online_dir(directory, &broker.record.log_dirs)
+                })
+            };
+
+            if partition.leader == NodeId::NONE && partition.elr.iter().any(is_online) {
+                names.insert(format!("{}-{index}", topic.name()));
+            }
+        }
+    }
+    names
 }
 
 fn suggests_election(problem: &HealthProblem, subject: &str) -> bool {

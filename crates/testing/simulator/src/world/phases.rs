@@ -9,6 +9,7 @@ use crate::connection::SimConnection;
 use crate::model::{PartitionKey, TopicChange};
 use crate::options::Options;
 use crate::swarm::Factor;
+use crate::topics::is_compacted;
 use protocol::frame;
 use protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
@@ -29,6 +30,10 @@ const MAX_DRAIN_STEPS: u64 = 40_000;
 /// The number of steps within which all clients of a cluster must finish once faults have stopped. It is higher than
 /// [`MAX_DRAIN_STEPS`], because a cluster needs more steps for the same amount of simulated time.
 const MAX_CLUSTER_DRAIN_STEPS: u64 = 400_000;
+/// The number of steps after which a run stops waiting for a partition whose eligible leaders have lost their disks.
+const MAX_STRANDED_STEPS: u64 = 60_000;
+/// The number of steps between two checks of whether all clients have finished, which are expensive.
+const STEPS_PER_POLL: u64 = 64;
 /// The maximum number of iterations of the nodes' background work that a cluster may take to elect a controller and
 /// become ready.
 const MAX_CONVERGE_ITERATIONS: u64 = 20_000;
@@ -244,23 +249,32 @@ impl Simulation {
         } else {
             MAX_DRAIN_STEPS
         };
-        let until = self.trace.step_count() + steps * Options::step_factor(self.options.nodes);
-        while self.trace.step_count() < until && !self.is_finished() {
-            self.step().await;
-            // Only check every 64th step, because checking all clients and nodes in every step would dominate the run
-            // time.
-            if self.trace.step_count().is_multiple_of(64)
-                && self
-                    .pending_work()
-                    .or_else(|| self.unconverged_reason())
-                    .is_none()
-            {
+        let step_factor = Options::step_factor(self.options.nodes);
+        let until = self.trace.step_count() + steps * step_factor;
+
+        let mut stranded_steps = 0;
+        while self.trace.step_count() < until
+            && stranded_steps < MAX_STRANDED_STEPS * step_factor
+            && !self.is_finished()
+        {
+            self.run_steps(STEPS_PER_POLL - self.trace.step_count() % STEPS_PER_POLL)
+                .await;
+
+            if self.pending_work().is_none() && self.unconverged_reason().is_none() {
                 return;
             }
+
+            if self.leaderless_partitions().is_empty() {
+                stranded_steps = 0;
+            } else {
+                stranded_steps += STEPS_PER_POLL;
+            }
         }
+
         let stranded = self.leaderless_partitions();
         if !stranded.is_empty() {
-            self.finish_leaderless_run(&stranded).await;
+            self.finish_leaderless_run(&self.with_dependent_partitions(stranded))
+                .await;
         } else if let Some(reason) = self.pending_work().or_else(|| self.unconverged_reason())
             && !self.model.is_corrupt
         {
@@ -274,6 +288,7 @@ impl Simulation {
     /// records.
     async fn finish_leaderless_run(&mut self, stranded: &BTreeSet<PartitionKey>) {
         self.model.event_counts.leaderless_runs += 1;
+        self.stop_store_faults();
         for _ in 0..MAX_CONVERGE_ITERATIONS {
             if self.unconverged_reason_except(stranded).is_none() {
                 break;
@@ -287,6 +302,35 @@ impl Simulation {
             None => self.verify_partitions(stranded).await,
         }
         self.cannot_continue = true;
+    }
+
+    /// Adds the tiered partitions to `stranded` if it has a part of their remote log metadata.
+    fn with_dependent_partitions(
+        &self,
+        mut stranded: BTreeSet<PartitionKey>,
+    ) -> BTreeSet<PartitionKey> {
+        let Some(image) = self.newest_metadata() else {
+            return stranded;
+        };
+
+        let metadata_id = image
+            .topics()
+            .by_name(remote_log::METADATA_TOPIC)
+            .map(|topic| topic.id());
+        if stranded.iter().any(|(id, _)| Some(*id) == metadata_id) {
+            for topic in image
+                .topics()
+                .iter()
+                .filter(|topic| !is_compacted(topic.name()))
+            {
+                stranded.extend(
+                    topic
+                        .partitions_from(0)
+                        .map(|(index, _)| (topic.id(), index)),
+                );
+            }
+        }
+        stranded
     }
 
     fn pending_work(&self) -> Option<String> {

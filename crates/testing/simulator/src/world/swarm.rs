@@ -5,6 +5,7 @@ use crate::options::{Degradation, RngSubsystem, instance_rng};
 use crate::swarm::{Factor, Factors};
 use backup::BackupName;
 use server::SteppedNode;
+use types::SeededRng;
 
 /// The features that need a stable cluster to take effect for the first time.
 const SLOW_FEATURES: [Factor; 5] = [
@@ -15,12 +16,15 @@ const SLOW_FEATURES: [Factor; 5] = [
     Factor::ShareGroups,
 ];
 /// How long the faults wait for those features, in milliseconds.
-const WARM_UP_LIMIT_MS: i64 = 20_000;
+const WARM_UP_LIMIT_MS: i64 = 8_000;
+const WARM_UP_POLL_MS: i64 = 100;
 
 /// A fault or operator action that interrupts the ordinary steps.
 #[derive(Clone, Copy)]
 enum Episode {
     Degradation(Degradation),
+    SlowCommits,
+    LastingFault,
     Panic,
     RemovedSegment,
     ReplacedDisk,
@@ -32,17 +36,14 @@ impl Simulation {
     pub(super) async fn run_swarm(&mut self) {
         self.warm_up().await;
 
-        let mut episodes = self.swarm_episodes();
-        let steps_per_gap = self.options.step_count / (episodes.len() as u64 + 1);
+        let old_metadata = self.copy_metadata_of_controllers();
+
         let mut rng = instance_rng(self.options.seed, RngSubsystem::Swarm, 1);
+        let mut episodes = self.swarm_episodes(&mut rng);
+        let steps_per_gap = self.options.step_count / (episodes.len() as u64 + 1);
 
         loop {
-            for _ in 0..steps_per_gap {
-                if self.is_finished() {
-                    return;
-                }
-                self.step().await;
-            }
+            self.run_steps(steps_per_gap).await;
             self.observe_cluster_state();
 
             if episodes.is_empty() || self.is_finished() {
@@ -50,6 +51,8 @@ impl Simulation {
             }
             match episodes.swap_remove(rng.below(episodes.len() as u64) as usize) {
                 Episode::Degradation(kind) => self.run_episode(kind).await,
+                Episode::SlowCommits => self.run_slow_commits_episode().await,
+                Episode::LastingFault => self.run_lasting_fault_episode().await,
                 Episode::Panic => self.run_panic_episode().await,
                 Episode::RemovedSegment => self.run_removed_segment_episode().await,
                 Episode::ReplacedDisk => self.run_replaced_disk_episode().await,
@@ -60,32 +63,57 @@ impl Simulation {
         if !self.is_finished() {
             self.run_final_phase().await;
         }
-        if self.model.first_violation().is_none() {
-            self.check_recovery_by_operator().await;
+        self.check_recovery_by_operator().await;
+
+        if self.may_run_final_action(Factor::RestoredSnapshots) {
+            self.restore_metadata(&old_metadata).await;
         }
+        if self.may_run_final_action(Factor::AllDisksLost) {
+            self.replace_all_broker_disks().await;
+        }
+    }
+
+    /// Returns whether the run continues with an action that loses data which the clients have seen.
+    fn may_run_final_action(&self, factor: Factor) -> bool {
+        self.options.has_factor(factor) && self.model.first_violation().is_none()
     }
 
     /// Runs without faults until the run's features have taken effect, so that the faults find their state.
     async fn warm_up(&mut self) {
         self.episodes.is_isolated = true;
+        self.stop_store_faults();
 
-        self.run_until(WARM_UP_LIMIT_MS, |world| {
-            world.observe_cluster_state();
+        for _ in 0..WARM_UP_LIMIT_MS / WARM_UP_POLL_MS {
+            self.observe_cluster_state();
+            if !SLOW_FEATURES
+                .into_iter()
+                .any(|feature| self.is_awaited(feature))
+            {
+                break;
+            }
+            self.run_for(WARM_UP_POLL_MS).await;
+        }
 
-            let observed = world.observed_factors();
-            let is_awaited =
-                |feature| world.options.has_factor(feature) && !observed.contains(feature);
-            !SLOW_FEATURES.into_iter().any(is_awaited)
-        })
-        .await;
-
+        self.start_store_faults();
         self.episodes.is_isolated = false;
     }
 
-    fn swarm_episodes(&self) -> Vec<Episode> {
+    /// Returns whether the run has drawn `factor`, which has had no effect so far.
+    fn is_awaited(&self, factor: Factor) -> bool {
+        self.options.has_factor(factor) && !self.observed_factors().contains(factor)
+    }
+
+    fn swarm_episodes(&self, rng: &mut SeededRng) -> Vec<Episode> {
         let degradations = self.options.faults.degradations.iter();
         let mut episodes: Vec<Episode> = degradations.map(Episode::Degradation).collect();
 
+        // This episode takes as long as the rest of a run.
+        if self.options.has_factor(Factor::SlowDisks) && rng.below(2) == 0 {
+            episodes.push(Episode::SlowCommits);
+        }
+        if self.options.has_factor(Factor::LastingFaults) {
+            episodes.push(Episode::LastingFault);
+        }
         if self.options.has_factor(Factor::Panics) {
             episodes.push(Episode::Panic);
         }
@@ -108,15 +136,15 @@ impl Simulation {
             self.observed.insert(Factor::Balancing);
         }
 
-        let keys = self.store.iter().flat_map(|store| store.object_keys());
-        for key in keys {
-            if BackupName::parse(&key).is_some() {
+        if self.is_awaited(Factor::Backups) {
+            let mut keys = self.store.iter().flat_map(|store| store.object_keys());
+            if keys.any(|key| BackupName::parse(&key).is_some()) {
                 self.observed.insert(Factor::Backups);
             }
         }
 
         let mut nodes = self.machines.iter().flat_map(|machine| &machine.node);
-        if nodes.any(has_uploaded_segment) {
+        if self.is_awaited(Factor::TieredStorage) && nodes.any(has_uploaded_segment) {
             self.observed.insert(Factor::TieredStorage);
         }
     }

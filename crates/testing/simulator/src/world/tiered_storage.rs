@@ -6,11 +6,11 @@ use crate::clients::STATIC_TOPICS;
 use crate::negative_controls::InjectedBug;
 use crate::topics::tiered_configs;
 use partition_log::Disk;
-use remote_log::SegmentState;
 use remote_log::layout::{SUFFIXES, object_key};
+use remote_log::{RemoteSegment, SegmentState, TopicIdPartition};
 use remote_storage::{CHECK_DIR_PREFIX, StoreFaults};
+use server::{PartitionView, SteppedNode};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use types::Clock;
 
 /// How far the clock jumps at a time while one idle day is simulated, in milliseconds. Each jump makes in-flight
@@ -53,6 +53,12 @@ impl Simulation {
         );
     }
 
+    pub(super) fn start_store_faults(&self) {
+        if let Some(store) = &self.store {
+            store.set_faults(InjectedBug::store_faults(self.options.control));
+        }
+    }
+
     pub(super) fn stop_store_faults(&self) {
         if let Some(store) = &self.store {
             store.set_faults(StoreFaults::default());
@@ -62,19 +68,18 @@ impl Simulation {
     /// Simulates a day without writes or node faults. Afterward, the object store must contain exactly the needed
     /// objects, and local disks must be nearly empty.
     pub(super) async fn simulate_idle_day(&mut self) {
-        if let Some(store) = &self.store {
-            store.set_faults(InjectedBug::store_faults(self.options.control));
-        }
+        // Keep injecting object store faults for the first half of the simulated day, because most of the run's uploads
+        // happen during this day. A swarm run has had its uploads, and ends the day as soon as it can.
+        let is_swarm = self.options.swarm.is_some();
+        let last_faulty_leap = if is_swarm { 0 } else { TIME_JUMPS_PER_DAY / 2 };
+        self.start_store_faults();
+
         for leap in 0..TIME_JUMPS_PER_DAY {
-            // Keep injecting object store faults for the first half of the simulated day, because most of the run's
-            // uploads happen during this day. If a bug is injected, the store keeps losing objects until the end.
-            if let Some(store) = self
-                .store
-                .as_ref()
-                .filter(|_| leap == TIME_JUMPS_PER_DAY / 2 && self.options.control.is_none())
-            {
-                store.set_faults(StoreFaults::default());
+            // If a bug is injected, the store keeps losing objects until the end.
+            if leap == last_faulty_leap && self.options.control.is_none() {
+                self.stop_store_faults();
             }
+
             self.advance_by(TIME_JUMP_MS).await;
             for _ in 0..if leap % 32 < 2 {
                 ITERATIONS_TO_FINISH_UPLOADS
@@ -92,19 +97,26 @@ impl Simulation {
             if self.is_finished() {
                 return;
             }
+
+            if is_swarm && self.find_leftover().is_none() {
+                break;
+            }
         }
+
         if let Some(store) = &self.store {
             self.model.event_counts.store_faults = store.faults_triggered();
             self.model.event_counts.remote_segments =
                 (store.object_keys().len() / SUFFIXES.len()) as u64;
         }
-        let found = self
-            .find_orphan_or_missing_object()
-            .or_else(|| self.find_excess_local_segments());
-        if let Some(reason) = found {
+        if let Some(reason) = self.find_leftover() {
             self.model
                 .record_violation(format!("after a simulated day, {reason}"));
         }
+    }
+
+    fn find_leftover(&self) -> Option<String> {
+        self.find_orphan_or_missing_object()
+            .or_else(|| self.find_excess_local_segments())
     }
 
     /// Describes the first object that is orphaned or missing.
@@ -113,21 +125,30 @@ impl Simulation {
         // A node's periodic store check may be in progress.
         stored.retain(|key| !key.starts_with(CHECK_DIR_PREFIX));
         let mut needed = BTreeSet::new();
+        let mut optional = BTreeSet::new();
         for node in self
             .machines
             .iter()
             .filter_map(|machine| machine.node.as_ref())
         {
-            for (tp, copy) in node.remote_segments() {
+            let segments = node.remote_segments();
+            for (tp, copy) in &segments {
                 let is_deleted = node.metadata().topics().by_id(tp.topic_id).is_none();
+                if !is_deleted && is_awaiting_replacement(tp, copy, &segments) {
+                    optional.extend(SUFFIXES.map(|suffix| object_key("", tp, copy, suffix)));
+                    continue;
+                }
+
                 if is_deleted || copy.state != SegmentState::CopyFinished {
                     return Some(format!(
                         "{tp:?} still has remote segment {copy:?}; topic deleted: {is_deleted}"
                     ));
                 }
-                needed.extend(SUFFIXES.map(|suffix| object_key("", &tp, &copy, suffix)));
+                needed.extend(SUFFIXES.map(|suffix| object_key("", tp, copy, suffix)));
             }
         }
+
+        stored.retain(|key| !optional.contains(key));
         let left = stored
             .difference(&needed)
             .next()
@@ -140,34 +161,63 @@ impl Simulation {
         })
     }
 
-    /// Describes the first partition that has too many local segments. Two are allowed: the active segment and one that
-    /// is being uploaded.
+    /// Describes the first replica that has too many local segments. Two are allowed: the leader's active segment and
+    /// one that is being uploaded. A follower may have split the records of the leader's active segment further.
     fn find_excess_local_segments(&self) -> Option<String> {
-        for machine in &self.machines {
-            for dir in ["/d1", "/d2"].map(Path::new) {
-                for directory in machine.disk.list_entries(dir).unwrap_or_default() {
-                    let is_tiered = STATIC_TOPICS
-                        .iter()
-                        .any(|topic| directory.name.starts_with(topic));
-                    let files = machine
-                        .disk
-                        .list_entries(&dir.join(&directory.name))
-                        .unwrap_or_default();
-                    let segments = files
-                        .iter()
-                        .filter(|file| file.name.ends_with(".log"))
-                        .count();
-                    // Retention does not apply to a replica that has been set aside.
-                    let is_stray = directory.name.ends_with("-stray");
-                    if is_tiered && !is_stray && segments > 2 {
-                        return Some(format!(
-                            "{} still has {segments} local segments",
-                            directory.name
-                        ));
-                    }
+        let mut replicas = Vec::new();
+        for (at, machine) in self.machines.iter().enumerate() {
+            for view in machine.node.iter().flat_map(SteppedNode::partitions) {
+                if STATIC_TOPICS.contains(&&*view.partition.topic) {
+                    replicas.push((self.segment_names(at, &view), view));
                 }
+            }
+        }
+
+        for (names, view) in &replicas {
+            let mut leaders = replicas.iter().filter(|(_, other)| other.is_local_leader);
+            let leader = leaders.find(|(_, other)| other.partition == view.partition);
+            let active = leader.and_then(|(names, _)| names.last());
+
+            let older = names
+                .iter()
+                .filter(|name| active.is_none_or(|active| *name <= active));
+            if older.count() > 2 {
+                return Some(format!(
+                    "{} still has the local segments {names:?}",
+                    view.partition
+                ));
             }
         }
         None
     }
+
+    /// Returns the file names of a replica's segments, in offset order.
+    fn segment_names(&self, at: usize, view: &PartitionView) -> Vec<String> {
+        let Some(dir) = self.partition_dir(at, view) else {
+            return Vec::new();
+        };
+
+        let entries = self.machines[at]
+            .disk
+            .list_entries(&dir)
+            .unwrap_or_default();
+        let names = entries.into_iter().map(|entry| entry.name);
+        names.filter(|name| name.ends_with(".log")).collect()
+    }
+}
+
+/// Returns whether `segment` is an unfinished upload of records that no finished one has. It is deleted once the
+/// current leader has uploaded them, which it does not while they are in its active segment.
+fn is_awaiting_replacement(
+    partition: &TopicIdPartition,
+    segment: &RemoteSegment,
+    all: &[(TopicIdPartition, RemoteSegment)],
+) -> bool {
+    let is_replaced = all.iter().any(|(other_partition, other)| {
+        other_partition == partition
+            && other.state == SegmentState::CopyFinished
+            && other.last_offset >= segment.last_offset
+    });
+
+    segment.state == SegmentState::CopyStarted && !is_replaced
 }

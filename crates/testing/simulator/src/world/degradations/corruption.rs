@@ -7,6 +7,7 @@ use crate::model::{PartitionKey, ReplicaDamage};
 use crate::options::REPLICA_MOVER_CLIENT_INDEX;
 use crate::topics::is_compacted;
 use crate::world::Simulation;
+use crate::world::observations::key_of;
 use partition_log::{Disk, checkpoint_name};
 use record::Batches;
 use server::PartitionView;
@@ -37,10 +38,6 @@ enum NodeState {
     Killed,
     /// All machines have lost power.
     Outage,
-}
-
-pub(super) fn key_of(view: &PartitionView) -> PartitionKey {
-    (view.topic_id, view.partition.partition.0)
 }
 
 impl Simulation {
@@ -82,11 +79,11 @@ impl Simulation {
 
     /// Shuts a node down, and returns before it starts again.
     pub(super) async fn stop_and_wait(&mut self, at: usize) {
-        self.episodes.absent = Some(at);
+        self.episodes.absent = vec![at];
         self.start_shutdown(at);
         self.run_until(LIVENESS_LIMIT_MS, |world| world.machines[at].node.is_none())
             .await;
-        self.episodes.absent = None;
+        self.episodes.absent.clear();
     }
 
     /// Waits for the damaged replica to be repaired, and ends its exceptions to the invariants.
@@ -147,14 +144,14 @@ impl Simulation {
         let state = states[self
             .episodes
             .pick(0..if kind == BitFlip { states.len() } else { 4 })];
-        self.episodes.absent = Some(at);
+        self.episodes.absent = vec![at];
         match state {
             Running => {}
             Stopped => self.stop_and_wait(at).await,
             Killed => self.kill_node(at),
             Outage => self.inject_cluster_power_loss(),
         }
-        self.episodes.absent = None;
+        self.episodes.absent.clear();
         let Some(dir) = self.partition_dir(at, view) else {
             return;
         };

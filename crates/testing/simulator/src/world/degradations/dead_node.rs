@@ -2,16 +2,13 @@
 //!
 //! The node returns once they do, which they cannot foresee, because the final checks of a run need all nodes.
 
-use super::node_id;
-use crate::machine::UNCLEAN_RECOVERY_TIMEOUT_MS;
+use super::{LIVENESS_LIMIT_MS, node_id};
+use crate::machine::unclean_recovery_timeout_ms;
 use crate::model::PartitionKey;
 use crate::swarm::Factor;
 use crate::world::Simulation;
 use std::collections::{BTreeMap, BTreeSet};
-use types::{LeaderEpoch, NodeId};
-
-/// How many times the episode waits for the unclean recovery timeout while the active controller keeps changing.
-const MAX_CONTROLLER_TERMS: usize = 10;
+use types::NodeId;
 
 /// For each partition, the members of its ISR that have survived the outage.
 type Survivors = BTreeMap<PartitionKey, Vec<NodeId>>;
@@ -25,7 +22,7 @@ impl Simulation {
             self.outlive_node(at).await;
         }
 
-        self.episodes.absent = None;
+        self.episodes.absent.clear();
         self.episodes.is_isolated = false;
     }
 
@@ -34,23 +31,21 @@ impl Simulation {
 
         self.trace.record("dead node", [at as i64, 0, 0, 0]);
         self.observed.insert(Factor::DeadNodes);
-        self.episodes.absent = Some(at);
+        self.episodes.absent = vec![at];
         self.inject_cluster_power_loss();
+
+        // The survivors may have to wait for the dead node, which is no reason for an unclean election.
+        let are_survivors_up =
+            |world: &mut Simulation| world.startup_problem(node_id(at)).is_none();
+        if self.run_until(LIVENESS_LIMIT_MS, are_survivors_up).await {
+            self.check_health().await;
+        }
 
         let problem = |world: &mut Simulation| world.takeover_problem(node_id(at), &survivors);
 
-        // A new active controller starts its wait for the dead node afresh.
-        for _ in 0..MAX_CONTROLLER_TERMS {
-            let epoch = self.newest_quorum_epoch();
-            let is_served = self
-                .run_until(UNCLEAN_RECOVERY_TIMEOUT_MS, |world| {
-                    problem(world).is_none()
-                })
-                .await;
-            if is_served || self.newest_quorum_epoch() == epoch {
-                break;
-            }
-        }
+        let timeout_ms = unclean_recovery_timeout_ms(&self.options);
+        self.run_until(timeout_ms, |world| problem(world).is_none())
+            .await;
 
         let when = format!(
             "after the unclean recovery timeout, without node {}",
@@ -72,11 +67,6 @@ impl Simulation {
         }
     }
 
-    fn newest_quorum_epoch(&self) -> Option<LeaderEpoch> {
-        let nodes = self.machines.iter().flat_map(|machine| &machine.node);
-        nodes.map(|node| node.quorum_status().epoch).max()
-    }
-
     fn surviving_isr_members(&self, dead: NodeId) -> Survivors {
         let mut survivors = Survivors::new();
         let Some(image) = self.newest_metadata() else {
@@ -92,8 +82,8 @@ impl Simulation {
         survivors
     }
 
-    /// Returns why the running nodes have not taken over from the `dead` one.
-    fn takeover_problem(&self, dead: NodeId, survivors: &Survivors) -> Option<String> {
+    /// Returns why the other nodes have not started without the `dead` one.
+    fn startup_problem(&self, dead: NodeId) -> Option<String> {
         for at in (0..self.machines.len()).filter(|at| node_id(*at) != dead) {
             let node = self.machines[at].node.as_ref();
             let Some(node) = node.filter(|node| node.is_ready() && node.is_registered()) else {
@@ -107,6 +97,14 @@ impl Simulation {
             {
                 return Some(format!("node {} does not see it as fenced", at + 1));
             }
+        }
+        None
+    }
+
+    /// Returns why the running nodes have not taken over from the `dead` one.
+    fn takeover_problem(&self, dead: NodeId, survivors: &Survivors) -> Option<String> {
+        if let Some(reason) = self.startup_problem(dead) {
+            return Some(reason);
         }
 
         let leaders = self.replica_views().filter(|view| view.is_local_leader);

@@ -1,10 +1,10 @@
 //! An episode in which a thread panics while it holds a replica's lock. The replica must be reopened from disk, with
 //! all of its records.
 
-use super::corruption::key_of;
 use crate::model::ReplicaDamage;
 use crate::swarm::Factor;
 use crate::world::Simulation;
+use crate::world::observations::key_of;
 use partition::partition::Partition;
 use server::PartitionView;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -2,9 +2,11 @@
 //! steps of the threads that would wait for the disk.
 
 use super::node_id;
+use crate::clients::STATIC_TOPICS;
 use crate::machine::{GroupCommitStage, Machine};
 use crate::world::Simulation;
 use crate::world::actions::{Action, NodeTask};
+use metadata::DemotionReason;
 use types::{Clock, MonotonicTime, NodeId};
 
 /// The interval in milliseconds at which clients give up waiting for the node with the hung disk.
@@ -12,8 +14,10 @@ const CLIENT_TIMEOUT_MS: i64 = 300;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DiskDelay {
-    /// Each group commit takes this many milliseconds.
+    /// One sync completes in this many milliseconds.
     SlowSyncs(i64),
+    /// Each group commit takes this many milliseconds.
+    SlowCommits(i64),
     /// No sync completes, but reads and writes of the page cache do.
     HungSyncs,
     /// No operation completes. Only the heartbeat thread and the controller listener's event loop keep running.
@@ -30,6 +34,15 @@ pub(in crate::world) struct SlowDisk {
 }
 
 impl SlowDisk {
+    /// Returns a disk of machine `at` on which no operation completes.
+    pub(super) fn hung(at: usize) -> SlowDisk {
+        SlowDisk {
+            machine: at,
+            delay: DiskDelay::Hung,
+            next_sync_at: MonotonicTime(0),
+        }
+    }
+
     /// Returns whether this is the disk of machine `at`, and no sync on it completes.
     pub(in crate::world) fn hangs_on(self, at: usize) -> bool {
         at == self.machine && matches!(self.delay, DiskDelay::HungSyncs | DiskDelay::Hung)
@@ -43,6 +56,15 @@ impl SlowDisk {
         at == self.machine
     }
 
+    /// Returns whether the sync of a commit that has started at `started_at` cannot complete yet.
+    fn delays_sync(self, started_at: MonotonicTime, now: MonotonicTime) -> bool {
+        match self.delay {
+            DiskDelay::SlowSyncs(_) => now < self.next_sync_at,
+            DiskDelay::SlowCommits(millis) => now < started_at.plus_millis(millis),
+            DiskDelay::HungSyncs | DiskDelay::Hung => true,
+        }
+    }
+
     /// Returns whether `action` would wait for the disk.
     pub(super) fn blocks(self, action: Action, machines: &[Machine], now: MonotonicTime) -> bool {
         let blocks_all = |at: usize| at == self.machine && self.delay == DiskDelay::Hung;
@@ -53,7 +75,7 @@ impl SlowDisk {
             } => {
                 node_index == self.machine
                     && machines[node_index].commit_stages[committer] == GroupCommitStage::Started
-                    && (self.hangs_on(node_index) || now < self.next_sync_at)
+                    && self.delays_sync(machines[node_index].commit_start_times[&committer], now)
             }
             Action::NodeTask { node_index, task } => match task {
                 // This step also runs the heartbeat thread, which never waits for a disk.
@@ -132,6 +154,68 @@ impl Simulation {
             counts.acked_during_hangs += counts.acked_batches - before;
         }
         self.episodes.slow_disk = None;
+    }
+
+    /// Slows a broker's commits down, but not enough for its disk to count as stalled. The health check must name it.
+    pub(in crate::world) async fn run_slow_commits_episode(&mut self) {
+        let at = self.episodes.pick(self.options.broker_indexes());
+        self.prepare_for_damage().await;
+
+        if self.has_steady_writes_with_other_broker(at) {
+            self.trace.record("slow commits", [at as i64, 0, 0, 0]);
+            self.episodes.slow_disk = Some(SlowDisk {
+                machine: at,
+                delay: DiskDelay::SlowCommits(600 + self.episodes.millis_below(200)),
+                next_sync_at: self.clock.monotonic(),
+            });
+
+            self.expect_slow_disk_report(at).await;
+
+            self.episodes.slow_disk = None;
+        }
+
+        self.model.pauses_replica_moves = false;
+        self.episodes.is_isolated = false;
+    }
+
+    /// Returns whether machine `at` and another one have commits to compare, because they have all static topics.
+    fn has_steady_writes_with_other_broker(&self, at: usize) -> bool {
+        let Some(image) = self.newest_metadata() else {
+            return false;
+        };
+
+        let topics = STATIC_TOPICS
+            .iter()
+            .filter_map(|name| image.topics().by_name(name));
+        let mut partitions = topics.flat_map(|topic| topic.partitions_from(0));
+        let is_shared = partitions
+            .all(|(_, partition)| partition.isr.len() > 1 && partition.isr.contains(&node_id(at)));
+
+        is_shared && self.leaderless_partitions().is_empty()
+    }
+
+    async fn expect_slow_disk_report(&mut self, at: usize) {
+        let demotion_problem = |world: &mut Simulation| {
+            let image = world.machines[at].node.as_ref()?.metadata();
+            let mut demotions = image.broker(node_id(at))?.demotions();
+
+            let is_demoted = demotions.any(|demotion| demotion.reason == DemotionReason::SlowDisk);
+            (!is_demoted).then(|| "it is not demoted".to_owned())
+        };
+        let when = format!("after the disk of node {} became slow", at + 1);
+        if !self.expect(demotion_problem, &when).await {
+            return;
+        }
+
+        let Some(problems) = self.check_health().await else {
+            return;
+        };
+        let subject = format!("broker {}", at + 1);
+        if !problems.iter().any(|problem| problem.subject == subject) {
+            self.model.record_violation(format!(
+                "{subject} has a slow disk, but the health check reports {problems:?}"
+            ));
+        }
     }
 
     /// Returns whether the other controllers are a majority of the voters.

@@ -110,7 +110,7 @@ impl Simulation {
             .absence_ends_at
             .take_if(|at| *at <= now)
             .is_some()
-            && let Some(returning) = self.episodes.absent.take()
+            && let Some(returning) = self.episodes.absent.pop()
             && self.mirror.rng.below(2) == 0
         {
             let next = self.pick_machine(Cluster::of(returning));
@@ -120,7 +120,8 @@ impl Simulation {
 
     /// Lifts all faults other than the loss of the source, and injects no new ones.
     pub(super) fn pause_faults(&mut self) {
-        (self.episodes.is_isolated, self.episodes.absent) = (true, None);
+        self.episodes.is_isolated = true;
+        self.episodes.absent.clear();
         self.heal_network();
         self.repair_machines();
     }
@@ -162,8 +163,8 @@ impl Simulation {
         if self.machines[at].node.is_some() {
             self.kill_node(at);
         }
-        (self.episodes.absent, self.mirror.absence_ends_at) =
-            (Some(at), Some(self.fault_deadline()));
+        self.episodes.absent = vec![at];
+        self.mirror.absence_ends_at = Some(self.fault_deadline());
     }
 
     fn fault_deadline(&mut self) -> MonotonicTime {
