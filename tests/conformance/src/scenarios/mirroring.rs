@@ -36,16 +36,36 @@ pub(super) fn promotion(
     );
     applications::create_topics(&source)?;
     create_compacted_topic(&source)?;
-    let load = Load::start(&source, &ALL_WORKLOADS)?;
+    let events = Load::start(&source, &["events"])?;
     let mirror = Mirror::create(&destination, &["--source", &source.cli.address])?;
-    load.await_progress(&destination)?;
+    events.await_progress(&destination)?;
+
+    // Kafka 4.4.0 drops the transaction markers of a partition that has no leader, so that the next transaction can
+    // commit aborted records (`findings/abort-becomes-commit.sh`). Its only node must restart before there are any.
+    let source_keeps_leaders = nodes > 1;
+    if !source_keeps_leaders {
+        source.kill_and_restart(0)?;
+    }
+
+    let transactions = Load::start(&source, &["counts", "transfers"])?;
+    let await_progress = |destination: &Cluster<'_>| {
+        events.await_progress(destination)?;
+        transactions.await_progress(destination)
+    };
+    await_progress(&destination)?;
+
     for node in 0..nodes {
         destination.kill_and_restart(node)?;
-        load.await_progress(&destination)?;
-        source.kill_and_restart(node)?;
-        load.await_progress(&destination)?;
+        await_progress(&destination)?;
+
+        if source_keeps_leaders {
+            source.kill_and_restart(node)?;
+            await_progress(&destination)?;
+        }
     }
-    load.stop()?;
+
+    events.stop()?;
+    transactions.stop()?;
     let groups = ConsumerGroups::read_most_events(&source)?;
     ensure_contains(&mirror.run("promote", &[])?, &["nothing missing"])?;
 

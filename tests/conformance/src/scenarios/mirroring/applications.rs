@@ -60,8 +60,9 @@ impl Load {
         command
             .args(["-Xmx256m", "MirrorLoad", &cluster.cli.address])
             .arg(data.with_extension("streams"));
-        let process =
-            ChildProcess::start(command.args(workloads), &data.with_extension("load.log"))?;
+
+        let log = data.with_extension(format!("{}.log", workloads.join("-")));
+        let process = ChildProcess::start(command.args(workloads), &log)?;
         Ok(Load {
             process,
             workloads: workloads.to_vec(),
