@@ -239,11 +239,15 @@ pub fn write_offset_checkpoint(
     name: &str,
 ) -> Result<(), DiskError> {
     let handle = &manager.log_dirs[at];
-    // Read the metadata log's recovery point before taking the checkpoint lock, to avoid a deadlock. The read needs the
-    // quorum's lock, and the metadata publisher may hold that lock while it waits for the checkpoint lock.
-    let is_metadata_dir = handle.dir.path() == manager.context.config.metadata_log_dir;
-    let metadata = (name == checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE && is_metadata_dir)
-        .then(|| manager.context.quorum.recovery_point());
+    let quorum = &manager.context.quorum;
+
+    // This needs the quorum's lock, whose holder may be waiting for the checkpoint lock, so it must come first.
+    let lists_metadata_log = name == checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE
+        && handle.dir.path() == manager.context.config.metadata_log_dir;
+    if lists_metadata_log {
+        quorum.refresh_recovery_point();
+    }
+
     let mut partitions = Vec::new();
     let checkpoint = handle.store_checkpoint(name, || {
         // A log that is opened or closed meanwhile is in at least one of the three lists.
@@ -260,10 +264,9 @@ pub fn write_offset_checkpoint(
                 *high_watermark = end.max(*high_watermark);
             }
         }
-        if let Some(offset) = metadata {
-            checkpoint
-                .0
-                .insert(TopicPartition::new(METADATA_TOPIC, 0), offset);
+        if lists_metadata_log {
+            let metadata_log = TopicPartition::new(METADATA_TOPIC, 0);
+            checkpoint.0.insert(metadata_log, quorum.recovery_point());
         }
         checkpoint
     })?;

@@ -4,7 +4,7 @@
 //! Requests and responses from other nodes are queued for a dedicated quorum thread. A vote must be synced to disk
 //! before it is sent, and network event loops must not block on that sync.
 
-use super::{LockedQuorumState, MetadataLogEntry, MetadataQuorum};
+use super::{LockedQuorumState, METADATA_TOPIC, MetadataLogEntry, MetadataQuorum};
 use crate::batches::encode_records;
 use crate::executed_requests::ExecutedRequests;
 use crate::local_state::{QUORUM_STATE_FILE, mark_caught_up};
@@ -16,6 +16,7 @@ use log_dirs::DiskWriter;
 use metadata::{MetadataImage, MetadataProvenance};
 use network::{PeerAddress, PeerError, ProgressCallback};
 use parking_lot::{Condvar, Mutex};
+use partition_log::checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE;
 use partition_log::{DiskError, LogError};
 use protocol::metadata_record::MetadataRecord;
 use raft::{
@@ -23,10 +24,9 @@ use raft::{
 };
 use record::Batches;
 use std::collections::VecDeque;
-use std::path::Path;
 use std::sync::Arc;
 use telemetry::{HardLimit, Metrics};
-use types::{AwaitedOffset, LeaderEpoch, MonotonicTime, NodeId, Offset};
+use types::{AwaitedOffset, LeaderEpoch, MonotonicTime, NodeId, Offset, TopicPartition};
 
 /// Maximum number of queued events. Further events are dropped, and their senders retry.
 const MAX_QUEUED_EVENTS: usize = 10_000;
@@ -451,7 +451,7 @@ impl MetadataQuorum {
     /// Returns the error that stops this node because the quorum lacks the committed record at `position`. Stores the
     /// position first, so that a restart does not make the node forget.
     fn metadata_loss_error(&self, position: EpochEnd) -> DiskError {
-        if let Err(error) = self.store_position(self.log_dir(), position) {
+        if let Err(error) = self.store_position(self.deps.log_dir.dir.path(), position) {
             tracing::error!(%error, "failed to store the metadata position");
         }
 
@@ -466,13 +466,6 @@ impl MetadataQuorum {
 
     fn stop_error(&self, reason: String) -> DiskError {
         DiskError::context("cannot use", &self.dir)(std::io::Error::other(reason))
-    }
-
-    /// Returns the log directory that holds the metadata partition.
-    fn log_dir(&self) -> &Path {
-        self.dir
-            .parent()
-            .expect("the metadata partition should be inside a log directory")
     }
 
     fn send_request(&self, inner: &LockedQuorumState, to: NodeId, request: Request) {
@@ -635,7 +628,8 @@ impl MetadataQuorum {
             || chunk.bytes.is_empty()
             || !self
                 .deps
-                .disk_space
+                .log_dir
+                .space_budget
                 .has_space(DiskWriter::MetadataSnapshot, missing_bytes)
         {
             return Ok(None);
@@ -655,7 +649,10 @@ impl MetadataQuorum {
             }
         };
         download.file.append(&chunk.bytes)?;
-        self.deps.disk_space.record_write(chunk.bytes.len() as u64);
+        self.deps
+            .log_dir
+            .space_budget
+            .record_write(chunk.bytes.len() as u64);
         Ok(Some(download))
     }
 
@@ -669,7 +666,7 @@ impl MetadataQuorum {
     ) -> Result<(), DiskError> {
         let snapshot = file.id();
         file.commit()?;
-        self.remove_recovery_point()?;
+        self.reset_recovery_point()?;
         inner
             .log
             .truncate_fully(snapshot.end_offset)
@@ -698,10 +695,16 @@ impl MetadataQuorum {
         self.step_raft(inner, RaftInput::SnapshotLoaded { snapshot, voters })
     }
 
-    /// Removes the metadata log's entry from the recovery point checkpoint. Must be called before the log is fully
-    /// truncated.
-    fn remove_recovery_point(&self) -> Result<(), DiskError> {
-        crate::local_state::remove_recovery_point(self.disk.as_ref(), self.log_dir())
+    /// Lowers the metadata log's entry in the recovery point checkpoint to zero. Must be called before the log is fully
+    /// truncated. The flusher writes the same file, so the change goes through the log directory's checkpoint lock.
+    fn reset_recovery_point(&self) -> Result<(), DiskError> {
+        // A checkpoint that is waiting for that lock must not write the old value back.
+        *self.recovery_point.lock() = Offset::ZERO;
+
+        let partition = TopicPartition::new(METADATA_TOPIC, 0);
+        self.deps
+            .log_dir
+            .lower_checkpoint(RECOVERY_POINT_CHECKPOINT_FILE, &partition, Offset::ZERO)
             .map_err(|error| self.to_disk_error(error))
     }
 

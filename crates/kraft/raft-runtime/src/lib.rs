@@ -49,11 +49,11 @@ use crate::sessions::SessionEvents;
 use crate::state_lock::{StateGuard, StateLock};
 use arc_swap::ArcSwap;
 use controller::{Controller, ControllerResult, VersionedRecord};
-use log_dirs::{Committer, GroupCommitMember};
+use log_dirs::{Committer, GroupCommitMember, SharedLogDir};
 use metadata::MetadataImage;
 use network::PeerTransport;
 use parking_lot::Mutex;
-use partition_log::{Disk, DiskError, Log, PendingLogSync, WriteAheadLog};
+use partition_log::{Disk, DiskError, Log, PendingLogSync};
 use raft::{EpochEnd, Quorum, RaftInput, RaftOutput, RequestId};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Deref;
@@ -115,15 +115,10 @@ struct LockedQuorumState {
 
 /// External dependencies of the quorum.
 pub struct QuorumDependencies {
-    /// The queue of logs that wait to be synced to disk together (group commit), for the log directory that holds the
-    /// metadata log.
-    pub committer: Arc<Committer>,
-    /// The write-ahead log of the metadata directory. Metadata records are not written to it, but it must still be
-    /// checked for errors: if a sync of the write-ahead log has failed, a successful sync of the metadata log cannot be
-    /// trusted.
-    pub wal: Arc<WriteAheadLog>,
-    /// The free space of the metadata directory, which snapshots must claim.
-    pub disk_space: Arc<log_dirs::DiskSpaceBudget>,
+    /// The log directory that holds the metadata log. Metadata records are not written to its write-ahead log, but that
+    /// must still be checked for errors: if one of its syncs has failed, a successful sync of the metadata log cannot
+    /// be trusted.
+    pub log_dir: SharedLogDir,
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
     /// Connections to the other nodes.
@@ -155,6 +150,8 @@ pub struct MetadataQuorum {
     committed_position: Mutex<EpochEnd>,
     /// The committed position that this process last wrote to each log directory.
     stored_positions: Mutex<BTreeMap<PathBuf, EpochEnd>>,
+    /// See [`MetadataQuorum::recovery_point`]. It changes only under the quorum lock.
+    recovery_point: Mutex<Offset>,
     deps: QuorumDependencies,
     node: NodeId,
     cluster_id: String,
@@ -220,6 +217,7 @@ impl MetadataQuorum {
             damage: LogDamage::default(),
             committed_position: Mutex::new(EpochEnd::EMPTY),
             stored_positions: Mutex::default(),
+            recovery_point: Mutex::new(Offset::ZERO),
             deps,
             node: loaded.node,
             cluster_id,
@@ -315,6 +313,7 @@ impl MetadataQuorum {
         }
         if enqueue && let Some(me) = self.weak_self.upgrade() {
             self.deps
+                .log_dir
                 .committer
                 .enqueue_priority(me as Arc<dyn GroupCommitMember>);
         }
@@ -478,7 +477,7 @@ impl MetadataQuorum {
     fn sync(&self, inner: &mut LockedQuorumState) -> Result<(), DiskError> {
         self.execute_deferred_outputs(inner)?;
         if let Some(ticket) = inner.log.prepare_sync()? {
-            let wal = Some(self.deps.wal.as_ref());
+            let wal = Some(self.deps.log_dir.wal.as_ref());
             partition_log::commit_pending_syncs(
                 self.disk.as_ref(),
                 &self.dir,
@@ -552,19 +551,27 @@ impl MetadataQuorum {
         self.status.load().kraft_version
     }
 
-    /// Returns the offset up to which the metadata log is on disk.
+    /// Advances [`MetadataQuorum::recovery_point`] to the offset up to which the metadata log is on disk. Takes the
+    /// quorum lock, so the caller must not hold the log directory's checkpoint lock.
     ///
-    /// The caller writes this offset to the recovery point checkpoint, which must never exceed the log end offset. A
-    /// new leader could make this node truncate its log before the checkpoint is written. Therefore, unless this node
-    /// is the only voter, the result is capped at an offset that truncation cannot remove.
-    pub fn recovery_point(&self) -> Offset {
+    /// The recovery point checkpoint must never exceed the log end offset. A new leader could make this node truncate
+    /// its log before the checkpoint is written. Therefore, unless this node is the only voter, the offset is capped at
+    /// one that truncation cannot remove.
+    pub fn refresh_recovery_point(&self) {
         let inner = self.inner.lock();
-        match inner.quorum.is_sole_voter() {
-            true => inner.log.recovery_point(),
-            false => inner
-                .log
-                .recovery_point_for_truncation(inner.quorum.high_watermark()),
-        }
+
+        *self.recovery_point.lock() = if inner.quorum.is_sole_voter() {
+            inner.log.recovery_point()
+        } else {
+            let committed = inner.quorum.high_watermark();
+            inner.log.recovery_point_for_truncation(committed)
+        };
+    }
+
+    /// Returns the offset to write to the recovery point checkpoint. Call this while holding the log directory's
+    /// checkpoint lock, because installing a snapshot resets the offset.
+    pub fn recovery_point(&self) -> Offset {
+        *self.recovery_point.lock()
     }
 
     /// Returns the error that made the metadata log fail, if any.
@@ -587,7 +594,7 @@ impl MetadataQuorum {
         partition_log::flush_names(disk, partition_log::BulkSync::Sequential, tickets)?;
         // The OS may report an I/O error to only one of several concurrent syncs. The log directory's group commit (one
         // shared fsync) could have received the error instead of the syncs above, so wait for it and check its result.
-        self.deps.wal.await_commit_and_check_failure()?;
+        self.deps.log_dir.wal.await_commit_and_check_failure()?;
         self.inner.lock().log.on_flushed(&ticket)
     }
 
@@ -595,7 +602,7 @@ impl MetadataQuorum {
     pub fn close(&self) -> Result<(), DiskError> {
         let mut inner = self.inner.lock();
         self.sync(&mut inner)?;
-        self.deps.wal.run_commit(|| inner.log.close())
+        self.deps.log_dir.wal.run_commit(|| inner.log.close())
     }
 }
 

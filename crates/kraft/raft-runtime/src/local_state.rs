@@ -52,7 +52,7 @@ pub(crate) fn unused_epoch_after(epoch: LeaderEpoch) -> LeaderEpoch {
 }
 
 /// Removes the metadata log's entry from the recovery point checkpoint. Must be called before the log is fully
-/// truncated.
+/// truncated, and only while the node is not running, because it takes no lock.
 pub(crate) fn remove_recovery_point(disk: &dyn Disk, root: &Path) -> Result<(), LogError> {
     let path = root.join(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE);
     let mut points = OffsetCheckpoint::load(disk, &path)?;

@@ -112,7 +112,8 @@ impl MetadataQuorum {
         // Without disk space, the snapshot stays due. The log directory logs the pause.
         if !self
             .deps
-            .disk_space
+            .log_dir
+            .space_budget
             .has_space(DiskWriter::MetadataSnapshot, 0)
         {
             return Ok(());
@@ -123,7 +124,8 @@ impl MetadataQuorum {
         for chunk in snapshot_chunks(&image, writer) {
             if !self
                 .deps
-                .disk_space
+                .log_dir
+                .space_budget
                 .try_claim(DiskWriter::MetadataSnapshot, chunk.len() as u64)
             {
                 return Ok(());

@@ -22,7 +22,7 @@ pub use cold_reads::ColdReadPrefetcher;
 pub use committer::{Committer, GroupCommit, GroupCommitMember, LAG_MS_MAX};
 pub use deletions::PendingDeletions;
 pub use flusher::{FLUSH_BATCH_LOGS, FlushBatch, FlushTasks, Flusher};
-pub use log_dir::LogDirHandle;
+pub use log_dir::{LogDirHandle, SharedLogDir};
 pub use recovery::RecoveryProgress;
 pub use send_file::SegmentFile;
 pub use space_budget::{DiskSpaceBudget, DiskWriter, SpaceReservation};

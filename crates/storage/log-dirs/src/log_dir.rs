@@ -10,6 +10,8 @@ use partition_log::{
     WriteAheadKey, WriteAheadLog, checkpoint_name,
 };
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use types::{Clock, Offset, TopicPartition, Uuid};
@@ -47,6 +49,35 @@ pub struct LogDirHandle {
     high_watermark_delta: Mutex<Option<CheckpointDelta>>,
     /// Partitions that have, or are about to get, an entry in the log cleaner's checkpoint file.
     compacted_partitions: Mutex<BTreeSet<TopicPartition>>,
+}
+
+/// A shared reference to one of a node's log directories.
+pub struct SharedLogDir {
+    handles: Arc<Vec<LogDirHandle>>,
+    index: usize,
+}
+
+impl SharedLogDir {
+    /// Returns the directory at `path`, or `None` if it is not among `handles`.
+    #[must_use]
+    pub fn find(handles: &Arc<Vec<LogDirHandle>>, path: &Path) -> Option<Self> {
+        let index = handles
+            .iter()
+            .position(|handle| handle.dir.path() == path)?;
+
+        Some(Self {
+            handles: Arc::clone(handles),
+            index,
+        })
+    }
+}
+
+impl Deref for SharedLogDir {
+    type Target = LogDirHandle;
+
+    fn deref(&self) -> &LogDirHandle {
+        &self.handles[self.index]
+    }
 }
 
 /// The checkpoint files that identify partitions only by topic name and partition number. At startup, a stale entry in

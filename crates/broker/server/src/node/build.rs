@@ -25,7 +25,7 @@ use coordinator_runtime::coordinators::{
 use coordinator_runtime::lag::GroupLagHistories;
 use coordinator_runtime::share_partitions::SharePartitionManager;
 use coordinator_runtime::{Coordinators, GroupProtocols};
-use log_dirs::{ColdReadPrefetcher, LogDirHandle, RecoveryProgress};
+use log_dirs::{ColdReadPrefetcher, LogDirHandle, RecoveryProgress, SharedLogDir};
 use metadata_subscriber::{MetadataDerivedSettings, new_metadata_subscriber};
 use network::{ConnectionQuotas, ListenerOptions, RequestMemory, SocketPeerTransport};
 use node_context::{HaltReason, NodeContext, NodeEndpoint, PeerConnections, lifecycle_stage};
@@ -405,30 +405,15 @@ fn quorum_dependencies(
     connections: &PeerConnections,
     metrics: &Arc<Metrics>,
 ) -> QuorumDependencies {
-    let metadata_dir = dirs
-        .handles
-        .iter()
-        .find(|handle| handle.dir.path() == config.metadata_log_dir);
-    let metadata_dir =
-        metadata_dir.expect("the metadata directory should be one of the node's log directories");
-    let (committer, wal) = (
-        Arc::clone(&metadata_dir.committer),
-        Arc::clone(&metadata_dir.wal),
-    );
-    let (peer_transport, voter_change_transport) = (
-        Arc::clone(&connections.quorum),
-        Arc::clone(&connections.forwarded_requests),
-    );
-    let disk_space = Arc::clone(&metadata_dir.space_budget);
-    let (clock, metrics) = (Arc::clone(clock), Arc::clone(metrics));
+    let log_dir = SharedLogDir::find(&dirs.handles, &config.metadata_log_dir)
+        .expect("the metadata directory should be one of the node's log directories");
+
     QuorumDependencies {
-        committer,
-        wal,
-        disk_space,
-        clock,
-        peer_transport,
-        voter_change_transport,
-        metrics,
+        log_dir,
+        clock: Arc::clone(clock),
+        peer_transport: Arc::clone(&connections.quorum),
+        voter_change_transport: Arc::clone(&connections.forwarded_requests),
+        metrics: Arc::clone(metrics),
     }
 }
 

@@ -562,13 +562,20 @@ impl Cluster {
 
     /// Waits until every running node is ready.
     pub(crate) async fn wait_ready(&self) {
-        let all = || {
-            self.members
-                .iter()
-                .filter_map(|member| member.node.as_ref())
-                .all(Node::is_ready)
-        };
-        wait_until("all nodes are ready", async || all()).await;
+        for (member, id) in self.members.iter().zip(1..) {
+            let Some(node) = &member.node else {
+                continue;
+            };
+
+            let is_ready = async || {
+                if node.is_ready() {
+                    return true;
+                }
+                assert_eq!(node.failure_reason(), None, "node {id} failed to start");
+                false
+            };
+            wait_until(&format!("node {id} is ready"), is_ready).await;
+        }
     }
 
     /// Waits until every partition of a topic has `replicas` in-sync replicas.
