@@ -143,7 +143,7 @@ struct FollowerProgress {
     is_paused: bool,
     /// Whether the high watermark waits for this slow follower while the leader is alone in the ISR.
     is_awaited: bool,
-    /// How often the follower has been sent the records at `end`, modulo 256.
+    /// How often the follower has been sent the records at `end`. After 255, it restarts at [`SUSPICIOUS_SEND_COUNT`].
     sends_without_progress: u8,
 }
 
@@ -600,7 +600,8 @@ impl Replica {
         let Some(progress) = self.progress_mut(node) else {
             return false;
         };
-        progress.sends_without_progress = progress.sends_without_progress.wrapping_add(1);
+        let sends = progress.sends_without_progress.checked_add(1);
+        progress.sends_without_progress = sends.unwrap_or(SUSPICIOUS_SEND_COUNT);
         progress.sends_without_progress == SUSPICIOUS_SEND_COUNT
     }
 
