@@ -99,37 +99,42 @@ impl Activity {
     }
 }
 
-/// The actions that are possible, each with its weight. They stay valid as long as all steps are idle.
+/// The actions that are possible. They stay valid as long as all steps are idle.
 #[derive(Default)]
 pub(super) struct PossibleActions {
-    weighted: Vec<(u64, Action)>,
-    total_weight: u64,
+    /// Each action with the sum of the weights up to and including its own.
+    cumulative: Vec<(u64, Action)>,
 }
 
 impl PossibleActions {
     pub(super) fn invalidate(&mut self) {
-        self.weighted.clear();
+        self.cumulative.clear();
     }
 }
 
 impl Simulation {
     pub(super) fn choose_action(&mut self, possible: &mut PossibleActions) -> Action {
-        if possible.weighted.is_empty() {
-            self.add_possible_actions(&mut possible.weighted);
-            possible.total_weight = possible.weighted.iter().map(|(weight, _)| weight).sum();
+        let actions = &mut possible.cumulative;
+        if actions.is_empty() {
+            self.add_possible_actions(actions);
+
+            let mut sum = 0;
+            for (weight, _) in actions.iter_mut() {
+                sum += *weight;
+                *weight = sum;
+            }
         }
 
         let disconnect = self.possible_disconnect();
-        let total_weight = possible.total_weight + u64::from(disconnect.is_some());
+        let total_weight = actions.last().map_or(0, |(sum, _)| *sum);
+        let drawn = self
+            .scheduler_rng
+            .below(total_weight + u64::from(disconnect.is_some()));
 
-        let mut remaining = self.scheduler_rng.below(total_weight);
-        for (weight, action) in &possible.weighted {
-            if remaining < *weight {
-                return *action;
-            }
-            remaining -= weight;
+        match actions.get(actions.partition_point(|(sum, _)| *sum <= drawn)) {
+            Some((_, action)) => *action,
+            None => disconnect.expect("the remaining weight should be that of the disconnect"),
         }
-        disconnect.expect("the remaining weight should be that of the disconnect")
     }
 
     fn add_possible_actions(&self, actions: &mut Vec<(u64, Action)>) {
@@ -154,7 +159,9 @@ impl Simulation {
             }
         }
 
-        actions.retain(|(_, action)| !self.is_blocked(*action));
+        if self.may_block_actions() {
+            actions.retain(|(_, action)| !self.is_blocked(*action));
+        }
     }
 
     /// Adds the actions for the nodes' background work and inter-node messages.

@@ -141,6 +141,11 @@ impl Simulation {
         (self.options.faults, self.episodes.is_isolated) = (faults, false);
     }
 
+    /// Returns false if [`Simulation::is_blocked`] is false for every action.
+    pub(super) fn may_block_actions(&self) -> bool {
+        !self.episodes.absent.is_empty() || self.episodes.slow_disk.is_some()
+    }
+
     /// Returns whether the current episode keeps `action` from running.
     pub(super) fn is_blocked(&self, action: Action) -> bool {
         matches!(action, Action::Start(at) if self.episodes.absent.contains(&at))

@@ -89,8 +89,15 @@ impl Simulation {
     /// Waits for the damaged replica to be repaired, and ends its exceptions to the invariants.
     pub(super) async fn expect_repair(&mut self, at: usize, view: &PartitionView) {
         let when = format!("after damage to {} on node {}", view.partition, at + 1);
-        self.expect(|world| world.repair_problem(at, key_of(view)), &when)
-            .await;
+        let fast_scrub_from = self.clock.monotonic().plus_millis(LIVENESS_LIMIT_MS / 2);
+        let problem = |world: &mut Simulation| {
+            if world.clock.monotonic() >= fast_scrub_from {
+                world.advance_scrub(at);
+            }
+            world.repair_problem(at, key_of(view))
+        };
+        self.expect(problem, &when).await;
+
         if let Some(damage) = self
             .model
             .damage
@@ -100,6 +107,17 @@ impl Simulation {
             damage.is_undetected = false;
             damage.harmless_at = Some(self.clock.monotonic().plus_millis(RESPONSE_DELAY_MS));
             self.model.event_counts.repaired_replicas += 1;
+        }
+    }
+
+    /// Runs one extra step of the scrubber on machine `at`.
+    ///
+    /// The scheduler gives the scrubber about one step for each housekeeping interval, which lets readers meet the
+    /// damage first. Its thread takes up to 256 steps per second. At the slow rate, a pass over many small segments can
+    /// outlast the liveness limit.
+    fn advance_scrub(&mut self, at: usize) {
+        if let Some(node) = &mut self.machines[at].node {
+            node.scrub();
         }
     }
 
