@@ -245,6 +245,11 @@ impl PartitionRegistry {
             .any(|one| one.tp == *tp)
     }
 
+    /// Returns whether any partition is being moved to another log directory.
+    pub fn has_pending_moves(&self) -> bool {
+        !self.log_dir_moves.pending.lock().is_empty()
+    }
+
     /// Returns the future logs in a log directory.
     pub fn future_logs_in(&self, dir: usize) -> Vec<FutureLogInfo> {
         let pending = self.log_dir_moves.pending.lock();

@@ -7,6 +7,7 @@
 
 mod layout;
 mod leaders;
+mod log_dirs;
 mod model;
 mod replicas;
 mod schedule;
@@ -15,6 +16,7 @@ mod space;
 mod tests;
 
 use layout::Layout;
+pub use log_dirs::{MovableReplica, PlannedLogDirMove, plan_log_dir_move};
 pub use model::{
     Broker, ClusterLoad, DISK_CEILING_PERCENT, DiskUsage, OnlineLogDir, PlannedReassignment,
     Reason, ReplicaAssignment,

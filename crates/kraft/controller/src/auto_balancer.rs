@@ -8,6 +8,7 @@
 //! - Planning to moving: the plan has the urgent moves, which replace dead brokers and relieve full disks. If none is
 //!   possible and the brokers have been stable for a while, it balances the cluster.
 //! - Moving to moving: the next batch starts when the previous one is complete.
+//! - Moving, while a disk is full: moves that relieve it join a batch that has none, because that batch may take hours.
 //! - Moving to waiting: the plan is complete or too old, a move was canceled, or a broker's status changed.
 //! - Any state to paused: another reassignment is in progress. A batch in progress continues. The pause ends in a new
 //!   wait.
@@ -235,9 +236,16 @@ impl AutoBalancer {
             self.drop_plan_and_wait(now, QUIET_INTERVALS);
         } else if self.batch.is_empty() {
             if self.plan.is_none() && self.is_plan_due(now, settings) {
-                self.compute_plan(now, image, settings, &mut out);
+                let scope = self.scope(now, settings);
+                self.compute_plan(now, image, settings, scope, &mut out);
             }
             self.start_batch(now, image, settings, &mut out);
+        } else if self.is_full_disk_waiting() && self.is_plan_due(now, settings) {
+            self.compute_plan(now, image, settings, Scope::FullDisks, &mut out);
+            self.start_batch(now, image, settings, &mut out);
+
+            // The plan does not know the older moves in the batch.
+            self.plan = None;
         }
 
         if pause != self.pause {
@@ -322,7 +330,11 @@ impl AutoBalancer {
         self.reports
             .retain(|node, _| matches!(brokers.get(node), Some(BrokerStatus::Online { .. })));
         self.heard_at.retain(|node, _| brokers.contains_key(node));
-        self.full_brokers.retain(|node| brokers.contains_key(node));
+        self.full_brokers.retain(|node| {
+            brokers
+                .get(node)
+                .is_some_and(|status| *status != BrokerStatus::Dead)
+        });
 
         if brokers != self.brokers {
             self.brokers = brokers;
@@ -420,13 +432,17 @@ impl AutoBalancer {
         image: &MetadataImage,
         settings: &BalancerSettings,
     ) -> Option<PauseReason> {
-        // A blocked reassignment is not awaited, because only the replacement of a dead broker may be able to end it.
+        // A reassignment is not awaited if it may need the replacement of a dead broker or the relief of a full one.
+        let is_stuck = |partition: &PartitionRegistration| {
+            let is_paused =
+                |node: &NodeId| self.full_brokers.contains(node) && !partition.isr.contains(node);
+            self.is_blocked(image, partition) || partition.adding.iter().any(is_paused)
+        };
+
         let mut reassigning = image
             .topics()
             .partitions_in(PartitionCondition::Reassigning);
-        if self.batch.is_empty()
-            && reassigning.any(|(_, _, partition)| !self.is_blocked(image, partition))
-        {
+        if self.batch.is_empty() && reassigning.any(|(_, _, partition)| !is_stuck(partition)) {
             return Some(PauseReason::OtherReassignment);
         }
 
@@ -460,6 +476,12 @@ impl AutoBalancer {
         heard_at.is_some_and(|at| now >= settings.after(*at, OVERDUE_INTERVALS))
     }
 
+    /// Returns whether a disk is full, and no move in progress frees disk space.
+    fn is_full_disk_waiting(&self) -> bool {
+        let frees_space = |planned: &PlannedReassignment| planned.reason == Reason::DiskSpace;
+        !self.full_brokers.is_empty() && !self.batch.iter().any(frees_space)
+    }
+
     fn is_plan_due(&self, now: MonotonicTime, settings: &BalancerSettings) -> bool {
         let is_awaited = |node: NodeId| {
             !self.reports.contains_key(&node) && !self.is_overdue(node, now, settings)
@@ -491,9 +513,9 @@ impl AutoBalancer {
         now: MonotonicTime,
         image: &MetadataImage,
         settings: &BalancerSettings,
+        scope: Scope,
         out: &mut BalancerOutput,
     ) {
-        let scope = self.scope(now, settings);
         let reports = std::mem::take(&mut self.reports);
         self.drop_plan_and_wait(now, 1);
 
@@ -560,13 +582,14 @@ impl AutoBalancer {
             let intervals = self.increase_backoff();
             return self.drop_plan_and_wait(now, intervals);
         }
-        self.batch = batch
-            .into_iter()
-            .filter(|planned| can_start(image, planned))
-            .collect();
+
+        for planned in batch {
+            if can_start(image, &planned) {
+                out.changes.push(BalancerChange::Start(planned.clone()));
+                self.batch.push(planned);
+            }
+        }
         self.slow_at = Some(now.plus_millis(SLOW_BATCH_MS));
-        out.changes
-            .extend(self.batch.iter().cloned().map(BalancerChange::Start));
     }
 
     /// Returns the number of intervals to wait after a plan that was not empty.

@@ -1,17 +1,19 @@
-//! The I/O layer of automatic balancing: brokers send load reports, and the active controller runs the balancer.
+//! The I/O layer of automatic balancing: brokers send load reports and move replicas between their own disks, and the
+//! active controller runs the balancer.
 //!
 //! Each task has its own thread, because a load report may wait for a disk and a plan may take seconds.
 
 use super::background_requests::BackgroundRequests;
 use apis::Broker;
-use balancer::{DiskUsage, OnlineLogDir, PlannedReassignment};
+use balancer::{DiskUsage, MovableReplica, OnlineLogDir, PlannedReassignment, plan_log_dir_move};
 use controller::{
     AutoBalancer, BalancerChange, BalancerEvent, BalancerSettings, LoadReport, PauseReason,
     ReplicaLoad,
 };
 use log_dirs::LogDirHandle;
 use node_context::{DynamicConfig, NodeContext};
-use std::collections::BTreeMap;
+use partition::future_dir_name_fits;
+use partition::partition::Partition;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -23,6 +25,9 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 const BUSY_TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// The tick interval of a task that only checks whether it is needed again.
 const IDLE_TICK_INTERVAL: Duration = Duration::from_secs(1);
+/// The wait in ms after a move between log directories. The old copy is deleted after `log.segment.delete.delay.ms`,
+/// and another move before that would not be needed.
+const DELETION_WAIT_MS: i64 = 120_000;
 
 fn is_enabled(context: &NodeContext) -> bool {
     DynamicConfig::new(&context.config, &context.quorum.borrow_image()).is_balancer_enabled()
@@ -47,6 +52,8 @@ pub(super) struct LoadReporter {
     /// The request in flight holds a clone of this `Arc`.
     in_flight: Arc<()>,
     last_sent_at: Option<MonotonicTime>,
+    /// The time before which no move between log directories starts.
+    next_move_at: MonotonicTime,
 }
 
 impl LoadReporter {
@@ -74,8 +81,20 @@ impl LoadReporter {
             return BUSY_TICK_INTERVAL;
         }
         self.last_sent_at = Some(now);
+
+        let dirs = MeasuredDirs::measure(broker);
+        let partitions = &broker.replica_manager.partitions;
+        if now >= self.next_move_at && !partitions.has_pending_moves() {
+            dirs.start_relieving_move(broker);
+        }
+        if partitions.has_pending_moves() {
+            self.next_move_at = now.plus_millis(DELETION_WAIT_MS);
+        }
+
         let epoch = BrokerEpoch(broker.context.epoch.load(Ordering::Acquire));
-        let request = measure_load(broker).build_request(broker.context.node_id, epoch);
+        let request = dirs
+            .load_report(broker)
+            .build_request(broker.context.node_id, epoch);
         let (broker, in_flight) = (Arc::clone(broker), Arc::clone(&self.in_flight));
         self.requests.add(async move {
             use ErrorCode::{
@@ -106,48 +125,91 @@ impl LoadReporter {
     }
 }
 
-fn measure_load(broker: &Broker) -> LoadReport {
-    let manager = &broker.replica_manager;
-    let cordoned = manager.cordoned_dirs();
+/// The online log directories that hold replicas.
+#[derive(Default)]
+struct MeasuredDirs {
+    usage: Vec<OnlineLogDir>,
+    /// The index of each among all of the node's log directories.
+    indexes: Vec<usize>,
+}
 
-    let mut dirs = Vec::new();
-    let mut reported_indexes = BTreeMap::new();
-    for (index, handle) in manager.log_dirs.iter().enumerate() {
-        // A separate metadata log directory holds no replicas.
-        let holds_replicas = broker
-            .context
-            .config
-            .log_dirs
-            .iter()
-            .any(|path| path == handle.dir.path());
-        if !holds_replicas || handle.is_offline() {
-            continue;
-        }
+impl MeasuredDirs {
+    fn measure(broker: &Broker) -> Self {
+        let manager = &broker.replica_manager;
+        let cordoned = manager.cordoned_dirs();
 
-        reported_indexes.insert(index, u16::try_from(dirs.len()).unwrap_or(u16::MAX));
-        dirs.push(OnlineLogDir {
-            disk: measure_disk(handle),
-            is_cordoned: handle
-                .dir
-                .meta()
-                .directory_id
-                .is_some_and(|id| cordoned.contains(&id)),
-        });
-    }
+        let mut dirs = Self::default();
+        for (index, handle) in manager.log_dirs.iter().enumerate() {
+            // A separate metadata log directory holds no replicas.
+            let data_dirs = &broker.context.config.log_dirs;
+            let holds_replicas = data_dirs.iter().any(|path| path == handle.dir.path());
+            if !holds_replicas || handle.is_offline() {
+                continue;
+            }
 
-    let mut replicas = Vec::new();
-    for ((topic, index), partition) in manager.partitions.all_with_keys() {
-        if let Some(dir) = reported_indexes.get(&partition.log_dir_index()) {
-            replicas.push(ReplicaLoad {
-                topic,
-                partition: index,
-                dir: *dir,
-                size_bytes: partition.size_bytes(),
+            let id = handle.dir.meta().directory_id;
+            dirs.indexes.push(index);
+            dirs.usage.push(OnlineLogDir {
+                disk: measure_disk(handle),
+                is_cordoned: id.is_some_and(|id| cordoned.contains(&id)),
             });
         }
+        dirs
     }
 
-    LoadReport::new(&dirs, replicas)
+    /// Returns the position in `usage` of a partition's log directory.
+    fn position_of(&self, partition: &Partition) -> Option<usize> {
+        self.indexes.binary_search(&partition.log_dir_index()).ok()
+    }
+
+    fn load_report(&self, broker: &Broker) -> LoadReport {
+        let mut replicas = Vec::new();
+        for ((topic, index), partition) in broker.replica_manager.partitions.all_with_keys() {
+            if let Some(dir) = self.position_of(&partition) {
+                replicas.push(ReplicaLoad {
+                    topic,
+                    partition: index,
+                    dir: u16::try_from(dir).unwrap_or(u16::MAX),
+                    size_bytes: partition.size_bytes(),
+                });
+            }
+        }
+
+        LoadReport::new(&self.usage, replicas)
+    }
+
+    /// Starts moving a replica off a nearly full disk, to another disk of this broker.
+    fn start_relieving_move(&self, broker: &Broker) {
+        let is_above_ceiling =
+            |dir: &OnlineLogDir| dir.disk.is_some_and(|disk| disk.bytes_below_ceiling() < 0);
+        if self.usage.len() < 2 || !self.usage.iter().any(is_above_ceiling) {
+            return;
+        }
+
+        let manager = &broker.replica_manager;
+        let mut partitions = Vec::new();
+        let mut replicas = Vec::new();
+        for (key, partition) in manager.partitions.all_with_keys() {
+            let can_move = !partition.is_tiered()
+                && partition.corruptions().is_empty()
+                && future_dir_name_fits(&partition.tp);
+            if can_move && let Some(dir) = self.position_of(&partition) {
+                let size_bytes = partition.size_bytes();
+                replicas.push(MovableReplica { dir, size_bytes });
+                partitions.push((key, partition));
+            }
+        }
+
+        let Some(planned) = plan_log_dir_move(&self.usage, &replicas) else {
+            return;
+        };
+        let (key, partition) = &partitions[planned.replica];
+        let target_dir = self.indexes[planned.target_dir];
+
+        let to = manager.log_dirs[target_dir].dir.path().display();
+        tracing::info!(partition = %partition.tp, %to, "balancer started a move off a nearly full log dir");
+        manager.partitions.request_move(*key, partition, target_dir);
+    }
 }
 
 /// Measures a disk as a replica sees it: the reserve is not free, and nothing is free while writes are paused.

@@ -7,7 +7,7 @@ use balancer::{
     Broker, ClusterLoad, PlannedReassignment, Reason, ReplicaAssignment, Schedule, plan_balance,
     plan_urgent,
 };
-use metadata::{MetadataImage, TopicImage};
+use metadata::{MetadataImage, PartitionCondition, TopicImage};
 use std::collections::{BTreeMap, BTreeSet};
 use types::{NodeId, Uuid};
 
@@ -17,6 +17,8 @@ const TOPIC_CONFIGS: i8 = 2;
 /// The goals that a plan may serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
+    /// Only the relief of full disks, with partitions that need no other move.
+    FullDisks,
     /// Only the replacement of dead brokers and the relief of full disks.
     Urgent,
     /// All goals.
@@ -41,7 +43,7 @@ pub(super) struct Plan {
 
 /// Plans the urgent moves. If none is possible and `scope` allows it, plans the balancing of the cluster instead.
 pub(super) fn plan(input: &PlanInput<'_>, scope: Scope) -> Plan {
-    let (mut cluster, at_risk) = cluster_load(input);
+    let (mut cluster, at_risk) = cluster_load(input, scope);
 
     let mut moves = plan_urgent(&cluster);
     moves.retain(|planned| can_start(input.image, planned));
@@ -66,7 +68,10 @@ pub(super) fn plan(input: &PlanInput<'_>, scope: Scope) -> Plan {
 
     Plan {
         schedule: Schedule::new(&cluster, moves),
-        irreplaceable: affected - replaced,
+        irreplaceable: match scope {
+            Scope::FullDisks => 0,
+            Scope::Urgent | Scope::Full => affected - replaced,
+        },
     }
 }
 
@@ -93,7 +98,7 @@ fn urgency(image: &MetadataImage, planned: &PlannedReassignment) -> Urgency {
 }
 
 /// Returns the planner's input for urgent moves, and the partitions that the other goals must not change.
-fn cluster_load(input: &PlanInput<'_>) -> (ClusterLoad, BTreeSet<usize>) {
+fn cluster_load(input: &PlanInput<'_>, scope: Scope) -> (ClusterLoad, BTreeSet<usize>) {
     let mut cluster = ClusterLoad::default();
     for (node, status) in input.brokers {
         if *status != BrokerStatus::Dead {
@@ -116,8 +121,17 @@ fn cluster_load(input: &PlanInput<'_>) -> (ClusterLoad, BTreeSet<usize>) {
 
         for (index, partition) in topic.partitions_from(0) {
             let at = cluster.assignments.len();
+            let replicas = target_replicas(partition);
+
+            let has_dead_replica = replicas.iter().any(|id| !cluster.brokers.contains_key(id));
+            let is_left_alone = if has_dead_replica {
+                scope == Scope::FullDisks
+            } else {
+                PartitionCondition::Reassigning.applies_to(partition)
+            };
+
             // Without a report from a leader, the partition's size is unknown or there is nothing to copy from.
-            if !input.reports.contains_key(&partition.leader) {
+            if is_left_alone || !input.reports.contains_key(&partition.leader) {
                 cluster.pinned.insert(at);
             }
             if !is_fully_replicated(partition) {
@@ -127,7 +141,7 @@ fn cluster_load(input: &PlanInput<'_>) -> (ClusterLoad, BTreeSet<usize>) {
             cluster.assignments.push(ReplicaAssignment {
                 topic: topic.name().to_string(),
                 partition: index,
-                replicas: target_replicas(partition),
+                replicas,
                 size_bytes: sizes.get(&(topic.id(), index)).copied().unwrap_or(0),
             });
         }

@@ -487,6 +487,35 @@ fn dead_broker_is_replaced_while_another_keeps_restarting() {
 }
 
 #[test]
+fn full_broker_is_relieved_during_the_replacement_of_a_dead_one() {
+    let mut rig = Rig::new(4, &[vec![1, 4], vec![1, 4], vec![1], vec![2], vec![3]]);
+    rig.settings.max_concurrent_moves = 1;
+    rig.is_replicating = false;
+    rig.fence(4);
+    assert_eq!(started(&rig.run(DEAD_STEPS + 5)), [Reason::DeadBroker]);
+
+    rig.disk_percent[0] = 100;
+    let out = rig.run(10);
+    assert_eq!(started(&out), [Reason::DiskSpace]);
+    assert_eq!(out.changes.len(), 1, "the replacement should continue");
+}
+
+#[test]
+fn reassignment_to_a_full_broker_does_not_prevent_its_relief() {
+    let mut rig = Rig::new(3, &[vec![1], vec![2]]);
+    rig.is_replicating = false;
+    rig.disk_percent[1] = 100;
+    rig.reassign(Some(vec![2]));
+
+    assert_eq!(started(&rig.run(10)), [Reason::DiskSpace]);
+    assert_eq!(
+        rig.replicas()[0],
+        [2, 1],
+        "the operator's move should continue"
+    );
+}
+
+#[test]
 fn move_is_canceled_when_its_target_fills_up() {
     let mut rig = Rig::with_move_in_progress();
     rig.disk_percent[1] = 100;
