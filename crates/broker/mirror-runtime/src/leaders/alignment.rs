@@ -137,6 +137,15 @@ impl Alignment<'_> {
             return Ok((is_failback && is_unknown).then_some((restart, None)));
         };
         let range = format!("offsets {common_end} to {}", end.plus(-1));
+
+        // A cutover raises the leader epoch by more than a recovery of the metadata does.
+        if last_epoch.is_some_and(|last| last > leader.epoch) {
+            return Err(Problem::Failure(format!(
+                "{range} were written here after a cutover that the recovered metadata has forgotten, so this is \
+                 their only copy. Save them before you change the mirror"
+            )));
+        }
+
         let incident = Some((
             format!("removed {range}, which the source does not have"),
             common_end,
