@@ -11,8 +11,8 @@ use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
 use config::NodeConfig;
 use partition_log::{
-    Disk, LeaderEpochs, MetaProperties, OffsetCheckpoint, PartitionDir, RealDisk, checkpoint_name,
-    listed_segments, parse_file_name, parse_partition_dir,
+    Disk, LeaderEpochs, LogError, MetaProperties, OffsetCheckpoint, PartitionDir, RealDisk,
+    checkpoint_name, listed_segments, parse_file_name, parse_partition_dir,
 };
 use raft_runtime::{METADATA_DIR, MetadataCopy};
 use segment::{SalvagedSegment, SegmentBounds, SegmentEnd};
@@ -215,6 +215,12 @@ impl DamagedLog {
             bases.insert(log_start);
         }
 
+        let epochs = match LeaderEpochs::load(&disk, &dir) {
+            // The node rebuilds the file from the batches.
+            Err(LogError::Malformed { .. }) => LeaderEpochs::default(),
+            loaded => loaded.map_err(Failure::msg)?,
+        };
+
         let recovery_point = checkpointed(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE)?;
         Ok(DamagedLog {
             bases: bases.into_iter().collect(),
@@ -222,8 +228,7 @@ impl DamagedLog {
             recovery_point,
             known_end: recovery_point.max(checkpointed(checkpoint_name::HIGH_WATERMARK)?),
             compacted_end: checkpointed(checkpoint_name::CLEANER_CHECKPOINT_FILE)?,
-            // The node rebuilds a malformed file from the batches.
-            epochs: LeaderEpochs::load(&disk, &dir).unwrap_or_default(),
+            epochs,
             dir,
         })
     }
