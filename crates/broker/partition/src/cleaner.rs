@@ -136,9 +136,10 @@ fn clean_log(
 fn may_be_deleted_file_error(error: &ReadError) -> bool {
     match error {
         ReadError::Disk(error) => error.source.kind() == ErrorKind::NotFound,
-        ReadError::OutOfRange { .. } | ReadError::Corrupt(_) | ReadError::MissingSegment { .. } => {
-            true
-        }
+        ReadError::OutOfRange { .. }
+        | ReadError::Corrupt(_)
+        | ReadError::MissingSegment { .. }
+        | ReadError::UnindexedAbort(_) => true,
     }
 }
 

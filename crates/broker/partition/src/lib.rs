@@ -346,7 +346,7 @@ impl PartitionRegistry {
             Released::Nothing => {}
             Released::Quarantines(all) => all
                 .into_iter()
-                .for_each(|one| self.keep_quarantine(tp, one)),
+                .for_each(|one| self.keep_damaged_dir(tp, one.path, one.dir)),
             Released::DeletedDir(_) => {
                 unreachable!("only the deferred rename releases the directory of {tp}")
             }
@@ -379,9 +379,11 @@ impl PartitionRegistry {
             return !is_damaged;
         };
 
-        if self.can_recreate_replica(registration)
-            || self.is_elected_without_log(previously_assigned, registration)
-        {
+        let restarts_empty = self.is_elected_without_log(previously_assigned, registration);
+        if restarts_empty {
+            self.keep_future_logs(tp);
+        }
+        if restarts_empty || self.can_recreate_replica(registration) {
             self.on_replica_event(tp, ReplicaEvent::RecreationAllowed);
             return true;
         }
@@ -520,6 +522,9 @@ impl PartitionRegistry {
                 // The replica was reassigned to another node.
                 if open.is_some() {
                     self.remove_partition(topic.id(), index, renamed);
+                } else {
+                    let tp = TopicPartition::new(Arc::clone(topic.name()), index);
+                    self.remove_unopened_replica(topic.id(), &tp, registration, renamed);
                 }
                 continue;
             }

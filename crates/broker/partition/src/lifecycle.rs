@@ -83,6 +83,27 @@ pub(crate) struct UnopenableLog {
     pub(crate) rebuild: Option<Rebuild>,
 }
 
+impl UnopenableLog {
+    /// Returns whether the log may have acknowledged records that the leader of `leader_epoch` lacks, although no
+    /// operator has accepted their loss. That needs a crash, and an election since the log's last known record, whose
+    /// epoch is in `known_end`.
+    pub(crate) fn may_have_unique_records(
+        &self,
+        known_end: Option<(LeaderEpoch, Offset)>,
+        leader_epoch: LeaderEpoch,
+    ) -> bool {
+        match self.known_end {
+            KnownEnd::SoleCopy => true,
+            KnownEnd::Committed { .. } => false,
+            // A restart forgets that the log was the sole copy.
+            KnownEnd::Checkpointed => {
+                let is_of_current_epoch = known_end.is_some_and(|(epoch, _)| epoch == leader_epoch);
+                !self.found.is_clean_shutdown && !is_of_current_epoch
+            }
+        }
+    }
+}
+
 /// What is known about the last committed record of a damaged log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KnownEnd {
@@ -106,6 +127,17 @@ pub(crate) struct Rebuild {
     pub(crate) has_left_isr: bool,
     /// The checkpointed offset that the log failed to reach when it was opened, if that is how the loss was found.
     pub(crate) checkpointed_end: Option<Offset>,
+    /// The disk space that the records to be fetched will take.
+    pub(crate) space: PromisedSpace,
+}
+
+/// Disk space that a rebuild relies on, and that other rebuilds must leave to it until it ends. The promise does not
+/// shrink as records arrive, which errs on the side of waiting.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct PromisedSpace {
+    /// The index of the log directory.
+    pub(crate) dir: usize,
+    pub(crate) bytes: u64,
 }
 
 impl Rebuild {
@@ -116,6 +148,7 @@ impl Rebuild {
             quarantines: Vec::new(),
             has_left_isr: false,
             checkpointed_end: None,
+            space: PromisedSpace::default(),
         }
     }
 }
@@ -144,6 +177,7 @@ pub(crate) enum ReplicaEvent {
     SetAside {
         quarantine: Option<Quarantine>,
         kept: Option<FoundPartitionDir>,
+        space: PromisedSpace,
     },
     /// The log directory that the metadata names, `assigned`, is not available.
     LogDirLost { topic_id: Uuid, assigned: Uuid },
@@ -263,6 +297,21 @@ impl ReplicaLifecycle {
         self.0.iter()
     }
 
+    /// Returns the bytes of log directory `dir` that are promised to the running rebuilds, other than that of `except`.
+    pub(crate) fn promised_bytes(&self, dir: usize, except: Option<&TopicPartition>) -> u64 {
+        let mut bytes = 0;
+        for (tp, state) in &self.0 {
+            if let ReplicaState::Replacing { rebuild, .. } | ReplicaState::CatchingUp(rebuild) =
+                state
+                && rebuild.space.dir == dir
+                && Some(tp) != except
+            {
+                bytes += rebuild.space.bytes;
+            }
+        }
+        bytes
+    }
+
     /// Returns the directories that startup found and that are neither open nor retired yet.
     pub(crate) fn found(&self) -> impl Iterator<Item = (&TopicPartition, &FoundPartitionDir)> {
         self.0.iter().filter_map(|(tp, state)| match state {
@@ -327,10 +376,22 @@ fn transition(
             Unopenable(log)
         }
 
-        (Unopenable(log), Event::SetAside { quarantine, kept }) => {
+        (
+            Unopenable(log),
+            Event::SetAside {
+                quarantine,
+                kept,
+                space,
+            },
+        ) => {
             let new_rebuild = || Rebuild::new(log.topic_id, log.error.to_string());
             let mut rebuild = log.rebuild.clone().unwrap_or_else(new_rebuild);
             rebuild.quarantines.extend(quarantine);
+            rebuild.space = PromisedSpace {
+                bytes: space.bytes.max(rebuild.space.bytes),
+                ..space
+            };
+
             Replacing {
                 rebuild: Box::new(rebuild),
                 kept,

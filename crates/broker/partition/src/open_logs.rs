@@ -351,7 +351,9 @@ impl PartitionRegistry {
         }
         // Block the partition until its remote segments are known. This is needed even for a log created before this
         // startup, because the node may have crashed before it learned which segments are in tiered storage.
-        if self.is_tiering_enabled && partition.is_tiered() && registration.leader_epoch.0 > 0 {
+        // Before this process is registered, epoch 0 may be the one in which its predecessor wrote the partition.
+        let may_have_had_records = registration.leader_epoch.0 > 0 || !self.is_metadata_current();
+        if self.is_tiering_enabled && partition.is_tiered() && may_have_had_records {
             partition.block_until_remote_known();
         }
         self.by_id

@@ -81,8 +81,16 @@ impl PartitionRegistry {
     pub fn take_creatable_topics(&self) -> Vec<Uuid> {
         let has_space = |(_, dir, writer, bytes): &(Uuid, usize, DiskWriter, u64)| {
             let budget = &self.dirs[*dir].space_budget;
-            budget.can_resume(*writer) && budget.has_space(*writer, *bytes)
+            let is_rebuild = *writer == DiskWriter::Follower;
+            let promised_bytes = if is_rebuild {
+                self.lifecycle.lock().promised_bytes(*dir, None)
+            } else {
+                0
+            };
+
+            budget.can_resume(*writer) && budget.has_space(*writer, promised_bytes + bytes)
         };
+
         self.postponed
             .0
             .lock()

@@ -5,11 +5,13 @@
 //! nor the ELR. The quarantine is deleted when the replica has rejoined the ISR with the records that the old log was
 //! known to have.
 //!
-//! A rebuild never fills the disk. If a second copy of the damaged files does not fit, they are deleted first,
-//! provided that two other replicas are in sync. Otherwise the rebuild waits.
+//! A rebuild never fills the disk. If a second copy of the damaged files does not fit beside those of the other
+//! rebuilds, the files are deleted first, provided that two other replicas are in sync. Otherwise the rebuild waits.
 
 use crate::damage_reports::PartitionKey;
-use crate::lifecycle::{KnownEnd, Quarantine, Released, ReplicaEvent, ReplicaState, UnopenableLog};
+use crate::lifecycle::{
+    KnownEnd, PromisedSpace, Quarantine, Released, ReplicaEvent, ReplicaState, UnopenableLog,
+};
 use crate::partition::Partition;
 use crate::placement::UnopenedPartition;
 use crate::removal::UnsyncedRenames;
@@ -53,7 +55,12 @@ impl PartitionRegistry {
             return;
         };
 
-        let space = self.repair_space(partition.log_dir_index(), bytes, registration);
+        let space = self.repair_space(
+            &partition.tp,
+            partition.log_dir_index(),
+            bytes,
+            registration,
+        );
         if space == RepairSpace::Lacking && !partition.is_leader() {
             tracing::warn!(partition = %partition.tp, bytes, "cannot rebuild the damaged replica until its disk has space for these bytes, or two other replicas are in sync");
             return;
@@ -70,6 +77,7 @@ impl PartitionRegistry {
 
     fn repair_space(
         &self,
+        tp: &TopicPartition,
         dir: usize,
         bytes: u64,
         registration: &PartitionRegistration,
@@ -80,11 +88,10 @@ impl PartitionRegistry {
             .filter(|node| **node != self.node)
             .count();
 
-        if bytes == 0
-            || self.dirs[dir]
-                .space_budget
-                .has_space(DiskWriter::Follower, bytes)
-        {
+        let promised_bytes = self.lifecycle.lock().promised_bytes(dir, Some(tp));
+        let budget = &self.dirs[dir].space_budget;
+
+        if bytes == 0 || budget.has_space(DiskWriter::Follower, promised_bytes + bytes) {
             RepairSpace::Available
         } else if other_copies >= MIN_COPIES_FOR_EARLY_DELETION {
             RepairSpace::AfterDeletion
@@ -111,7 +118,12 @@ impl PartitionRegistry {
         // A former leader whose rebuild does not fit follows with the log that it has. A closed log could neither
         // rejoin the ISR nor shrink.
         let bytes = bytes_to_rebuild(partition).unwrap_or(0);
-        let space = self.repair_space(partition.log_dir_index(), bytes, registration);
+        let space = self.repair_space(
+            &partition.tp,
+            partition.log_dir_index(),
+            bytes,
+            registration,
+        );
         if space == RepairSpace::Lacking {
             return false;
         }
@@ -288,13 +300,16 @@ impl PartitionRegistry {
             return Ok(Some(ReplicaEvent::SetAside {
                 quarantine: None,
                 kept,
+                space: PromisedSpace { dir, bytes: 0 },
             }));
         }
 
         let suffix = self.damaged_suffix(tp, log, first_damaged)?;
         let known_end = self.known_end_of(tp, log);
-        let space = match self.repair_space(dir, suffix.bytes, registration) {
-            RepairSpace::AfterDeletion if may_have_unique_records(log, known_end, registration) => {
+        let space = match self.repair_space(tp, dir, suffix.bytes, registration) {
+            RepairSpace::AfterDeletion
+                if log.may_have_unique_records(known_end, registration.leader_epoch) =>
+            {
                 RepairSpace::Lacking
             }
             space => space,
@@ -328,7 +343,14 @@ impl PartitionRegistry {
         } else {
             Some(quarantine)
         };
-        Ok(Some(ReplicaEvent::SetAside { quarantine, kept }))
+        Ok(Some(ReplicaEvent::SetAside {
+            quarantine,
+            kept,
+            space: PromisedSpace {
+                dir,
+                bytes: suffix.bytes,
+            },
+        }))
     }
 
     /// Returns the part of a damaged log that must be fetched again.
@@ -353,7 +375,8 @@ impl PartitionRegistry {
         handle.mark_offline_on_disk_error(find(Offset::ZERO))
     }
 
-    fn known_end_of(
+    /// Returns the leader epoch of the last record that a damaged log is known to have had, and the offset after it.
+    pub(crate) fn known_end_of(
         &self,
         tp: &TopicPartition,
         log: &UnopenableLog,
@@ -475,15 +498,15 @@ impl PartitionRegistry {
             {
                 self.delete_quarantine(quarantine, RemovalReason::Repaired);
             } else {
-                self.keep_quarantine(&partition.tp, quarantine);
+                self.keep_damaged_dir(&partition.tp, quarantine.path, quarantine.dir);
             }
         }
     }
 
     /// Keeps damaged files as a stray directory that only the operator deletes.
-    pub(crate) fn keep_quarantine(&self, tp: &TopicPartition, quarantine: Quarantine) {
-        tracing::warn!(partition = %tp, dir = %quarantine.path.display(), "keeping the damaged log as a stray directory, because it may have records that the leader lacks");
-        self.strays.add(quarantine.path, quarantine.dir, false);
+    pub(crate) fn keep_damaged_dir(&self, tp: &TopicPartition, path: PathBuf, dir: usize) {
+        tracing::warn!(partition = %tp, dir = %path.display(), "keeping the damaged log as a stray directory, because it may have records that the leader lacks");
+        self.strays.add(path, dir, false);
     }
 
     fn delete_quarantine(&self, quarantine: Quarantine, reason: RemovalReason) {
@@ -497,25 +520,6 @@ impl PartitionRegistry {
 fn bytes_to_rebuild(partition: &Partition) -> Option<u64> {
     let first = partition.corruptions().into_iter().next()?;
     Some(partition.size_bytes_from(first.segment))
-}
-
-/// Returns whether a damaged log may have acknowledged records that the leader lacks, although no operator has
-/// accepted their loss. That needs a crash, and an election since the log's last known record.
-fn may_have_unique_records(
-    log: &UnopenableLog,
-    known_end: Option<(LeaderEpoch, Offset)>,
-    registration: &PartitionRegistration,
-) -> bool {
-    match log.known_end {
-        KnownEnd::SoleCopy => true,
-        KnownEnd::Committed { .. } => false,
-        // A restart forgets that the log was the sole copy.
-        KnownEnd::Checkpointed => {
-            let is_of_current_epoch =
-                known_end.is_some_and(|(epoch, _)| epoch == registration.leader_epoch);
-            !log.found.is_clean_shutdown && !is_of_current_epoch
-        }
-    }
 }
 
 /// Returns whether no replica but `node` is known to have all committed records.

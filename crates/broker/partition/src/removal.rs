@@ -9,7 +9,7 @@ use crate::lifecycle::{DeletedDir, Released, ReplicaEvent, ReplicaState};
 use crate::partition::Partition;
 use config::NodeConfig;
 use log_dirs::LogDirHandle;
-use metadata::MetadataImage;
+use metadata::{MetadataImage, PartitionRegistration};
 use partition_log::{DelayedDeletion, LogError, ReleasedFiles, RemovalReason};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -112,6 +112,57 @@ impl PartitionRegistry {
         let handle = &self.dirs[partition.log_dir_index()];
         if let Err(error) = handle.invalidate_wal(&partition.tp, id) {
             handle.report_failure(&error);
+        }
+    }
+
+    /// Ends the repair of a replica that is not open and was reassigned to other nodes, and deletes its log. A log that
+    /// may have the only copy of some records becomes a stray replica instead.
+    pub(super) fn remove_unopened_replica(
+        &self,
+        id: Uuid,
+        tp: &TopicPartition,
+        registration: &PartitionRegistration,
+        renamed: &mut UnsyncedRenames,
+    ) {
+        let lifecycle = self.lifecycle.lock();
+        let state = lifecycle.state(tp);
+        if state.topic_id() != Some(id) {
+            return;
+        }
+        let unopened_in = state.unopened_log().map(|found| found.dir);
+        let damaged = match state {
+            ReplicaState::Unopenable(log) => Some(log.clone()),
+            _ => None,
+        };
+        drop(lifecycle);
+
+        self.on_replica_event(tp, ReplicaEvent::Removed);
+        self.log_reports.clear_leaderless((id, tp.partition.0));
+        let Some(dir) = unopened_in.filter(|dir| !self.dirs[*dir].is_offline()) else {
+            return;
+        };
+
+        let is_kept = damaged.is_some_and(|log| {
+            log.may_have_unique_records(self.known_end_of(tp, &log), registration.leader_epoch)
+        });
+        if is_kept {
+            match self.rename_with_suffix(tp, dir, "stray", renamed) {
+                Ok(path) => self.keep_damaged_dir(tp, path, dir),
+                Err(error) => {
+                    tracing::error!(partition = %tp, %error, "failed to rename a damaged log")
+                }
+            }
+        } else {
+            let deleted = DeletedDir {
+                dir,
+                files: ReleasedFiles::default(),
+                delay_ms: 0,
+            };
+            self.rename_for_deletion(tp, deleted, RemovalReason::Reassigned, renamed);
+        }
+
+        if let Err(error) = self.dirs[dir].invalidate_wal(tp, id) {
+            self.dirs[dir].report_failure(&error);
         }
     }
 

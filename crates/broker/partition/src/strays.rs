@@ -179,21 +179,35 @@ impl PartitionRegistry {
         for (tp, found) in unopened.into_iter().chain(twins) {
             results.push(self.rename_stray(Some(image), &tp, found.dir, &mut renames));
         }
-        results.extend(
-            futures
-                .iter()
-                .map(|left| self.rename_stray_future(image, left)),
-        );
+        for left in &futures {
+            let action = self.choose_action(Some(image), &left.tp, left.dir, &left.path);
+            results.push(self.rename_stray_future(left, action));
+        }
         self.finish_removals(&renames);
         for result in results {
-            match result {
-                Ok(renamed) => self.track_stray(renamed),
-                Err(error) => {
-                    tracing::error!(%error, "failed to rename a stray partition directory")
-                }
-            }
+            self.track_stray_or_log(result);
         }
         *self.strays.removals.lock() = None;
+    }
+
+    /// Turns the unfinished copies of a partition that restarts empty into stray replicas. They would prevent its
+    /// creation, and hold its only remaining records.
+    pub(crate) fn keep_future_logs(&self, tp: &TopicPartition) {
+        let mut leftovers = self.log_dir_moves.leftover_future_logs.lock();
+        let futures = Vec::from_iter(leftovers.extract_if(.., |left| left.tp == *tp));
+        drop(leftovers);
+
+        for left in &futures {
+            let action = StrayAction::Keep("its partition has restarted empty");
+            self.track_stray_or_log(self.rename_stray_future(left, action));
+        }
+    }
+
+    fn track_stray_or_log(&self, renamed: Result<RenamedStray, LogError>) {
+        match renamed {
+            Ok(renamed) => self.track_stray(renamed),
+            Err(error) => tracing::error!(%error, "failed to rename a stray partition directory"),
+        }
     }
 
     /// Settles the replicas that startup found or missed and that no partition has claimed. Returns their directories.
@@ -299,13 +313,10 @@ impl PartitionRegistry {
 
     fn rename_stray_future(
         &self,
-        image: &MetadataImage,
         left: &LeftoverFutureLog,
+        action: StrayAction,
     ) -> Result<RenamedStray, LogError> {
-        let (action, handle) = (
-            self.choose_action(Some(image), &left.tp, left.dir, &left.path),
-            &self.dirs[left.dir],
-        );
+        let handle = &self.dirs[left.dir];
         let name = left.path.file_name().unwrap_or_default().to_string_lossy();
         let path = left.path.with_file_name(format!(
             "{}{}",

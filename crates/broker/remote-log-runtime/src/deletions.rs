@@ -3,11 +3,13 @@
 //! Deletions run in a task of their own, concurrently with uploads (KIP-950).
 
 use super::leader_tasks::TieringWorker;
-use super::metadata_topic::leads_metadata_partition;
+use super::metadata_topic::{check_batches, leads_metadata_partition};
 use super::{PartitionKey, RemoteMetadataCache};
 use crate::error::TieringError;
 use client::{Isolation, read_to_end};
 use config::RestoreSource;
+use partition_log::{RemovalReason, log_remote_removal};
+use raft_runtime::recoveries_before;
 use remote_log::{
     DeletionState, METADATA_TOPIC, OrphanDetector, RemoteLogMetadataEvent, RemoteSegment,
     SegmentState, TopicIdPartition,
@@ -18,7 +20,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use types::{Timestamp, Uuid};
+use types::{Offset, Timestamp, TopicPartition, Uuid};
 
 const TOPIC_RESOURCE_TYPE: i8 = 2;
 /// The interval between scans of the entire store for objects left by deleted segments. Each scan lists all objects,
@@ -105,7 +107,9 @@ impl TieringWorker {
             .borrow_mut()
             .take_abandoned(|key| self.led_partition(key).is_some());
         for upload in abandoned {
-            if let Err(reason) = self.delete_segment(&upload.tp, upload.segment.id).await {
+            let deleted =
+                self.delete_segment(&upload.tp, upload.segment.id, RemovalReason::UnneededUpload);
+            if let Err(reason) = deleted.await {
                 self.record_deletion_result((upload.tp.topic_id, upload.tp.partition), Err(reason));
             }
         }
@@ -121,7 +125,9 @@ impl TieringWorker {
         }
         if partition.should_delete_remote() {
             return self
-                .delete_all_segments(key, &|| partition.should_delete_remote())
+                .delete_all_segments(key, RemovalReason::TieringDisabled, &|| {
+                    partition.should_delete_remote()
+                })
                 .await;
         }
         let Some((_, plan)) = self.plan(key, &partition)? else {
@@ -130,6 +136,7 @@ impl TieringWorker {
         self.delete_segments(
             &self.topic_partition(key, &partition),
             plan.deletions,
+            RemovalReason::UnneededUpload,
             &|| partition.is_leader(),
         )
         .await
@@ -142,6 +149,7 @@ impl TieringWorker {
         &self,
         tp: &TopicIdPartition,
         mut ids: Vec<Uuid>,
+        reason: RemovalReason,
         should_continue: &dyn Fn() -> bool,
     ) -> Result<(), TieringError> {
         let key = (tp.topic_id, tp.partition);
@@ -155,7 +163,7 @@ impl TieringWorker {
         for id in ids.into_iter().take_while(|_| should_continue()) {
             // An upload in progress would re-create the objects. A later pass deletes its segment.
             if !self.pending_uploads.borrow().is_in_progress(key, id) {
-                errors.extend(self.delete_segment(tp, id).await.err());
+                errors.extend(self.delete_segment(tp, id, reason).await.err());
             }
             if errors.len() == MAX_FAILED_DELETIONS_PER_ATTEMPT {
                 break;
@@ -166,7 +174,12 @@ impl TieringWorker {
 
     /// Deletes a remote segment, whether or not its upload completed. The deletion is recorded in the remote log
     /// metadata both before and after the segment's objects are removed.
-    async fn delete_segment(&self, tp: &TopicIdPartition, id: Uuid) -> Result<(), TieringError> {
+    async fn delete_segment(
+        &self,
+        tp: &TopicIdPartition,
+        id: Uuid,
+        reason: RemovalReason,
+    ) -> Result<(), TieringError> {
         let segment = {
             let known = self.remote_logs.metadata_cache.lock();
             known
@@ -182,6 +195,14 @@ impl TieringWorker {
             .check_may_delete(&self.replica_manager.context)
             .await?;
         if segment.state < SegmentState::DeleteStarted {
+            let partition = TopicPartition::new(tp.topic.as_str(), tp.partition);
+            log_remote_removal(
+                &partition,
+                id,
+                segment.first_offset..segment.end_offset(),
+                reason,
+            );
+
             self.write_segment_state(tp, &segment, SegmentState::DeleteStarted)
                 .await?;
         }
@@ -233,6 +254,7 @@ impl TieringWorker {
     async fn delete_all_segments(
         &self,
         key: PartitionKey,
+        reason: RemovalReason,
         should_continue: &dyn Fn() -> bool,
     ) -> Result<(), TieringError> {
         let all = self
@@ -248,7 +270,8 @@ impl TieringWorker {
         let Some((tp, ids, is_marked)) = all else {
             return Ok(());
         };
-        self.delete_segments(&tp, ids, should_continue).await?;
+        self.delete_segments(&tp, ids, reason, should_continue)
+            .await?;
         if is_marked {
             self.write_events(&tp, &[self.deletion_event(DeletionState::Finished)], None)
                 .await?;
@@ -275,7 +298,10 @@ impl TieringWorker {
             let done = match deleted {
                 None if retention_ms > 0 => self.mark_topic_deleted(key).await,
                 Some(_) if !is_over => continue,
-                _ => self.delete_all_segments(key, &|| true).await,
+                _ => {
+                    self.delete_all_segments(key, RemovalReason::TopicDeleted, &|| true)
+                        .await
+                }
             };
             match done {
                 Ok(()) if deleted.is_none() && retention_ms > 0 => {
@@ -335,8 +361,23 @@ impl TieringWorker {
             });
         let coming_back: BTreeSet<Uuid> = origins.collect();
         let known = self.remote_logs.metadata_cache.lock();
+
+        let recoveries = recoveries_before(image.provenance().offset.plus(1));
+        let unmarked = known
+            .logs
+            .iter()
+            .filter(|(_, (_, log))| log.topic_deleted_at().is_none());
+        let stored = unmarked.map(|(key, _)| key.0).collect();
+        let mut forgotten = self.forgotten_topics.borrow_mut();
+        for topic_id in
+            forgotten.observe(recoveries, &stored, |id| image.topics().by_id(id).is_some())
+        {
+            tracing::warn!(%topic_id, "keeping the remote segments of a topic that the recovered metadata may have forgotten");
+        }
+
         let is_deleted = |key: &PartitionKey, log: &remote_log::RemoteLog| {
             image.topics().by_id(key.0).is_none()
+                && (log.topic_deleted_at().is_some() || !forgotten.may_be_forgotten(key.0))
                 && !coming_back.contains(&key.0)
                 && log
                     .segments()
@@ -421,11 +462,19 @@ impl TieringWorker {
             .len();
         for partition in 0..i32::try_from(count).unwrap_or(i32::MAX) {
             let tp = (METADATA_TOPIC, partition);
+            let (mut position, _) = self
+                .client
+                .offset_range(METADATA_TOPIC, partition, Isolation::ReadUncommitted)
+                .await?;
             read_to_end(
                 &self.client,
                 tp,
                 Isolation::ReadUncommitted,
                 &mut |records| {
+                    // The objects of a segment whose records were skipped would look orphaned.
+                    check_batches(records.bytes(), Offset(position))?;
+                    position = records.next_offset();
+
                     records.for_each(&mut |record| {
                         if let Some(Ok((topic_partition, event))) =
                             record.value.map(remote_log::decode)

@@ -5,20 +5,22 @@ use super::metadata_topic::{MetadataTopic, consume_metadata};
 use super::{PartitionKey, RemoteLogManager};
 use crate::backoffs::Backoffs;
 use crate::error::TieringError;
+use crate::forgotten_topics::ForgottenTopics;
 use crate::pending_uploads::{PendingUpload, PendingUploads};
 use crate::store_check::run_store_checks;
 use client::{Client, ClientOptions};
+use log_dirs::{DiskWriter, SpaceReservation};
 use network::{ChannelOptions, ClientSecurity, PeerTransport};
 use node_context::{DynamicConfig, NodeContext, broker_config};
 use partition::ReplicaManager;
 use partition::partition::Partition;
-use partition_log::{DiskError, SegmentIndexes, SegmentReader};
+use partition_log::{DiskError, SegmentIndexes, SegmentReader, is_same_file_system};
 use remote_log::layout::Indexes;
 use remote_log::{
     LocalLog, LocalSegment, RemoteLogMetadataEvent, RemoteSegment, SegmentState, TieringPlan,
     TopicIdPartition,
 };
-use remote_storage::{RemoteSegmentRef, UploadSource};
+use remote_storage::{Backend, RemoteSegmentRef, UploadSource};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -55,6 +57,7 @@ pub(super) struct TieringWorker {
     pub(super) pending_uploads: RefCell<PendingUploads>,
     /// The partitions that have remote segments to delete. The deletion task visits only these.
     pub(super) partitions_with_deletions: RefCell<BTreeSet<PartitionKey>>,
+    pub(super) forgotten_topics: RefCell<ForgottenTopics>,
 }
 
 /// Runs the tiering tasks until the future is dropped. Must be called in a runtime context that can spawn local
@@ -100,6 +103,7 @@ pub async fn run(
         deletion_backoffs: RefCell::new(Backoffs::new("deletion")),
         pending_uploads: RefCell::default(),
         partitions_with_deletions: RefCell::default(),
+        forgotten_topics: RefCell::default(),
     });
     tokio::task::spawn_local(Rc::clone(&work).run_deletions(interval));
     tokio::task::spawn_local(Rc::clone(&work).run_orphan_scans());
@@ -455,6 +459,34 @@ impl TieringWorker {
         self.upload_segment(tp, partition, local, segment).await
     }
 
+    /// Reserves `bytes` for an upload, if tiered storage is a directory on the file system of a log directory.
+    fn reserve_upload_space(
+        &self,
+        bytes: u64,
+    ) -> Result<Option<SpaceReservation<'_>>, TieringError> {
+        let Backend::FileSystem(root) = &self.remote_logs.store.settings().backend else {
+            return Ok(None);
+        };
+
+        let mut log_dirs = self.replica_manager.log_dirs.iter();
+        let Some(shared) = log_dirs
+            .find(|handle| !handle.is_offline() && is_same_file_system(handle.dir.path(), root))
+        else {
+            return Ok(None);
+        };
+
+        match shared
+            .space_budget
+            .try_reserve(DiskWriter::TieredUpload, bytes)
+        {
+            Some(reservation) => Ok(Some(reservation)),
+            None => Err(
+                "tiered storage shares its disk with a log dir, which has no space for the segment"
+                    .into(),
+            ),
+        }
+    }
+
     /// Uploads a segment. Returns false if it was deleted in the meantime.
     async fn upload_segment(
         &self,
@@ -463,9 +495,8 @@ impl TieringWorker {
         local: &LocalLog,
         segment: LocalSegment,
     ) -> Result<bool, TieringError> {
-        let disk = self.replica_manager.log_dirs[partition.log_dir_index()]
-            .dir
-            .disk();
+        let space = self.reserve_upload_space(segment.bytes)?;
+
         let failed = |error: DiskError| error.to_string();
         let Some(files) = partition
             .segment_files(segment.first_offset)
@@ -478,7 +509,7 @@ impl TieringWorker {
             time_index: timestamp_index,
             producers,
             aborted,
-        } = files.read_indexes(disk.as_ref()).map_err(failed)?;
+        } = files.read_indexes().map_err(failed)?;
         let indexes = Indexes {
             offsets,
             timestamp_index,
@@ -514,6 +545,9 @@ impl TieringWorker {
             .upload_segment((tp, copy), &file, &indexes, &upload.data_key, rate_limit)
             .await;
         drop(file);
+        if let Some(mut space) = space {
+            space.record_written(segment.bytes);
+        }
         put.map_err(|error| error.to_string())?;
         // The next record may be written even if writing it fails, so the segment must not be deleted as abandoned.
         self.pending_uploads

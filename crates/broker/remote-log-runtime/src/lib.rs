@@ -10,6 +10,7 @@ mod backup_requests;
 mod backups;
 mod deletions;
 mod error;
+mod forgotten_topics;
 mod leader_tasks;
 mod metadata_topic;
 mod pending_uploads;

@@ -8,10 +8,12 @@ use client::{
     Start,
 };
 use partition::ReplicaManager;
+use record::Batches;
 use record::Header;
 use remote_log::{METADATA_TOPIC, RemoteLogMetadataEvent, TopicDefinition, TopicIdPartition};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -89,6 +91,8 @@ impl MetadataTopic {
             value: Some(text.as_bytes()),
         });
         let headers = header.as_slice();
+
+        let read_before = remote_logs.consumed_offsets.get().get(&partition).copied();
         let mut end = 0;
         let written = async {
             let producer = self.producer().await?;
@@ -114,6 +118,12 @@ impl MetadataTopic {
             self.producer.take();
             format!("failed to write to {METADATA_TOPIC}: {error}")
         })?;
+
+        // The reader would never see these events, and the caller would take their absence for a deletion.
+        if !events.is_empty() && read_before.is_some_and(|offset| offset.0 >= end) {
+            return Err(format!("{METADATA_TOPIC}-{partition} has lost records that this node has read; restart the node").into());
+        }
+
         let is_read = remote_logs
             .consumed_offsets
             .wait_for(|read_to| (read_to.get(&partition)?.0 >= end).then_some(()));
@@ -157,16 +167,17 @@ pub(super) async fn consume_metadata(
             tokio::time::sleep(POLL_INTERVAL).await;
             continue;
         }
-        match tokio::time::timeout(POLL_INTERVAL, consumer.poll()).await {
-            Ok(Ok(polled)) => polled
-                .iter()
-                .for_each(|records| apply_records(&manager, &remote_logs, records)),
-            Ok(Err(error)) => {
-                tracing::warn!(%error, "failed to read {METADATA_TOPIC}; retrying");
-                tokio::time::sleep(RETRY_BACKOFF).await;
-            }
-            Err(_nothing_new) => {}
+
+        let applied = match tokio::time::timeout(POLL_INTERVAL, consumer.poll()).await {
+            Ok(Ok(polled)) => apply_polled(&manager, &remote_logs, &mut consumer, &polled),
+            Ok(Err(error)) => Err(error),
+            Err(_nothing_new) => Ok(()),
+        };
+        if let Err(error) = applied {
+            tracing::warn!(%error, "failed to read {METADATA_TOPIC}; retrying");
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
+
         // Compare with the offsets that have been applied. The consumer's own position can be ahead of the records that
         // it has returned so far.
         let read_to = remote_logs.consumed_offsets.get();
@@ -248,6 +259,58 @@ async fn assign_metadata_partitions(
     Ok(())
 }
 
+/// Applies the records of a poll. Rewinds the partitions whose records are corrupt, and returns the last such error.
+///
+/// Corrupt records are read again until they have been repaired or salvaged. A node that skipped them could delete a
+/// segment that is needed, or rely on one that has been deleted.
+fn apply_polled(
+    manager: &ReplicaManager,
+    remote_logs: &RemoteLogManager,
+    consumer: &mut Consumer,
+    polled: &[client::PartitionRecords],
+) -> Result<(), Error> {
+    let mut result = Ok(());
+    for records in polled {
+        let position = remote_logs.consumed_offsets.get()[&records.partition];
+        match check_batches(records.bytes(), position) {
+            Ok(()) => apply_records(manager, remote_logs, records),
+            Err(error) => {
+                consumer.rewind(METADATA_TOPIC, records.partition, position.0);
+                result = Err(error);
+            }
+        }
+    }
+    result
+}
+
+/// Checks that `batches` are intact and continue the log at `position`. No CRC covers a base offset, but the metadata
+/// topic is not compacted, so a gap reveals a corrupt one.
+pub(super) fn check_batches(batches: &[u8], mut position: Offset) -> Result<(), Error> {
+    for (index, batch) in Batches::new(batches).enumerate() {
+        let corrupt = |reason: &dyn Display| {
+            Error::Invalid(format!(
+                "the batch at offset {position} is corrupt: {reason}"
+            ))
+        };
+        let batch = batch.map_err(|error| corrupt(&error))?;
+        batch.verify_crc().map_err(|error| corrupt(&error))?;
+
+        // The log start offset can be inside the first batch.
+        let offsets = batch.header.base_offset..batch.header.next_offset();
+        let continues_log =
+            offsets.start == position || (index == 0 && offsets.contains(&position));
+        if !continues_log {
+            return Err(corrupt(&format_args!(
+                "it starts at offset {}",
+                offsets.start
+            )));
+        }
+
+        position = offsets.end;
+    }
+    Ok(())
+}
+
 /// Applies metadata records and updates the affected partitions.
 fn apply_records(
     manager: &ReplicaManager,
@@ -294,4 +357,41 @@ pub(super) fn leads_metadata_partition(manager: &ReplicaManager, index: i32) -> 
         .by_name(METADATA_TOPIC)
         .and_then(|topic| topic.partition(index));
     partition.map_or(NodeId::NONE, |partition| partition.leader) == manager.context.node_id
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Offset, check_batches};
+    use record::{BatchBuilder, BatchOptions, NewRecord};
+
+    /// Returns a batch of two records for each base offset.
+    fn batches(base_offsets: &[i64]) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        for base_offset in base_offsets {
+            let mut builder = BatchBuilder::new(BatchOptions {
+                base_offset: Offset(*base_offset),
+                ..BatchOptions::default()
+            });
+            builder.append(&NewRecord::default());
+            builder.append(&NewRecord::default());
+            bytes.extend(builder.build());
+        }
+        bytes
+    }
+
+    /// Regression test: the reader skipped a corrupt batch, or continued at its corrupt base offset.
+    #[test]
+    fn only_intact_batches_without_gaps_are_accepted() {
+        let is_accepted = |bytes: &[u8], position| check_batches(bytes, Offset(position)).is_ok();
+        let mut intact = batches(&[4, 6]);
+        assert!(is_accepted(&intact, 4));
+        assert!(is_accepted(&intact, 5));
+
+        assert!(!is_accepted(&intact, 2));
+        assert!(!is_accepted(&batches(&[4, 70]), 4));
+        assert!(!is_accepted(&batches(&[4, 5]), 4));
+
+        *intact.last_mut().unwrap() ^= 1;
+        assert!(!is_accepted(&intact, 4));
+    }
 }

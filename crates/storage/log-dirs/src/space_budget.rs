@@ -38,6 +38,8 @@ pub enum DiskWriter {
     LogDirMove,
     /// The growth of the write-ahead file. Leaves the whole reserve free.
     WriteAheadFile,
+    /// An upload to a tiered storage directory on the same file system. Leaves the whole reserve free.
+    TieredUpload,
     /// The log cleaner. Leaves half of the reserve free.
     Compaction,
     /// The creation of a partition. Leaves half of the reserve free.
@@ -62,9 +64,10 @@ pub enum DiskWriter {
 impl DiskWriter {
     /// The writers whose pauses are logged, each with its name in the log. Producers have a message of their own, and
     /// nothing waits for the write-ahead file.
-    const LOGGED: [(DiskWriter, &'static str); 11] = [
+    const LOGGED: [(DiskWriter, &'static str); 12] = [
         (Self::Follower, "replication"),
         (Self::LogDirMove, "moves between log dirs"),
+        (Self::TieredUpload, "uploads to tiered storage"),
         (Self::Compaction, "compaction"),
         (Self::NewPartition, "partition creation"),
         (Self::InternalTopic, "internal topics"),
@@ -79,7 +82,11 @@ impl DiskWriter {
     /// Returns `n` if the writer must leave one `n`th of the reserve free.
     fn reserve_divisor(self) -> i64 {
         match self {
-            Self::Producer | Self::Follower | Self::LogDirMove | Self::WriteAheadFile => 1,
+            Self::Producer
+            | Self::Follower
+            | Self::LogDirMove
+            | Self::WriteAheadFile
+            | Self::TieredUpload => 1,
             Self::Compaction | Self::NewPartition => 2,
             Self::InternalTopic => 4,
             Self::InternalCompaction

@@ -156,6 +156,8 @@ pub struct CompactionRun<'a> {
     /// The key map contains the keys of all dirty records below this offset.
     key_map_end: Offset,
     transactions: CleanerTxnState,
+    /// The producers whose current transaction has added keys to the key map.
+    producers_with_mapped_keys: BTreeSet<ProducerId>,
     /// Indexes of the input segments that remain to be rewritten.
     remaining_segments: Range<usize>,
     /// Input segments are merged only up to this combined size in bytes, because disk space is limited.
@@ -169,7 +171,7 @@ impl<'a> CompactionRun<'a> {
     ///
     /// # Errors
     ///
-    /// Fails on a disk error or a corrupt batch.
+    /// Fails on a disk error, a corrupt batch or an incomplete transaction index.
     pub fn start(
         disk: Arc<dyn Disk>,
         plan: CleaningPlan,
@@ -191,6 +193,7 @@ impl<'a> CompactionRun<'a> {
             latest_offsets: None,
             key_map_end: plan.first_dirty_offset,
             transactions: CleanerTxnState::new(dirty),
+            producers_with_mapped_keys: BTreeSet::new(),
             remaining_segments: 0..0,
             merged_bytes_max: u64::MAX,
             scratch_buffers: CompressionScratch::default(),
@@ -244,9 +247,14 @@ impl<'a> CompactionRun<'a> {
         let (header, from) = (&batch.header, self.plan.first_dirty_offset);
         if header.is_control() {
             if let Some(commits) = is_commit_marker(batch) {
-                self.transactions.on_marker(header, commits);
+                self.end_mapped_transaction(header, commits)?;
             }
         } else if !self.transactions.on_data_batch(header) {
+            if header.is_transactional() && header.record_count > 0 && header.last_offset() >= from
+            {
+                self.producers_with_mapped_keys.insert(header.producer_id);
+            }
+
             let (keys, mut has_capacity) = (&mut self.keys, true);
             batch.for_each_record(
                 &mut self.scratch_buffers,
@@ -268,6 +276,28 @@ impl<'a> CompactionRun<'a> {
         }
         self.key_map_end = self.key_map_end.max(header.next_offset());
         Ok(true)
+    }
+
+    /// Processes a transaction marker while the key map is built. Fails if it aborts records that were taken for
+    /// committed, because they would replace the committed values of their keys.
+    fn end_mapped_transaction(
+        &mut self,
+        marker: &BatchHeader,
+        commits: bool,
+    ) -> Result<(), ReadError> {
+        let has_mapped_keys = self.producers_with_mapped_keys.remove(&marker.producer_id);
+        let (_, index_entry) = self.transactions.on_marker(marker, commits);
+
+        let is_checked = !self
+            .plan
+            .config
+            .disabled_checks
+            .skip_aborted_record_check
+            .is_active();
+        if is_checked && has_mapped_keys && !commits && index_entry.is_none() {
+            return Err(ReadError::UnindexedAbort(marker.base_offset));
+        }
+        Ok(())
     }
 
     /// Writes the next compacted segment, or returns `None` when finished. Swap each segment into the log before

@@ -305,11 +305,19 @@ pub trait Disk: Send + Sync + Debug {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
         };
-        let len = usize::try_from(file.len()?).map_err(io::Error::other)?;
-        let mut bytes = vec![0; len];
-        let read = file.read_at(&mut bytes, 0)?;
-        bytes.truncate(read);
-        Ok(Some(bytes))
+        read_whole_file(file.as_ref()).map(Some)
+    }
+
+    /// Removes a file that may be missing.
+    ///
+    /// # Errors
+    ///
+    /// Returns any other I/O error.
+    fn remove_file_if_exists(&self, path: &Path) -> io::Result<()> {
+        match self.remove_file(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            result => result,
+        }
     }
 
     /// Atomically replaces a small file, so that a crash leaves either the old or the new version intact. Writes and
@@ -337,6 +345,16 @@ pub trait Disk: Send + Sync + Debug {
         self.rename(&temporary, path)?;
         self.sync_dir(dir)
     }
+}
+
+/// Reads all bytes of an open file.
+pub(crate) fn read_whole_file(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
+    let len = usize::try_from(file.len()?).map_err(io::Error::other)?;
+    let mut bytes = vec![0; len];
+
+    let read = file.read_at(&mut bytes, 0)?;
+    bytes.truncate(read);
+    Ok(bytes)
 }
 
 /// Returns a reader for a newly opened file.

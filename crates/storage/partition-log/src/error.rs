@@ -224,4 +224,10 @@ pub enum ReadError {
         /// The base offset of the next segment.
         end: Offset,
     },
+    /// Compaction has found an abort marker that the transaction index does not list.
+    #[error(
+        "the transaction index lacks the abort marker at offset {0}; stop the node and remove the .index and .txnindex \
+         files of that segment, which the next start rebuilds"
+    )]
+    UnindexedAbort(Offset),
 }

@@ -1,12 +1,13 @@
-//! The reasons for which records leave a local disk, and the one place that logs each removal.
+//! The reasons for which records leave a local disk or tiered storage, and the one place that logs each removal.
 //!
 //! Segments are removed only after `Log::begin_removal`, and partition directories only through
 //! [`DelayedDeletion::for_dir`](crate::DelayedDeletion::for_dir). Both require a reason.
 
+use std::ops::Range;
 use std::path::Path;
-use types::Offset;
+use types::{Offset, TopicPartition, Uuid};
 
-/// The reason why records are removed from this node.
+/// The reason why records are removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RemovalReason {
     /// The records exceed the topic's retention time or size.
@@ -33,6 +34,10 @@ pub enum RemovalReason {
     Repaired,
     /// The files are damaged, two in-sync replicas have their records, and the repair needs their disk space.
     SpaceForRepair,
+    /// A remote segment is below the log start offset, was never completed, or has been replaced.
+    UnneededUpload,
+    /// Tiered storage was disabled with `remote.log.delete.on.disable`.
+    TieringDisabled,
 }
 
 impl RemovalReason {
@@ -50,6 +55,8 @@ impl RemovalReason {
             Self::StrayExpired => "the stray replica has expired",
             Self::Repaired => "the damaged files were replaced",
             Self::SpaceForRepair => "the repair needs the space of the damaged files",
+            Self::UnneededUpload => "the remote segment has expired, is incomplete or was replaced",
+            Self::TieringDisabled => "tiered storage was disabled",
         }
     }
 }
@@ -60,4 +67,15 @@ pub(crate) fn log_removal(dir: &Path, from: Offset, end: Option<Offset>, reason:
     let end = end.map(|end| end.0);
     let reason = reason.description();
     tracing::info!(dir = %dir.display(), %from, end, reason, "removing records");
+}
+
+/// Logs that the remote segment with the ID `segment`, which holds `offsets`, is about to be deleted.
+pub fn log_remote_removal(
+    partition: &TopicPartition,
+    segment: Uuid,
+    offsets: Range<Offset>,
+    reason: RemovalReason,
+) {
+    let reason = reason.description();
+    tracing::info!(%partition, remote_segment = %segment, from = %offsets.start, end = offsets.end.0, reason, "removing records");
 }

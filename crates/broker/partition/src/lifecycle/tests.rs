@@ -37,6 +37,7 @@ fn set_aside(from: i64) -> ReplicaEvent {
     ReplicaEvent::SetAside {
         quarantine: Some(quarantine),
         kept: Some(found(from)),
+        space: PromisedSpace { dir: 0, bytes: 100 },
     }
 }
 
@@ -109,4 +110,20 @@ fn healthy_replica_needs_no_entry() {
 #[should_panic(expected = "cannot have the event Opened")]
 fn damaged_log_cannot_be_replaced_before_it_is_set_aside() {
     replica_after([open_failed(90), ReplicaEvent::Opened { loss: None }]);
+}
+
+/// Regression test: concurrent rebuilds counted on the same free space, filled the disk, and never ended.
+#[test]
+fn disk_space_is_promised_to_a_rebuild_until_it_ends() {
+    let mut lifecycle = replica_after([
+        open_failed(90),
+        set_aside(50),
+        ReplicaEvent::Opened { loss: None },
+    ]);
+    assert_eq!(lifecycle.promised_bytes(0, None), 100);
+    assert_eq!(lifecycle.promised_bytes(0, Some(&tp())), 0);
+    assert_eq!(lifecycle.promised_bytes(1, None), 0);
+
+    let _quarantines = lifecycle.apply(&tp(), ReplicaEvent::InSync);
+    assert_eq!(lifecycle.promised_bytes(0, None), 0);
 }

@@ -386,7 +386,7 @@ fn map_read_error(error: ReadError) -> ApiError {
             tracing::error!(%error, "failed to read a log");
             offline_error(&error)
         }
-        ReadError::Corrupt(_) | ReadError::MissingSegment { .. } => {
+        ReadError::Corrupt(_) | ReadError::MissingSegment { .. } | ReadError::UnindexedAbort(_) => {
             ApiError::new(ErrorCode::CorruptMessage, error.to_string())
         }
     }

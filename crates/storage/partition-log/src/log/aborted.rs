@@ -69,6 +69,32 @@ impl Log {
         Ok(())
     }
 
+    /// Durably writes the whole index of segment `at`, which has none. Writes no file if `entries` is empty.
+    pub(super) fn write_txn_index(
+        &mut self,
+        at: usize,
+        entries: &[TxnEntry],
+    ) -> Result<(), DiskError> {
+        if entries.is_empty() {
+            return Ok(());
+        }
+
+        let mut bytes = Vec::with_capacity(entries.len() * TxnEntry::SIZE);
+        for entry in entries {
+            entry.encode(&mut bytes);
+        }
+
+        let path = self
+            .partition_dir
+            .segment_file_path(self.segments[at].base, "txnindex");
+        self.disk
+            .replace_atomically(&path, &bytes)
+            .map_err(DiskError::context("write", &path))?;
+
+        self.segments[at].has_aborted = true;
+        Ok(())
+    }
+
     /// Removes the aborted transactions of segment `at` whose marker is at or above `end`. Also truncates the file at
     /// the first invalid entry, because a crash can leave zeros in place of unsynced data.
     pub(super) fn truncate_txn_index(&mut self, at: usize, end: Offset) -> Result<(), DiskError> {

@@ -296,8 +296,8 @@ impl Log {
             self.sync_names()?;
         }
         // Remove the `.swap` suffix from the log file first and from the index files second. In the opposite order,
-        // crash recovery would mistake a renamed index for that of an old segment and delete it. Most indexes can be
-        // rebuilt, but the transaction index cannot, so if the segment has one, sync the directory between the two
+        // crash recovery would mistake a renamed index for that of an old segment and delete it. The loss of a
+        // transaction index alone goes unnoticed, so if the segment has one, sync the directory between the two
         // steps.
         self.change_suffixes(new.base, &SEGMENT_FILE_SUFFIXES[..1], SWAP_SUFFIX, "")?;
         if new.has_aborted {

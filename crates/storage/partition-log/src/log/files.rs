@@ -16,6 +16,13 @@ const TEMP_SUFFIXES: &[&str] = &["deleted", "cleaned", "tmp"];
 /// The suffix of an empty file that exists while the indexes of a segment's flushed records are being rebuilt.
 pub(super) const INDEX_REBUILD_MARKER: &str = "index.rebuild.tmp";
 
+/// Returns whether opening the log removes this file. While a node runs, the cleaner or a delayed deletion can remove
+/// such a file at any time, without the log's lock.
+pub(super) fn is_temporary_file(name: &str) -> bool {
+    name.rsplit_once('.')
+        .is_some_and(|(_, suffix)| TEMP_SUFFIXES.contains(&suffix))
+}
+
 /// The segment and index files in a partition directory, with their sizes.
 pub(super) struct SegmentFileListing {
     pub(super) logs: BTreeMap<Offset, u64>,
@@ -28,16 +35,18 @@ pub(super) struct SegmentFileListing {
 impl SegmentFileListing {
     /// Returns a [`Segment`] for each log file in the listing. The segments' indexes are not loaded yet.
     pub(super) fn segments(&self) -> Vec<Segment> {
-        let has_aborted = |base: Offset| {
-            self.other_file_sizes
-                .contains_key(&(base, "txnindex".to_owned()))
-        };
         let segment = |(base, size): (&Offset, &u64)| {
             let mut segment = Segment::from_dir_listing(*base, *size);
-            segment.has_aborted = has_aborted(*base);
+            segment.has_aborted = self.contains(*base, "txnindex");
             segment
         };
         self.logs.iter().map(segment).collect()
+    }
+
+    /// Returns whether the index or snapshot file with this offset and suffix exists.
+    pub(super) fn contains(&self, offset: Offset, suffix: &str) -> bool {
+        self.other_file_sizes
+            .contains_key(&(offset, suffix.to_owned()))
     }
 
     /// Returns the offsets of the files with this suffix, in ascending order.
@@ -125,12 +134,9 @@ pub(super) fn clean_up_and_list_files(
             disk.sync_dir(dir)
                 .map_err(DiskError::context("sync", dir))?;
         }
-        if TEMP_SUFFIXES.iter().any(|suffix| {
-            name.strip_suffix(suffix)
-                .is_some_and(|rest| rest.ends_with('.'))
-        }) {
+        if is_temporary_file(&name) {
             let file = dir.join(&name);
-            disk.remove_file(&file)
+            disk.remove_file_if_exists(&file)
                 .map_err(DiskError::context("remove", &file))?;
             continue;
         }

@@ -35,12 +35,8 @@ pub fn has_move_marker(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {
 /// Fails on a disk error.
 pub fn remove_move_marker(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
     let file = dir.join(MOVE_MARKER_FILE);
-    match disk.remove_file(&file) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(DiskError::context("remove", &file)(error))
-        }
-        _ => Ok(()),
-    }
+    disk.remove_file_if_exists(&file)
+        .map_err(DiskError::context("remove", &file))
 }
 
 impl Log {

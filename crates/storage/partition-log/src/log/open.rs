@@ -10,7 +10,7 @@ use super::segment_list::SegmentList;
 use super::tombstone_removal::load_removal_offset;
 use super::{Log, LogOptions, corruption_error};
 use crate::disk::{Disk, OpenMode};
-use crate::epochs::LeaderEpochs;
+use crate::epochs::{CHECKPOINT_FILE_NAME, LeaderEpochs};
 use crate::error::{DiskError, LogError, ReadError};
 use crate::index::{OffsetEntry, SparseIndex};
 use crate::producers::{ProducerStates, SNAPSHOT};
@@ -301,14 +301,22 @@ impl Log {
         tally: &mut RecoveryTracker<'_>,
     ) -> Result<(), LogError> {
         let last = self.segments.len() - 1;
-        for at in 0..self.segments.len() {
-            let next = self.segments.get(at + 1).map(|next| next.base);
-            // A segment that ends exactly at the recovery point also counts as unflushed. Its records are synced, but
-            // its indexes were written later, when the segment rolled, and may not be.
-            let unflushed = !clean && next.is_none_or(|next| next >= self.recovery_point);
-            if unflushed || self.segments[at].is_missing {
+
+        // A segment that ends exactly at the recovery point also counts as unflushed. Its records are synced, but its
+        // indexes were written later, when the segment rolled, and may not be.
+        let flushed_count = if clean {
+            self.segments.len()
+        } else {
+            self.segments[1..].partition_point(|next| next.base < self.recovery_point)
+        };
+        self.restore_txn_indexes(flushed_count, files)?;
+
+        for at in 0..flushed_count {
+            if self.segments[at].is_missing {
                 continue;
             }
+
+            let next = self.segments.get(at + 1).map(|next| next.base);
             // An empty segment other than the active one indicates corruption, unless compaction may have removed all
             // its records.
             if let Some(next) = next
@@ -362,13 +370,28 @@ impl Log {
         let (Some(offsets), Some(times)) = (offsets, times) else {
             return Ok(false);
         };
+
         let segment = &mut self.segments[at];
-        let within = offsets
+        let is_within_segment = offsets
             .last()
             .is_none_or(|last| u64::try_from(last.position).is_ok_and(|p| p < segment.size));
+
+        // Retention would judge the segment's age by its last batches alone. Only records without timestamps leave the
+        // time index empty while the offset index grows.
+        let mut has_lost_times = false;
+        if offsets.last().is_some() && times.last().is_none() {
+            has_lost_times = match segment.first_timestamp(disk, &self.partition_dir) {
+                Ok(first) => first.is_some_and(|time| time.0 >= 0),
+                Err(ReadError::Disk(error)) => return Err(error.into()),
+                // The scrubber reports the corrupt batch.
+                Err(_) => false,
+            };
+            segment.release_resources();
+        }
+
         segment.offsets = offsets;
         segment.time_index = times;
-        Ok(within)
+        Ok(is_within_segment && !has_lost_times)
     }
 
     /// Sets the log end offset. The search starts at the last index entry, so a corrupt index looks like a corrupt
@@ -457,7 +480,7 @@ impl Log {
 }
 
 /// Loads the leader epoch checkpoint. Also returns whether it is malformed, or lacks records that were synced, and must
-/// be rebuilt from the batches. That is impossible if the oldest records are only in tiered storage.
+/// be rebuilt from the batches. Fails instead if the oldest records are only in tiered storage.
 fn load_epochs(
     disk: &dyn Disk,
     options: &LogOptions,
@@ -475,11 +498,15 @@ fn load_epochs(
         true => LeaderEpochs::load(disk, &options.partition_dir.path()),
         false => Ok(LeaderEpochs::default()),
     };
+
     match loaded {
-        Ok(epochs) => {
-            let are_lost = can_rebuild && has_synced_records && epochs.latest().is_none();
-            Ok((epochs, are_lost))
-        }
+        Ok(epochs) if epochs.latest().is_some() || !has_synced_records => Ok((epochs, false)),
+        Ok(epochs) if can_rebuild => Ok((epochs, true)),
+        // The log would not recognize its remote segments, and would eventually delete them.
+        Ok(_) => Err(LogError::malformed(
+            options.partition_dir.join(CHECKPOINT_FILE_NAME),
+            "the leader epochs of the records in tiered storage are missing; restore the file from a backup or replica",
+        )),
         Err(LogError::Malformed { .. }) if can_rebuild => Ok((LeaderEpochs::default(), true)),
         Err(error) => Err(error),
     }

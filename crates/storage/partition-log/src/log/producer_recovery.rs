@@ -1,10 +1,14 @@
-//! Restores producer state when a log is opened, from the latest trusted snapshot and the batches after it.
+//! Restores producer state and transaction indexes when a log is opened, from the latest trusted snapshot and the
+//! batches after it.
 
 use super::Log;
 use super::files::SegmentFileListing;
 use super::open::read_error_to_log_error;
+use crate::TxnEntry;
 use crate::error::{DiskError, LogError};
 use crate::producers::{ProducerStates, SNAPSHOT};
+use crate::segment::LocatedBatch;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use types::{Offset, Timestamp};
 
@@ -50,11 +54,7 @@ impl Log {
             if untrusted_from.is_none() && (is_found || *offset < from) {
                 continue;
             }
-            let bytes = self
-                .disk
-                .read(&file)
-                .map_err(DiskError::context("read", &file))?;
-            match bytes.as_deref().and_then(ProducerStates::from_snapshot) {
+            match self.read_snapshot(*offset)? {
                 // Remove a snapshot that cannot be parsed, since a crash can leave any snapshot partially written. Even
                 // if the log does not need the file, `storage verify` would report it as corrupt.
                 None => self.remove_file_if_exists(&file)?,
@@ -90,64 +90,141 @@ impl Log {
         }
     }
 
+    /// Applies the batches from offset `from` to the producer state. Writes the producer snapshots on the way, and
+    /// indexes the aborted transactions from `untrusted_from` again.
     fn replay_producer_state(
         &mut self,
         from: Offset,
         untrusted_from: Offset,
     ) -> Result<(), LogError> {
-        let disk = Arc::clone(&self.disk);
-        let dir = self.partition_dir.clone();
         let first = self
             .segments
             .partition_point(|segment| segment.base <= from)
             .saturating_sub(1);
+
         for at in first..self.segments.len() {
-            // Write the producer snapshot at this segment's base offset again, because recovery removed it as possibly
-            // invalid after the crash. The snapshot is needed once the earlier segments are deleted.
-            if self.segments[at].base > untrusted_from {
-                self.store_producers(self.segments[at].base)?;
+            // This snapshot is missing. It is needed to upload the previous segment, and once that has been deleted.
+            let base = self.segments[at].base;
+            if base > from.min(untrusted_from) {
+                self.store_producers(base)?;
             }
-            let segment = &mut self.segments[at];
-            let log_path = dir.segment_file_path(segment.base, "log");
-            let mut found = segment
-                .locate_by_offset(disk.as_ref(), &dir, from)
-                .map_err(|error| read_error_to_log_error(error, &log_path))?;
-            let mut written = None;
-            while let Some(batch) = found {
-                let header = batch.header;
-                let mut bytes = Vec::new();
-                if header.has_producer_id() && header.is_control() {
-                    bytes = vec![0; header.size];
-                    let file =
-                        self.segments[at].write_buffered_and_get_file(disk.as_ref(), &dir)?;
-                    file.read_at(&mut bytes, batch.position)
-                        .map_err(DiskError::context("read", &log_path))?;
-                }
-                if header.has_producer_id() && written.is_none() {
-                    // The time at which a batch was appended is not stored, so use the segment file's modification time
-                    // as an upper bound.
-                    written = Some(disk.modified_time(&log_path).map_err(DiskError::context(
-                        "read the modification time of",
-                        &log_path,
-                    ))?);
-                }
-                let aborted = self.apply_producer_batch(
-                    &header,
-                    &[&bytes],
-                    written.unwrap_or(Timestamp::NONE),
-                );
-                if let Some(entry) = aborted.filter(|entry| entry.last_offset >= untrusted_from) {
+
+            for entry in self.replay_segment(at, from)? {
+                if entry.last_offset >= untrusted_from {
                     self.append_aborted(at, entry)?;
                 }
-                let next = batch.position + header.size as u64;
-                let scanned = self.segments[at].scan_for_batch(disk.as_ref(), &dir, next, |_| true);
-                found = scanned.map_err(|error| read_error_to_log_error(error, &log_path))?;
             }
-            self.segments[at].release_resources();
         }
-        // Make all replayed transaction markers take effect, by acting as if the high watermark were at the log end
-        // offset. The markers apply whether or not the real high watermark has reached them yet.
-        self.producers.on_high_watermark(self.log_end);
         Ok(())
+    }
+
+    /// Applies the batches of segment `at` from offset `from` to the producer state. Returns the transactions that they
+    /// abort.
+    fn replay_segment(&mut self, at: usize, from: Offset) -> Result<Vec<TxnEntry>, LogError> {
+        let disk = Arc::clone(&self.disk);
+        let dir = self.partition_dir.clone();
+        let path = dir.segment_file_path(self.segments[at].base, "log");
+        let to_log_error = |error| read_error_to_log_error(error, &path);
+
+        let mut aborted = Vec::new();
+        let mut modified_time = None;
+        let mut next = self.segments[at]
+            .locate_by_offset(disk.as_ref(), &dir, from)
+            .map_err(to_log_error)?;
+
+        while let Some(LocatedBatch { position, header }) = next {
+            let mut marker = Vec::new();
+            if header.has_producer_id() && header.is_control() {
+                marker.resize(header.size, 0);
+                self.segments[at]
+                    .write_buffered_and_get_file(disk.as_ref(), &dir)?
+                    .read_at(&mut marker, position)
+                    .map_err(DiskError::context("read", &path))?;
+            }
+
+            // The time at which a batch was appended is not stored. The file's modification time is an upper bound.
+            if header.has_producer_id() && modified_time.is_none() {
+                let time = disk
+                    .modified_time(&path)
+                    .map_err(DiskError::context("read the modification time of", &path))?;
+                modified_time = Some(time);
+            }
+
+            let append_time = modified_time.unwrap_or(Timestamp::NONE);
+            aborted.extend(self.apply_producer_batch(&header, &[&marker], append_time));
+
+            // A replayed marker takes effect at once, whether or not the high watermark has reached it.
+            self.producers.on_high_watermark(header.next_offset());
+
+            next = self.segments[at]
+                .scan_for_batch(disk.as_ref(), &dir, position + header.size as u64, |_| true)
+                .map_err(to_log_error)?;
+        }
+
+        self.segments[at].release_resources();
+        Ok(aborted)
+    }
+
+    /// Writes the transaction index of each of the first `count` segments that has neither that nor an offset index.
+    ///
+    /// Most segments need no transaction index, so only the missing offset index shows that it may have been removed.
+    /// Call this before the offset indexes are rebuilt, so that a crash cannot destroy that evidence.
+    pub(super) fn restore_txn_indexes(
+        &mut self,
+        count: usize,
+        files: &SegmentFileListing,
+    ) -> Result<(), LogError> {
+        // The producer state describes the segments before this one.
+        let mut replayed = 0;
+
+        for at in 0..count {
+            let segment = &self.segments[at];
+            let base = segment.base;
+            if segment.size == 0 || segment.has_aborted || files.contains(base, "index") {
+                continue;
+            }
+
+            let first = self.load_latest_snapshot_among(replayed..=at)?;
+            for earlier in first.unwrap_or(replayed)..at {
+                self.replay_segment(earlier, Offset::ZERO)?;
+            }
+
+            let aborted = match self.replay_segment(at, base) {
+                // Rebuilding the offset index fails too, and can tell corruption from a legacy format.
+                Err(LogError::Corrupt { .. }) => break,
+                result => result?,
+            };
+            self.write_txn_index(at, &aborted)?;
+            replayed = at + 1;
+        }
+
+        self.producers = ProducerStates::default();
+        Ok(())
+    }
+
+    /// Loads the producer state at the start of the last of `segments` that has a valid snapshot. Returns the index of
+    /// that segment.
+    fn load_latest_snapshot_among(
+        &mut self,
+        segments: RangeInclusive<usize>,
+    ) -> Result<Option<usize>, DiskError> {
+        for at in segments.rev() {
+            if let Some(states) = self.read_snapshot(self.segments[at].base)? {
+                self.producers = states;
+                return Ok(Some(at));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the producer snapshot at `offset`, or `None` if it is missing or invalid.
+    fn read_snapshot(&self, offset: Offset) -> Result<Option<ProducerStates>, DiskError> {
+        let path = self.partition_dir.segment_file_path(offset, SNAPSHOT);
+        let bytes = self
+            .disk
+            .read(&path)
+            .map_err(DiskError::context("read", &path))?;
+
+        Ok(bytes.as_deref().and_then(ProducerStates::from_snapshot))
     }
 }

@@ -1,6 +1,7 @@
 //! Operations that give a log a fresh start from its files: reopening it while the node runs, and setting its damaged
 //! segments aside.
 
+use super::files::is_temporary_file;
 use super::{Log, LogOptions, corruption_error};
 use crate::disk::Disk;
 use crate::error::{DiskError, LogError};
@@ -155,7 +156,7 @@ impl DamagedSuffix {
             .map_err(DiskError::context("list", dir))?;
         names.sort_unstable();
         for (name, _) in names.iter().rev() {
-            if self.contains_file(name) {
+            if self.contains_file(name) && !is_temporary_file(name) {
                 let path = dir.join(name);
                 disk.rename(&path, &target.join(name))
                     .map_err(DiskError::context("move", &path))?;

@@ -185,7 +185,8 @@ impl Log {
 
         // The leader epochs of a tiered log identify its remote segments. Recovery rebuilds unflushed epochs from the
         // batches, so they must be on disk before any batch is gone.
-        if self.config.tiered && self.epochs_dirty {
+        let may_await_flush = self.epochs_dirty || self.segments[count].base > self.recovery_point;
+        if self.config.tiered && may_await_flush {
             self.epochs
                 .store(self.disk.as_ref(), &self.partition_dir.path())?;
         }

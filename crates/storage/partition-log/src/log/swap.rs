@@ -66,7 +66,8 @@ pub(super) fn recover_swap(
     }
     let remove = |name: &str| {
         let file = dir.join(name);
-        disk.remove_file(&file)
+        // If the log is reopened while the node runs, the cleaner may be removing its own files.
+        disk.remove_file_if_exists(&file)
             .map_err(DiskError::context("remove", &file))
     };
     let sync = || {

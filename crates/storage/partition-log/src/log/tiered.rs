@@ -5,7 +5,7 @@
 //! until then, retention deletes nothing.
 
 use super::Log;
-use crate::disk::{Disk, SegmentReader};
+use crate::disk::{Disk, DiskFile, OpenMode, SegmentReader, read_whole_file};
 use crate::epochs::{self, LeaderEpochs};
 use crate::error::{DiskError, LogError, ReadError};
 use crate::producers::{ProducerStates, SNAPSHOT};
@@ -26,15 +26,25 @@ pub struct ClosedSegment {
     pub max_timestamp: Timestamp,
 }
 
-/// The files of a closed segment, for upload to tiered storage.
+/// An index file or a producer snapshot that is open for reading.
+#[derive(Debug)]
+struct IndexFile {
+    path: PathBuf,
+    file: Arc<dyn DiskFile>,
+}
+
+/// The files of a closed segment, for upload to tiered storage. They are open, so they stay readable if the log moves
+/// to another directory.
 #[derive(Debug)]
 pub struct SegmentFiles {
     /// The `.log` file.
     pub log: SegmentReader,
-    /// Paths of the offset index, the time index and the producer snapshot at the segment's end.
-    pub indexes: [PathBuf; 3],
-    /// Path of the transaction index, if the segment has aborted transactions.
-    pub aborted: Option<PathBuf>,
+    offset_index: Option<IndexFile>,
+    time_index: Option<IndexFile>,
+    /// The producer snapshot at the segment's end.
+    producer_snapshot: Option<IndexFile>,
+    /// The transaction index, if the segment has aborted transactions.
+    txn_index: Option<IndexFile>,
     /// The leader epochs up to the segment's end, in checkpoint file format.
     pub epochs: String,
 }
@@ -166,14 +176,27 @@ impl Log {
         self.schedule_index_sync(first);
         let mut epochs = self.epochs.clone();
         epochs.truncate_from_end(end);
+
+        let open = |base, suffix| {
+            IndexFile::open(
+                disk.as_ref(),
+                self.partition_dir.segment_file_path(base, suffix),
+            )
+        };
+        let open_optional = |base, suffix| match open(base, suffix) {
+            Err(error) if error.is_not_found() => Ok(None),
+            result => result.map(Some),
+        };
+
+        // Without its transaction index, the uploaded segment would expose aborted records.
+        let txn_index = has_aborted.then(|| open(first, "txnindex")).transpose()?;
+
         Ok(Some(SegmentFiles {
             log,
-            indexes: [
-                self.partition_dir.segment_file_path(first, "index"),
-                self.partition_dir.segment_file_path(first, "timeindex"),
-                self.partition_dir.segment_file_path(end, SNAPSHOT),
-            ],
-            aborted: has_aborted.then(|| self.partition_dir.segment_file_path(first, "txnindex")),
+            offset_index: open_optional(first, "index")?,
+            time_index: open_optional(first, "timeindex")?,
+            producer_snapshot: open_optional(end, SNAPSHOT)?,
+            txn_index,
             epochs: epochs.to_text(),
         }))
     }
@@ -221,14 +244,27 @@ impl SegmentFiles {
     /// # Errors
     ///
     /// Fails on a disk error.
-    pub fn read_indexes(&self, disk: &dyn Disk) -> Result<SegmentIndexes, DiskError> {
-        let read = |path: &PathBuf| disk.read(path).map_err(DiskError::context("read", path));
-        let [offsets, times, producers] = &self.indexes;
+    pub fn read_indexes(&self) -> Result<SegmentIndexes, DiskError> {
+        let read = |file: &Option<IndexFile>| file.as_ref().map(IndexFile::read).transpose();
+
         Ok(SegmentIndexes {
-            offsets: read(offsets)?.unwrap_or_default(),
-            time_index: read(times)?.unwrap_or_default(),
-            producers: read(producers)?.unwrap_or_default(),
-            aborted: self.aborted.as_ref().map(read).transpose()?.flatten(),
+            offsets: read(&self.offset_index)?.unwrap_or_default(),
+            time_index: read(&self.time_index)?.unwrap_or_default(),
+            producers: read(&self.producer_snapshot)?.unwrap_or_default(),
+            aborted: read(&self.txn_index)?,
         })
+    }
+}
+
+impl IndexFile {
+    fn open(disk: &dyn Disk, path: PathBuf) -> Result<Self, DiskError> {
+        let file = disk
+            .open(&path, OpenMode::Read)
+            .map_err(DiskError::context("open", &path))?;
+        Ok(Self { path, file })
+    }
+
+    fn read(&self) -> Result<Vec<u8>, DiskError> {
+        read_whole_file(self.file.as_ref()).map_err(DiskError::context("read", &self.path))
     }
 }

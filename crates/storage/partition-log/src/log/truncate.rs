@@ -113,12 +113,9 @@ impl Log {
 
     /// Removes a file that may be missing.
     pub(super) fn remove_file_if_exists(&self, file: &Path) -> Result<(), DiskError> {
-        match self.disk.remove_file(file) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                Err(DiskError::context("remove", file)(error))
-            }
-            _ => Ok(()),
-        }
+        self.disk
+            .remove_file_if_exists(file)
+            .map_err(DiskError::context("remove", file))
     }
 
     /// Returns the highest value that the recovery point checkpoint may have while the log is being truncated to

@@ -48,8 +48,10 @@ impl Log {
                     AppendError::Offline(error)
                 }
                 ReadError::Corrupt(error) => AppendError::CorruptLog(error),
-                ReadError::OutOfRange { .. } | ReadError::MissingSegment { .. } => {
-                    unreachable!("only reads by offset have these errors")
+                ReadError::OutOfRange { .. }
+                | ReadError::MissingSegment { .. }
+                | ReadError::UnindexedAbort(_) => {
+                    unreachable!("only reads by offset and compaction have these errors")
                 }
             })?;
         self.producers

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use thalweg_partition_log::{
     CompactionRun, CompactionThrottle, Disk, FaultyMemDisk, KeyMapConfig, Log, LogConfig,
-    LogOptions, OpenMode,
+    LogOptions, OpenMode, ReadError,
 };
 use types::{LeaderEpoch, MonotonicTime, Offset, ProducerEpoch, ProducerId, SeededRng, Timestamp};
 
@@ -602,6 +602,37 @@ fn replica_of_a_compacted_log_deduplicates_the_last_five_batches() {
         [1, 2, 3, 4, 5, 6].map(&mut retry),
         [None, Some(2), Some(3), Some(4), Some(5), Some(6)]
     );
+}
+
+/// Regression test: the aborted value replaced the committed one.
+#[test]
+fn log_that_has_lost_its_transaction_index_is_not_compacted() {
+    let (disk, mut log) = empty_log();
+    let abort = ControlRecord::Abort(EndTxnMarker {
+        coordinator_epoch: 1,
+    });
+    append(&mut log, &filler_batch());
+    append(&mut log, &producer_batch(0, true));
+    append(
+        &mut log,
+        &end_txn_batch(ProducerId(7), ProducerEpoch(0), Timestamp(0), &abort),
+    );
+    log.roll().unwrap();
+
+    for name in read_partition_files(&disk).keys() {
+        if name.ends_with(".txnindex") {
+            disk.overwrite(&Path::new(PARTITION_DIR).join(name), &[]);
+        }
+    }
+
+    let end = log.log_end();
+    let plan = log.plan_cleaning(Timestamp(0), end, end).unwrap().unwrap();
+    let limits = KeyMapConfig {
+        map_bytes_max: 1 << 16,
+        hash_seed: (1, 2),
+    };
+    let started = CompactionRun::start(disk, plan, limits, &NoThrottle);
+    assert!(matches!(started, Err(ReadError::UnindexedAbort(at)) if at == end.plus(-1)));
 }
 
 /// Regression test: a replica took the header of a removed marker for the first batch of a transaction.

@@ -428,12 +428,8 @@ fn rebuilt_indexes_are_byte_identical_to_kafka() {
             log.roll().unwrap();
             log.close().unwrap();
             for (name, bytes) in kafkas {
-                // A removed `.txnindex` is rebuilt only after an unclean shutdown. After a clean shutdown, a missing
-                // file is taken to mean that the segment has no aborted transactions.
-                if !name.ends_with("txnindex") || !clean {
-                    let ours = disk.read(&partition_dir(topic).join(&name)).unwrap();
-                    assert_eq!(ours.as_ref(), Some(&bytes), "{topic} {name} clean={clean}");
-                }
+                let ours = disk.read(&partition_dir(topic).join(&name)).unwrap();
+                assert_eq!(ours.as_ref(), Some(&bytes), "{topic} {name} clean={clean}");
             }
         }
     }

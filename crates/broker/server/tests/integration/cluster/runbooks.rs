@@ -167,7 +167,16 @@ async fn partition_that_lost_its_only_disk_restarts_empty_after_an_unclean_elect
     wait_until("the controller knows the replica's disk", is_disk_known).await;
 
     cluster.stop(2).await;
+    let topic_id = std::fs::read(cluster.log_dir(2).join("t-0/partition.metadata")).unwrap();
     cluster.replace_disk(2);
+
+    // The partition was being moved to this disk.
+    let copy = |suffix| cluster.log_dir(2).join(format!("t-0.{:032x}-{suffix}", 7));
+    let future = copy("future");
+    let stray = copy("stray");
+    std::fs::create_dir(&future).unwrap();
+    std::fs::write(future.join("partition.metadata"), topic_id).unwrap();
+
     cluster.start_node(2);
     cluster.wait_ready().await;
 
@@ -203,4 +212,5 @@ async fn partition_that_lost_its_only_disk_restarts_empty_after_an_unclean_elect
     )
     .await;
     assert_eq!(consume_values(&client, "t", 1).await, [7]);
+    assert!(stray.exists());
 }

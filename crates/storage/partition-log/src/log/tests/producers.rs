@@ -1,6 +1,7 @@
 //! Tests producer state across restarts.
 
 use super::{PARTITION_DIR, new_log, reopen_log};
+use crate::producers::ProducerStates;
 use crate::{AppendError, AppendInfo, Disk, FaultyMemDisk, Log, commit_pending_syncs};
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
 use std::collections::BTreeMap;
@@ -244,7 +245,7 @@ fn full_truncation_clears_producer_state() {
 }
 
 #[test]
-fn recovery_removes_every_torn_snapshot() {
+fn recovery_leaves_no_torn_snapshot() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     let snapshot = |offset: i64| Path::new(PARTITION_DIR).join(format!("{offset:020}.snapshot"));
@@ -261,7 +262,12 @@ fn recovery_removes_every_torn_snapshot() {
         disk.overwrite(&snapshot(torn), &intact[..intact.len() - 1]);
         let (log, _) = reopen_log(&disk, false, Offset(6)).unwrap();
         assert_eq!(log.producers().iter().next().unwrap().1.last_sequence(), 5);
-        assert!(disk.read(&snapshot(torn)).unwrap().is_none(), "{torn}");
+
+        // Only the snapshot that the replay passes can be written again.
+        let is_rewritten = torn == 4;
+        let found = disk.read(&snapshot(torn)).unwrap();
+        let is_valid = found.map(|bytes| ProducerStates::from_snapshot(&bytes).is_some());
+        assert_eq!(is_valid, is_rewritten.then_some(true), "{torn}");
     }
 }
 

@@ -360,6 +360,69 @@ fn zeros_in_transaction_index_after_crash_are_ignored() {
     assert_eq!(log.aborted_transactions(Offset::ZERO, end).unwrap(), known);
 }
 
+/// Regression test: after `rm *index`, `read_committed` consumers received aborted records.
+#[test]
+fn transaction_index_that_was_removed_with_the_other_indexes_is_rebuilt() {
+    let disk = FaultyMemDisk::new(1);
+    let mut log = new_log(&disk);
+    for round in 0..3 {
+        append_producer_batch(&mut log, 7, round * 2, 1_000, true);
+        for _ in 0..4 {
+            append_batch(&mut log, 2, 300);
+        }
+        append_abort_marker(&mut log, 7);
+    }
+
+    let end = log.log_end();
+    let expected = log.aborted_transactions(Offset::ZERO, end).unwrap();
+    let second_base = log.segments[1].base;
+    assert_eq!(expected.len(), 3);
+    assert!((expected[0].first_offset..=expected[0].last_offset).contains(&second_base));
+    log.close().unwrap();
+
+    for removed_suffixes in [&["index"][..], &["index", "snapshot"]] {
+        for operations in 0.. {
+            let disk = copy_disk(&disk);
+            let dir = Path::new(PARTITION_DIR);
+            for (name, _) in disk.list_names(dir).unwrap() {
+                if removed_suffixes.iter().any(|suffix| name.ends_with(suffix)) {
+                    disk.remove_file(&dir.join(name)).unwrap();
+                }
+            }
+
+            disk.fail_after_operations(Some(operations));
+            let was_interrupted = reopen_log(&disk, true, end).is_err();
+            disk.fail_after_operations(None);
+
+            let (mut log, _) = reopen_log(&disk, false, end).unwrap();
+            let aborted = log.aborted_transactions(Offset::ZERO, end).unwrap();
+            assert_eq!(aborted, expected, "after {operations} operations");
+            if !was_interrupted {
+                break;
+            }
+        }
+    }
+}
+
+/// Regression test: retention saw only the old timestamps at the end of the segment.
+#[test]
+fn emptied_time_index_is_rebuilt() {
+    let disk = FaultyMemDisk::new(1);
+    let mut log = log_with_large_segment(&disk);
+    for batch in 0..10 {
+        append_producer_batch(&mut log, 7, batch * 2, i64::from(9_000 - batch), false);
+    }
+    log.close().unwrap();
+
+    let path = file_path("00000000000000000000.timeindex");
+    let intact = disk.read(&path).unwrap().unwrap();
+    assert!(!intact.is_empty());
+    disk.overwrite(&path, &[]);
+
+    reopen_log(&disk, true, log.log_end()).unwrap();
+    assert_eq!(disk.read(&path).unwrap(), Some(intact));
+}
+
 #[test]
 fn index_that_points_to_wrong_batch_is_rebuilt() {
     for (name, at) in [

@@ -170,7 +170,12 @@ fn segments_before_the_damage_stay_in_place() {
     let suffix = DamagedSuffix::find(&disk, dir, bases[3]).unwrap();
     assert_eq!(suffix.last_intact_segment, Some(bases[2]));
     assert_eq!(suffix.bytes, log.segments[3].size + log.segments[4].size);
+
+    // The cleaner can remove its file at any time, so the move must not depend on it.
+    let cleaners_file = dir.join(format!("{:020}.log.cleaned", bases[3].0));
+    disk.replace_atomically(&cleaners_file, b"").unwrap();
     suffix.move_to(&disk, dir, target).unwrap();
+    assert!(disk.file_len(&cleaners_file).is_ok());
 
     let (mut log, _) = reopen_log(&disk, false, bases[2]).unwrap();
     assert_eq!((missing_bases(&log), log.log_end()), (vec![], bases[3]));

@@ -1,7 +1,9 @@
 //! Logs whose oldest records are in tiered storage only.
 
 use super::{PARTITION_DIR, append_batch, log_options, read_values_from, sync_log};
-use crate::{Disk, FaultyMemDisk, Log, LogConfig, LogOptions, ReadError, commit_pending_syncs};
+use crate::{
+    Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, ReadError, commit_pending_syncs,
+};
 use std::path::Path;
 use std::sync::Arc;
 use types::{LeaderEpoch, Offset, Timestamp};
@@ -79,9 +81,59 @@ fn only_segments_in_tiered_storage_are_deleted_locally() {
     );
 }
 
+/// Regression test: the log opened without epochs, and so hid all of its remote segments.
+#[test]
+fn log_with_remote_records_does_not_open_without_its_leader_epochs() {
+    let disk = FaultyMemDisk::new(1);
+    let mut log = populated_tiered_log(&disk);
+    let closed = log.closed_segments(log.log_end()).unwrap();
+    log.set_tiered(Offset::ZERO, closed[1].base_offset);
+    apply_retention(&mut log);
+    log.close().unwrap();
+
+    let epochs = Path::new(PARTITION_DIR).join("leader-epoch-checkpoint");
+    disk.remove_file(&epochs).unwrap();
+
+    let options = LogOptions {
+        recovery_point: log.log_end(),
+        ..tiered_log_options(Offset::ZERO, true)
+    };
+    let opened = Log::open(Arc::new(disk), options);
+    assert!(matches!(opened, Err(LogError::Malformed { path, .. }) if path == epochs));
+}
+
+/// Regression test: the segments were uploaded with empty snapshots, from which no replica could start.
+#[test]
+fn removed_producer_snapshots_are_written_again() {
+    let disk = FaultyMemDisk::new(1);
+    populated_tiered_log(&disk).close().unwrap();
+
+    let dir = Path::new(PARTITION_DIR);
+    for (name, _) in disk.list_names(dir).unwrap() {
+        if name.ends_with(".snapshot") {
+            disk.remove_file(&dir.join(name)).unwrap();
+        }
+    }
+
+    let options = tiered_log_options(Offset::ZERO, true);
+    let (mut log, _) = Log::open(Arc::new(disk), options).unwrap();
+    let files = log.segment_files(Offset::ZERO).unwrap().unwrap();
+    assert!(!files.read_indexes().unwrap().producers.is_empty());
+}
+
 /// Regression test: the uploaded records no longer matched the log's leader epochs, so they could not be read.
 #[test]
 fn epochs_of_uploaded_records_survive_an_interrupted_local_deletion() {
+    check_epochs_after_interrupted_deletion(|_| {});
+}
+
+/// Regression test: a flush counted as having stored the epochs as soon as it started.
+#[test]
+fn epochs_of_uploaded_records_survive_a_local_deletion_during_a_flush() {
+    check_epochs_after_interrupted_deletion(|log| drop(log.start_flush().unwrap()));
+}
+
+fn check_epochs_after_interrupted_deletion(before_deletion: impl Fn(&mut Log)) {
     for operations in 0.. {
         let disk = FaultyMemDisk::new(1);
         disk.create_dir(Path::new("/d")).unwrap();
@@ -96,6 +148,7 @@ fn epochs_of_uploaded_records_survive_an_interrupted_local_deletion() {
         let end = log.log_end();
         let closed = log.closed_segments(end).unwrap();
         log.set_tiered(Offset::ZERO, closed[1].base_offset);
+        before_deletion(&mut log);
         disk.fail_after_operations(Some(operations));
         let is_complete = log.apply_retention(Timestamp(i64::MAX), end).is_ok();
         disk.fail_after_operations(None);
@@ -189,12 +242,19 @@ fn segment_upload_includes_indexes_snapshot_and_epochs() {
     let mut log = populated_tiered_log(&disk);
     let closed = log.closed_segments(log.log_end()).unwrap();
     let files = log.segment_files(closed[1].base_offset).unwrap().unwrap();
+
+    // The log moves to another directory before the files are read.
+    let dir = log.partition_dir.path();
+    let moved = dir.with_file_name("moved");
+    disk.rename(&dir, &moved).unwrap();
     let crate::SegmentIndexes {
         offsets,
         time_index,
         producers,
         aborted,
-    } = files.read_indexes(&disk).unwrap();
+    } = files.read_indexes().unwrap();
+    disk.rename(&moved, &dir).unwrap();
+
     assert!(
         offsets.len() >= 8
             && offsets.len() % 8 == 0
