@@ -497,6 +497,17 @@ impl TieringWorker {
     ) -> Result<bool, TieringError> {
         let space = self.reserve_upload_space(segment.bytes)?;
 
+        // Once the upload is recorded, the other replicas delete their copies, and nothing could repair it.
+        let verified = Arc::clone(partition);
+        let verification = self
+            .remote_logs
+            .store
+            .compute(move || verified.verify_segment(segment.first_offset));
+        verification
+            .await
+            .map_err(|error| error.to_string())?
+            .map_err(|error| error.to_string())?;
+
         let failed = |error: DiskError| error.to_string();
         let Some(files) = partition
             .segment_files(segment.first_offset)

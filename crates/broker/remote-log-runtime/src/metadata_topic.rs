@@ -275,6 +275,10 @@ fn apply_polled(
         match check_batches(records.bytes(), position) {
             Ok(()) => apply_records(manager, remote_logs, records),
             Err(error) => {
+                if let Ok(local) = manager.partition_by_name(METADATA_TOPIC, records.partition) {
+                    local.report_invalid_batch(position);
+                }
+
                 consumer.rewind(METADATA_TOPIC, records.partition, position.0);
                 result = Err(error);
             }
@@ -286,7 +290,7 @@ fn apply_polled(
 /// Checks that `batches` are intact and continue the log at `position`. No CRC covers a base offset, but the metadata
 /// topic is not compacted, so a gap reveals a corrupt one.
 pub(super) fn check_batches(batches: &[u8], mut position: Offset) -> Result<(), Error> {
-    for (index, batch) in Batches::new(batches).enumerate() {
+    for batch in Batches::new(batches) {
         let corrupt = |reason: &dyn Display| {
             Error::Invalid(format!(
                 "the batch at offset {position} is corrupt: {reason}"
@@ -295,18 +299,12 @@ pub(super) fn check_batches(batches: &[u8], mut position: Offset) -> Result<(), 
         let batch = batch.map_err(|error| corrupt(&error))?;
         batch.verify_crc().map_err(|error| corrupt(&error))?;
 
-        // The log start offset can be inside the first batch.
-        let offsets = batch.header.base_offset..batch.header.next_offset();
-        let continues_log =
-            offsets.start == position || (index == 0 && offsets.contains(&position));
-        if !continues_log {
-            return Err(corrupt(&format_args!(
-                "it starts at offset {}",
-                offsets.start
-            )));
+        let base_offset = batch.header.base_offset;
+        if base_offset != position {
+            return Err(corrupt(&format_args!("it starts at offset {base_offset}")));
         }
 
-        position = offsets.end;
+        position = batch.header.next_offset();
     }
     Ok(())
 }
@@ -385,8 +383,8 @@ mod tests {
         let is_accepted = |bytes: &[u8], position| check_batches(bytes, Offset(position)).is_ok();
         let mut intact = batches(&[4, 6]);
         assert!(is_accepted(&intact, 4));
-        assert!(is_accepted(&intact, 5));
 
+        assert!(!is_accepted(&intact, 5));
         assert!(!is_accepted(&intact, 2));
         assert!(!is_accepted(&batches(&[4, 70]), 4));
         assert!(!is_accepted(&batches(&[4, 5]), 4));

@@ -541,6 +541,8 @@ struct SourceBatches<'a> {
     bytes: u64,
     position: u64,
     buffer: Vec<u8>,
+    /// The offsets that the remaining batches may have.
+    offsets: Range<Offset>,
     /// Position of the next batch in the buffer.
     buffer_position: usize,
 }
@@ -564,13 +566,14 @@ impl SourceSegment {
             bytes: self.bytes,
             position: 0,
             buffer: Vec::new(),
+            offsets: self.base..self.end,
             buffer_position: 0,
         })
     }
 }
 
 impl SourceBatches<'_> {
-    /// Returns the next batch after verifying its checksum.
+    /// Returns the next batch after verifying its checksum, and its base offset, which the checksum does not cover.
     fn next_batch(&mut self) -> Result<Option<BatchView<'_>>, ReadError> {
         if self.buffer_position == self.buffer.len() && self.position >= self.bytes {
             return Ok(None);
@@ -582,6 +585,14 @@ impl SourceBatches<'_> {
         self.buffer_position = (from + size).min(self.buffer.len());
         let (batch, _) = BatchView::parse(&self.buffer[from..])?;
         batch.verify_crc()?;
+
+        // The offsets decide which value of a key is the latest.
+        let header = &batch.header;
+        if header.base_offset < self.offsets.start || header.next_offset() > self.offsets.end {
+            return Err(ReadError::corrupt_base_offset());
+        }
+        self.offsets.start = header.next_offset();
+
         Ok(Some(batch))
     }
 

@@ -231,3 +231,13 @@ pub enum ReadError {
     )]
     UnindexedAbort(Offset),
 }
+
+impl ReadError {
+    /// Returns the error for a batch whose offsets do not fit between those of its neighbors.
+    pub(crate) fn corrupt_base_offset() -> ReadError {
+        ReadError::Corrupt(record::BatchError::Record {
+            index: 0,
+            reason: "the batch's base offset does not fit between those of its neighbors",
+        })
+    }
+}

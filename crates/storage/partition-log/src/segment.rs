@@ -611,6 +611,38 @@ impl Segment {
         self.search_batches(disk, dir, offset, |header| header.last_offset() >= offset)
     }
 
+    /// Checks that no batch contains `offset` because compaction has removed it, and not because a base offset is
+    /// corrupt, which no CRC reveals. Such a batch overlaps a neighbor, or passes `end`, the end of the segment.
+    pub(crate) fn check_gap(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+        offset: Offset,
+        end: Offset,
+    ) -> Result<(), ReadError> {
+        let before_gap = offset.plus(-1).max(self.base);
+        let Some(first) = self.search_batches(disk, dir, before_gap, |_| true)? else {
+            return Ok(());
+        };
+
+        let mut previous_end = self.base;
+        let mut batches_after_gap = 0;
+        let mut is_in_order = true;
+        self.scan_for_batch(disk, dir, first.position, |header| {
+            is_in_order = header.base_offset >= previous_end && header.next_offset() <= end;
+            previous_end = header.next_offset();
+            batches_after_gap += usize::from(header.base_offset > offset);
+
+            !is_in_order || batches_after_gap == 2
+        })?;
+
+        if is_in_order {
+            Ok(())
+        } else {
+            Err(ReadError::corrupt_base_offset())
+        }
+    }
+
     /// Locates a batch directly from its index entry. This is a fast path for segments with large batches, where every
     /// batch has its own entry, so no scan from the preceding entry is needed. The entry is used only if the batch that
     /// it points to contains `offset` and matches the entry.

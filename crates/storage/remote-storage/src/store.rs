@@ -176,11 +176,15 @@ impl RemoteSegmentStore {
     }
 
     /// Runs the disk and CPU work for one chunk on another thread, so that concurrent transfers use several cores.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `work` panics.
     #[expect(
         clippy::disallowed_methods,
         reason = "the store has its own runtimes, apart from the event loops"
     )]
-    pub(crate) async fn compute<T: Send + 'static>(
+    pub async fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, RemoteStorageError> {

@@ -9,7 +9,7 @@ use partition_log::{Corruption, DiskError, LogError, PatchOutcome, SegmentScan, 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
-use types::{LeaderEpoch, MonotonicTime, NodeId, Offset, Uuid};
+use types::{ApiError, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, Uuid};
 
 /// The maximum number of corrupt segments that a partition remembers. A later scrub finds the others again.
 const MAX_CORRUPTIONS: usize = 64;
@@ -221,6 +221,32 @@ impl Partition {
             Ok(None)
         } else {
             state.log.start_verification(from)
+        }
+    }
+
+    /// Reads and verifies the whole segment with base offset `base`. Holds no lock meanwhile.
+    ///
+    /// # Errors
+    /// Fails on a disk error or a corrupt batch. The scrubber then starts the repair.
+    pub fn verify_segment(self: &Arc<Self>, base: Offset) -> Result<(), ApiError> {
+        let started = self
+            .start_verification(base)
+            .map_err(|error| super::offline_error(&error));
+        let Some(mut scan) = started? else {
+            return Ok(());
+        };
+
+        loop {
+            match scan.verify_next(VerificationExtent::NEAR_BYTES) {
+                Ok(0) => return Ok(()),
+                Ok(_) => {}
+                Err(Corruption { offset, reason, .. }) => {
+                    self.request_verification(VerificationExtent::From(base));
+
+                    let damage = ReplicaDamage::Corrupt { offset, reason };
+                    return Err(ApiError::new(ErrorCode::CorruptMessage, damage.to_string()));
+                }
+            }
         }
     }
 

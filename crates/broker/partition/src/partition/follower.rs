@@ -251,20 +251,28 @@ pub(super) fn append_batches(
     log.append_with_gaps(now, &bytes[..complete_batches_len(bytes)])
 }
 
-/// Checks the fields of fetched batches that their CRC does not cover. Returns the batches before the first implausible
-/// one, and what is wrong with it. `log_end` is the follower's log end offset, and `epoch` is the current leader epoch.
-fn split_at_implausible_batch(
+/// Checks the fields of `bytes` that no CRC covers. Returns the batches before the first implausible one, and what is
+/// wrong with it. `from` is the offset that was read, and `epoch` is the highest possible leader epoch.
+///
+/// A last batch that follows a gap is left out too, unless it is the only one. No later batch confirms its base offset,
+/// but the next read starts in that gap, and so checks it.
+pub(super) fn split_at_implausible_batch(
     bytes: &[u8],
-    log_end: Offset,
+    from: Offset,
     epoch: LeaderEpoch,
 ) -> (&[u8], Option<String>) {
-    let (mut len, mut next_offset, mut after_gap) = (0, log_end, None);
+    let mut len = 0;
+    let mut next_offset = from;
+    // The position of the previous batch, if a gap precedes it.
+    let mut after_gap = None;
+
     for batch in Batches::new(bytes) {
         let header = match batch {
             Ok(batch) => batch.header,
             Err(BatchError::Truncated { .. }) => break,
             Err(error) => return (&bytes[..len], Some(error.to_string())),
         };
+
         if header.leader_epoch > epoch {
             let reason = format!(
                 "its leader epoch {} is newer than the current epoch {epoch}",
@@ -272,17 +280,20 @@ fn split_at_implausible_batch(
             );
             return (&bytes[..len], Some(reason));
         }
-        // Compaction leaves gaps, but a batch after a gap that overlaps the next batch has a corrupt base offset.
-        if let Some(previous) = after_gap.filter(|_| header.base_offset < next_offset) {
-            return (
-                &bytes[..previous],
-                Some("its offsets overlap those of the next batch".to_owned()),
-            );
+
+        // The first batch may start before `from`. Of two that overlap, the first is corrupt if it follows a gap.
+        if len > 0 && header.base_offset < next_offset {
+            let reason = "its offsets overlap those of another batch".to_owned();
+            return (&bytes[..after_gap.unwrap_or(len)], Some(reason));
         }
+
         after_gap = (header.base_offset > next_offset).then_some(len);
-        (len, next_offset) = (len + header.size, header.next_offset());
+        len += header.size;
+        next_offset = header.next_offset();
     }
-    (&bytes[..len], None)
+
+    let confirmed_len = after_gap.filter(|position| *position > 0).unwrap_or(len);
+    (&bytes[..confirmed_len], None)
 }
 
 /// Returns the total size of the complete batches at the start of `bytes`.

@@ -1,6 +1,7 @@
 //! Reading a partition: batches by offset, offsets by timestamp, and epoch end offsets.
 
 use super::damage::VerificationExtent;
+use super::follower::split_at_implausible_batch;
 use super::{
     CommitQueueStatus, EventWaiter, HighWatermarkWakeups, Isolation, LockedPartitionState,
     Partition, PartitionEvent, WakeupSignal, offline_error,
@@ -592,10 +593,24 @@ impl Partition {
         }
         let end = state.log.log_end();
         let slice = state.read_log(Reader::Consumer, from..end, bytes_max, true)?;
-        state
+        let mut bytes = state
             .log
             .read_slice(&slice)
-            .map_err(|error| offline_error(&error))
+            .map_err(|error| offline_error(&error))?;
+        drop(state);
+
+        // The caller continues after the last batch, so a corrupt base offset would make it skip records.
+        let (plausible, problem) = split_at_implausible_batch(&bytes, from, LeaderEpoch(i32::MAX));
+        match (plausible.len(), problem) {
+            (0, Some(reason)) => {
+                let reason = format!("the batch at offset {from} is corrupt: {reason}");
+                return Err(ApiError::new(ErrorCode::CorruptMessage, reason));
+            }
+            // The caller reports a batch that is longer than its segment.
+            (0, None) => {}
+            (len, _) => bytes.truncate(len),
+        }
+        Ok(bytes)
     }
 
     /// Returns the in-sync followers that have the record at `offset`.

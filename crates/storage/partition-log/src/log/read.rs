@@ -83,6 +83,16 @@ impl Log {
             } else {
                 None
             };
+
+            let is_in_gap = from < upper
+                && found
+                    .as_ref()
+                    .is_none_or(|found| found.header.base_offset > from);
+            if is_in_gap {
+                let segment_end = next_base.unwrap_or(self.log_end);
+                segment.check_gap(disk.as_ref(), &self.partition_dir, from, segment_end)?;
+            }
+
             let Some(first) = found.filter(|found| found.header.base_offset < upper) else {
                 // Continue with the next segment, because `from` may be in an offset gap that compaction left at the
                 // end of this one.

@@ -604,6 +604,38 @@ fn replica_of_a_compacted_log_deduplicates_the_last_five_batches() {
     );
 }
 
+/// Regression test: the latest value of the key looked older than the others, and was removed.
+#[test]
+fn log_with_a_corrupt_base_offset_is_not_compacted() {
+    let (disk, mut log) = empty_log();
+    append(&mut log, &filler_batch());
+    append(&mut log, &filler_batch());
+    log.roll().unwrap();
+
+    let path = Path::new(PARTITION_DIR).join("00000000000000000000.log");
+    let mut bytes = disk.read(&path).unwrap().unwrap();
+    bytes[filler_batch().len()..][..8].fill(0);
+    disk.overwrite(&path, &bytes);
+
+    assert!(matches!(
+        start_cleaning(disk, &mut log),
+        Err(ReadError::Corrupt(_))
+    ));
+}
+
+/// Builds the key map for all of a log's closed segments.
+fn start_cleaning(disk: Arc<FaultyMemDisk>, log: &mut Log) -> Result<(), ReadError> {
+    let end = log.log_end();
+    let plan = log.plan_cleaning(Timestamp(0), end, end)?;
+    let plan = plan.expect("the log should have dirty records");
+
+    let limits = KeyMapConfig {
+        map_bytes_max: 1 << 16,
+        hash_seed: (1, 2),
+    };
+    CompactionRun::start(disk, plan, limits, &NoThrottle).map(drop)
+}
+
 /// Regression test: the aborted value replaced the committed one.
 #[test]
 fn log_that_has_lost_its_transaction_index_is_not_compacted() {
@@ -625,14 +657,9 @@ fn log_that_has_lost_its_transaction_index_is_not_compacted() {
         }
     }
 
-    let end = log.log_end();
-    let plan = log.plan_cleaning(Timestamp(0), end, end).unwrap().unwrap();
-    let limits = KeyMapConfig {
-        map_bytes_max: 1 << 16,
-        hash_seed: (1, 2),
-    };
-    let started = CompactionRun::start(disk, plan, limits, &NoThrottle);
-    assert!(matches!(started, Err(ReadError::UnindexedAbort(at)) if at == end.plus(-1)));
+    let marker = log.log_end().plus(-1);
+    let started = start_cleaning(disk, &mut log);
+    assert!(matches!(started, Err(ReadError::UnindexedAbort(at)) if at == marker));
 }
 
 /// Regression test: a replica took the header of a removed marker for the first batch of a transaction.

@@ -15,6 +15,7 @@ use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic
 use protocol::wire::Records;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use test_util::TempDir;
@@ -182,6 +183,33 @@ async fn locally_deleted_records_are_read_from_tiered_storage() {
         list_objects(&store).is_empty()
     })
     .await;
+}
+
+/// Regression test: the corrupt segment was uploaded, and the intact replicas then deleted their copies.
+#[tokio::test]
+async fn corrupt_segment_is_not_uploaded() {
+    let store = TempDir::new("tiers-corrupt");
+    let cluster = Cluster::start_with("tiered-corrupt", 1, 1, &tiered_storage_configs(&store));
+    cluster.wait_ready().await;
+    let client = connect_client(&cluster).await;
+    create_tiered_topic(&client, BTreeMap::from([(0, vec![1])]), &[]).await;
+    produce_range(&client, 0..300).await;
+
+    let path = cluster.log_dir(1).join("t-0/00000000000000000000.log");
+    let segment = std::fs::OpenOptions::new().write(true).open(path).unwrap();
+    wait_until("the records are in the segment file", async || {
+        segment.metadata().unwrap().len() > 1_000
+    })
+    .await;
+    segment.write_all_at(b"rot", 500).unwrap();
+    produce_range(&client, 300..1_200).await;
+
+    let replicas = &cluster.running_node(1).broker().replica_manager;
+    let partition = replicas.partition_by_name("t", 0).unwrap();
+    wait_until("the damage is found", async || partition.damage().is_some()).await;
+
+    let is_segment = |object: &PathBuf| object.extension().is_some_and(|suffix| suffix == "log");
+    assert!(!list_objects(&store).iter().any(is_segment));
 }
 
 #[tokio::test]

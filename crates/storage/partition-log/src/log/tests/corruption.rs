@@ -5,7 +5,7 @@
 //! segments.
 
 use super::{PARTITION_DIR, append_batch, log_options};
-use crate::{Disk, FaultyMemDisk, Log, LogOptions, OpenMode};
+use crate::{Disk, FaultyMemDisk, Log, LogOptions, OpenMode, ReadError};
 use record::Batches;
 use std::path::Path;
 use std::sync::Arc;
@@ -265,4 +265,27 @@ fn corruption_is_never_read_as_valid_after_clean_shutdown() {
             && seen.harmless > 100,
         "{seen:?}"
     );
+}
+
+/// Regression test: the read skipped the batch, or the rest of its segment, like a gap that compaction had left.
+#[test]
+fn read_at_a_batch_with_a_corrupt_base_offset_fails() {
+    let files = sample_log_files(true);
+    let name = "00000000000000000006.log";
+    let at = files.iter().position(|(found, _)| found == name).unwrap();
+    let batch_len = files[at].1.len() / 3;
+
+    for (batch, offset) in [(0, 6_i64), (1, 8), (2, 10)] {
+        for wrong_offset in [offset - 4, offset + 1, offset + 4, offset + (1 << 20)] {
+            let mut bytes = files[at].1.clone();
+            bytes[batch * batch_len..][..8].copy_from_slice(&wrong_offset.to_be_bytes());
+
+            let mut log = open_with_changed_file(&files, (at, &bytes), true, RECORD_COUNT).unwrap();
+            let read = log.read(Offset(offset), log.log_end(), 1 << 20, true);
+            assert!(
+                matches!(read, Err(ReadError::Corrupt(_))),
+                "{offset} became {wrong_offset}"
+            );
+        }
+    }
 }
