@@ -405,7 +405,7 @@ impl PartitionRegistry {
         let has_untrusted = self
             .in_dir(dir)
             .iter()
-            .any(|partition| partition.prevents_clean_shutdown());
+            .any(|partition| partition.prevents_clean_shutdown(self.is_metadata_current()));
 
         has_unopened || has_untrusted || self.log_reports.has_unsent_loss(None)
     }

@@ -385,13 +385,13 @@ impl Partition {
         self.lock().is_unconfirmed = true;
     }
 
-    /// Returns whether the next startup must treat this log as crashed: it is suspended, or the controller is about to
-    /// compare it with other logs because of a crash.
-    pub(crate) fn prevents_clean_shutdown(&self) -> bool {
+    /// Returns whether the next startup must treat this log as crashed: it is suspended, or the controller may be about
+    /// to compare it with other logs because of a crash. Metadata from before that crash still shows a leader.
+    pub(crate) fn prevents_clean_shutdown(&self, is_metadata_current: bool) -> bool {
         let state = self.lock();
-        let is_leaderless = state.replica.leader_and_epoch().0 == NodeId::NONE;
+        let has_leader = is_metadata_current && state.replica.leader_and_epoch().0 != NodeId::NONE;
         let awaits_comparison =
-            state.is_unconfirmed && is_leaderless && !state.replica.is_only_replica();
+            state.is_unconfirmed && !has_leader && !state.replica.is_only_replica();
 
         state.status == LogStatus::Suspended || awaits_comparison
     }

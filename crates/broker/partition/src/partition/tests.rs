@@ -980,3 +980,18 @@ fn failback_discards_a_log_that_was_compacted_with_the_truncated_records() {
         );
     }
 }
+
+/// Regression test: after a clean shutdown, the crashed replica passed for intact and was elected with an empty log.
+#[test]
+fn leader_in_outdated_metadata_does_not_excuse_a_crash() {
+    let disk = FaultyMemDisk::new(1);
+    disk.create_dir(Path::new("/d")).unwrap();
+    let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
+    let partition = new_leader_partition(&disk, &committer, 0);
+    elect_leader(&partition, 2, 1, (2, 2));
+    assert!(!partition.prevents_clean_shutdown(false));
+
+    partition.mark_unconfirmed();
+    assert!(partition.prevents_clean_shutdown(false));
+    assert!(!partition.prevents_clean_shutdown(true));
+}
