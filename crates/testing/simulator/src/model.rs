@@ -444,8 +444,19 @@ impl ExpectedStateModel {
                 log.full_truncation_offset = log.full_truncation_offset.max(view.log_start.0);
             }
             self.scenario_detector.observe_replica(at, key, view);
-            let confirmed = self.logs.get(&key).map_or(0, LogModel::acked_end_offset);
-            let found = self.replicas.check_partition(at, key, view, confirmed);
+
+            if let Some(log) = self.logs.get(&key) {
+                self.candidates
+                    .on_acknowledged(key, Offset(log.acked_end_offset()));
+            }
+            if view.is_local_leader {
+                self.candidates.on_acknowledged(key, view.high_watermark);
+            }
+
+            let acknowledged_end = self.candidates.acknowledged_end(key);
+            let found = self
+                .replicas
+                .check_partition(at, key, view, acknowledged_end);
             self.record_if_violation(
                 found.map_err(|reason| format!("{}: {reason}", view.partition)),
             );
@@ -530,11 +541,7 @@ impl ExpectedStateModel {
 
     /// Checks that acknowledged records are on enough disks. Call after checking all nodes.
     pub(crate) fn check_acked_durability(&mut self) {
-        let mut logs = self.logs.iter();
-        let found = logs.try_for_each(|(key, log)| {
-            self.candidates
-                .check_acked_durability(*key, log.acked_end_offset())
-        });
+        let found = self.candidates.check_acked_durability();
         self.record_if_violation(found);
     }
 

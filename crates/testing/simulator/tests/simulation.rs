@@ -280,6 +280,23 @@ fn simulator_detects_each_injected_cluster_bug() {
     }
 }
 
+/// Regression test: the replication invariants covered only the topics of the plain producers.
+#[test]
+fn replication_invariants_cover_compacted_and_internal_topics() {
+    let transactional_clients = 0b111 << 9;
+
+    let is_detected = |seed| {
+        let outcome = run(&Options {
+            control: Some(InjectedBug::FollowerAcksBeforeSync),
+            clients: transactional_clients,
+            ..Options::for_cluster(seed, CLUSTER_STEPS, 3)
+        });
+        outcome.violation.is_some_and(|one| one.starts_with("I10"))
+    };
+
+    assert!((0..MAX_SEEDS_TO_DETECT_BUG).any(is_detected));
+}
+
 /// Runs with an object store that rejects requests, delays requests and drops responses. After one more simulated day,
 /// the store must contain exactly the objects that are still needed.
 #[test]

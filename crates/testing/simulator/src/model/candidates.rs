@@ -28,22 +28,55 @@ pub(crate) struct ReplicationInvariants {
     partitions: BTreeMap<PartitionKey, AcknowledgedRecords>,
 }
 
-/// The acknowledged records of one partition.
+/// The acknowledged records of one partition. A record below a leader's high watermark counts as acknowledged, whether
+/// or not a response has reached its producer. This includes the compacted and internal topics, which have no log model.
 #[derive(Debug, Default)]
 struct AcknowledgedRecords {
+    /// The end offset of the acknowledged records.
+    end: Offset,
     /// Every replica that may become leader (a member of the ISR or ELR in the newest metadata image) must have all
     /// records before this offset.
-    end: i64,
-    /// Acknowledged end offsets that the members of the ISR and ELR are not yet required to have reached. Each is
-    /// paired with the metadata log's high watermark at the time of the acknowledgement.
-    ///
-    /// The requirement starts to apply once a metadata image reaches that high watermark, because an older image may
-    /// still list a node that had already left the ISR.
-    pending_end_offsets: VecDeque<(Offset, i64)>,
+    required_end: Offset,
+    /// Acknowledged end offsets that the members of the ISR and ELR are not yet required to have reached.
+    pending: VecDeque<PendingRequirement>,
     /// The highest durable end offset that each machine has reached.
     durable_end_offsets: BTreeMap<usize, Offset>,
     /// Whether the partition has ever had only one replica.
     had_single_replica: bool,
+}
+
+/// An end offset that the leader candidates must have reached, once a metadata image is recent enough. An older image
+/// may still list a node that had left the ISR before the acknowledgement.
+#[derive(Clone, Copy, Debug)]
+struct PendingRequirement {
+    /// The high watermark of the metadata log at the time of the acknowledgement.
+    metadata_end: Offset,
+    end: Offset,
+}
+
+impl AcknowledgedRecords {
+    /// Returns whether records were acknowledged since the last durability check.
+    fn has_unchecked_records(&self) -> bool {
+        let checked_end = self
+            .pending
+            .back()
+            .map_or(self.required_end, |last| last.end);
+        self.end > checked_end
+    }
+
+    fn check_disk_count(&self) -> Result<(), String> {
+        let required_count = if self.had_single_replica { 1 } else { MIN_ISR };
+        let durable_ends = self.durable_end_offsets.values();
+        let disk_count = durable_ends.filter(|durable| **durable >= self.end).count();
+
+        if disk_count < required_count {
+            return Err(format!(
+                "is acknowledged up to {}, but those records are on only {disk_count} disks",
+                self.end
+            ));
+        }
+        Ok(())
+    }
 }
 
 impl ReplicationInvariants {
@@ -137,8 +170,13 @@ impl ReplicationInvariants {
         });
         let mut candidates = newest.isr.iter().chain(&newest.elr);
         let is_candidate = candidates.clone().any(|candidate| *candidate == node);
-        if is_candidate && !is_loss_unknown && !is_damage_unknown && view.log_end.0 < promised.end {
-            let (end, confirmed) = (view.log_end, promised.end);
+        if is_candidate
+            && !is_loss_unknown
+            && !is_damage_unknown
+            && view.log_end < promised.required_end
+        {
+            let end = view.log_end;
+            let confirmed = promised.required_end;
             return Err(format!(
                 "I3: the log of node {} ends at {end}, but records up to {confirmed} are acknowledged and it is a leader candidate in {newest:?}",
                 at + 1
@@ -155,56 +193,47 @@ impl ReplicationInvariants {
         Ok(())
     }
 
-    /// Checks that a partition's acknowledged records, which end at offset `end`, are on enough disks. The state of
-    /// every node must have been checked since the records were acknowledged.
-    pub(crate) fn check_acked_durability(
-        &mut self,
-        key: PartitionKey,
-        end: i64,
-    ) -> Result<(), String> {
-        let promised = self.partitions.entry(key).or_default();
-        if end
-            > promised
-                .pending_end_offsets
-                .back()
-                .map_or(promised.end, |(_, last)| *last)
-        {
-            promised
-                .pending_end_offsets
-                .push_back((self.committed, end));
-            let disks = promised
-                .durable_end_offsets
-                .values()
-                .filter(|durable| durable.0 >= end)
-                .count();
-            // Skip the check for a deleted topic. A sync that completes after the deletion still acknowledges records,
-            // but no node reports the replica anymore, so its disk would not be counted.
-            let exists = self
-                .images
-                .last_key_value()
-                .is_some_and(|(_, image)| image.topics().by_id(key.0).is_some());
-            if exists
-                && disks
-                    < if promised.had_single_replica {
-                        1
-                    } else {
-                        MIN_ISR
-                    }
-            {
-                return Err(format!(
-                    "I10: {key:?} is acknowledged up to {end}, but those records are on only {disks} disks"
-                ));
+    /// Records that the records of a partition before `end` are acknowledged.
+    pub(crate) fn on_acknowledged(&mut self, key: PartitionKey, end: Offset) {
+        let records = self.partitions.entry(key).or_default();
+        records.end = records.end.max(end);
+    }
+
+    /// Returns the end offset of a partition's acknowledged records.
+    pub(crate) fn acknowledged_end(&self, key: PartitionKey) -> Offset {
+        self.partitions
+            .get(&key)
+            .map_or(Offset::ZERO, |records| records.end)
+    }
+
+    /// Checks that the acknowledged records are on enough disks. The state of every node must have been checked since
+    /// the records were acknowledged.
+    pub(crate) fn check_acked_durability(&mut self) -> Result<(), String> {
+        let Some((image_offset, image)) = self.images.last_key_value() else {
+            return Ok(());
+        };
+        let published_end = image_offset.plus(1);
+
+        for (key, records) in &mut self.partitions {
+            if records.has_unchecked_records() {
+                records.pending.push_back(PendingRequirement {
+                    metadata_end: self.committed,
+                    end: records.end,
+                });
+
+                // A sync that completes after its topic's deletion still acknowledges records, but no node reports the
+                // replica anymore, so its disk would not be counted.
+                if let Some(topic) = image.topics().by_id(key.0) {
+                    records
+                        .check_disk_count()
+                        .map_err(|reason| format!("I10: {}-{} {reason}", topic.name(), key.1))?;
+                }
             }
-        }
-        let published = self
-            .images
-            .last_key_value()
-            .map_or(Offset::ZERO, |(offset, _)| offset.plus(1));
-        while let Some((_, end)) = promised
-            .pending_end_offsets
-            .pop_front_if(|(committed, _)| *committed <= published)
-        {
-            promised.end = end;
+
+            let is_due = |pending: &mut PendingRequirement| pending.metadata_end <= published_end;
+            while let Some(due) = records.pending.pop_front_if(is_due) {
+                records.required_end = due.end;
+            }
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use super::PartitionKey;
 use metadata::PartitionRegistration;
 use server::PartitionView;
 use std::collections::{BTreeMap, BTreeSet};
-use types::NodeId;
+use types::{NodeId, Offset};
 
 /// The leaders observed so far.
 #[derive(Debug, Default)]
@@ -83,7 +83,7 @@ impl ObservedLeaders {
         at: usize,
         key: PartitionKey,
         view: &PartitionView,
-        confirmed_end: i64,
+        acknowledged_end: Offset,
     ) -> Result<(), String> {
         self.former_leaders.remove(&(key, at));
         if !view.is_local_leader {
@@ -106,10 +106,10 @@ impl ObservedLeaders {
             self.leaders.insert(key, (epoch, at));
             self.election_count += 1;
         }
-        if view.log_end.0 < confirmed_end {
+        if view.log_end < acknowledged_end {
             let end = view.log_end;
             return Err(format!(
-                "the leader's log ends at {end}, but records up to {confirmed_end} were acknowledged"
+                "the leader's log ends at {end}, but records up to {acknowledged_end} were acknowledged"
             ));
         }
         Ok(())
