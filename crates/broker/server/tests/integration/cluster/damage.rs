@@ -12,7 +12,7 @@ use std::path::PathBuf;
 const RECORDS: u32 = 6;
 
 /// Creates a topic with one partition on `replicas`, and writes [`RECORDS`] batches of equal size to it.
-async fn create_filled_topic(cluster: &Cluster, name: &str, replicas: &[i32]) {
+pub(super) async fn create_filled_topic(cluster: &Cluster, name: &str, replicas: &[i32]) {
     let client = connect_client(cluster).await;
     let assignments = BTreeMap::from([(0, replicas.to_vec())]);
     let topic = NewTopic {
@@ -53,7 +53,7 @@ fn corrupt_batch(cluster: &Cluster, node: usize, topic: &str, batch: u64) {
     file.write_all(b"rot").expect("the segment is writable");
 }
 
-fn stray_dirs(cluster: &Cluster, node: usize) -> usize {
+pub(super) fn stray_dirs(cluster: &Cluster, node: usize) -> usize {
     let entries = std::fs::read_dir(cluster.log_dir(node))
         .expect("the log directory exists")
         .flatten();

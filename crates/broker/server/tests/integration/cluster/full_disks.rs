@@ -1,5 +1,6 @@
 //! Replicas on a nearly full disk, and replicas that were moved away while their node was down.
 
+use super::damage::{create_filled_topic, stray_dirs};
 use super::health::await_problem;
 use super::nodes::{Cluster, wait_until};
 use crate::cluster::{connect_client, produce, setup_topic_and_producer};
@@ -136,4 +137,48 @@ async fn replica_that_was_moved_away_while_its_node_was_down_is_deleted() {
         !cluster.has_entry_with_prefix(3, "u-0")
     })
     .await;
+}
+
+/// The replicas cannot be rebuilt on the full disk, so they are still damaged when they are reassigned.
+#[tokio::test]
+async fn reassigned_damaged_replica_is_deleted_unless_it_may_have_unique_records() {
+    let mut cluster = Cluster::start_with("damaged-moved-away", 3, 1, &[]);
+    cluster.wait_ready().await;
+    let admin = Admin::new(connect_client(&cluster).await);
+
+    // The crash causes an election only for the partition that node 3 leads.
+    create_filled_topic(&cluster, "followed", &[1, 3]).await;
+    create_filled_topic(&cluster, "led", &[3, 1]).await;
+    cluster.kill(3).await;
+
+    let topics = ["followed", "led"];
+    for topic in topics {
+        cluster.wait_in_sync(topic, 1).await;
+        let file = format!("{topic}-0/partition.metadata");
+        std::fs::write(cluster.log_dir(3).join(file), "rot").unwrap();
+    }
+
+    let disk = FillableDisk {
+        is_full: AtomicBool::new(true),
+        ..FillableDisk::default()
+    };
+    cluster.start_node_on_disk(3, Arc::new(disk));
+    for topic in topics {
+        await_problem(
+            &admin,
+            &format!("{topic}-0"),
+            "broker 3 cannot open its log",
+        )
+        .await;
+    }
+    assert_eq!(stray_dirs(&cluster, 3), 0);
+
+    let moves = topics.map(|topic| (topic.to_owned(), 0, Some(vec![1, 2])));
+    assert!(admin.reassign(&moves).await.unwrap().is_empty());
+
+    let is_deleted = async || !cluster.has_entry_with_prefix(3, "followed-0");
+    wait_until("the follower's log is deleted", is_deleted).await;
+    let is_kept = async || stray_dirs(&cluster, 3) == 1;
+    wait_until("the former leader's log is a stray replica", is_kept).await;
+    assert!(cluster.has_entry_with_prefix(3, "led-0."));
 }

@@ -15,7 +15,7 @@ const SEGMENT: &str = "__cluster_metadata-0/00000000000000000000.log";
 const FIRST_RECORD_BYTE: usize = 70;
 
 /// Does what `thalweg storage recover-metadata` does on a stopped node.
-fn recover_metadata(cluster: &Cluster, id: i32) {
+pub(super) fn recover_metadata(cluster: &Cluster, id: i32) {
     let config = NodeConfig::from_properties(&cluster.properties(id))
         .expect("the configuration should be valid")
         .config;

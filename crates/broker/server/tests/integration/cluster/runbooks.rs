@@ -1,7 +1,8 @@
 //! The procedures in `docs/book/recovery.md`.
 
 use super::health::await_problem;
-use super::nodes::{Cluster, wait_until};
+use super::nodes::{Cluster, SINGLE_NODE_CONFIGS, wait_until};
+use super::share_groups::{consume_and_acknowledge, new_share_consumer, set_offset_reset_earliest};
 use crate::cluster::{connect_client, consume_values, produce};
 use client::{Admin, NewTopic, Producer, ProducerOptions};
 use std::collections::BTreeMap;
@@ -50,6 +51,18 @@ fn segment(cluster: &Cluster, node: usize, topic: &str, base: u32) -> PathBuf {
 
 fn remove_segment(cluster: &Cluster, node: usize, topic: &str, base: u32) {
     std::fs::remove_file(segment(cluster, node, topic, base)).expect("the segment should exist");
+}
+
+/// Waits until the controller, which is node 1, knows the log directory of a topic's replica on `node`.
+async fn wait_for_assigned_disk(cluster: &Cluster, topic: &str, node: i32) {
+    let is_known = async || {
+        let image = cluster.running_node(1).broker().context.image();
+        let topic = image.topics().by_name(topic);
+        let partition = topic.and_then(|topic| topic.partition(0));
+
+        partition.is_some_and(|one| !one.directory_of(types::NodeId(node)).is_reserved_dir())
+    };
+    wait_until("the controller knows the replica's disk", is_known).await;
 }
 
 async fn assert_has_all_records(cluster: &Cluster, topic: &str) {
@@ -155,16 +168,7 @@ async fn partition_that_lost_its_only_disk_restarts_empty_after_an_unclean_elect
     let mut cluster = Cluster::start_with("lost-only-disk", 2, 1, &[]);
     cluster.wait_ready().await;
     create_filled_topic(&cluster, "t", &[2], &[]).await;
-    let is_disk_known = async || {
-        let image = cluster.running_node(1).broker().context.image();
-        let partition = image
-            .topics()
-            .by_name("t")
-            .and_then(|topic| topic.partition(0));
-        partition
-            .is_some_and(|partition| !partition.directory_of(types::NodeId(2)).is_reserved_dir())
-    };
-    wait_until("the controller knows the replica's disk", is_disk_known).await;
+    wait_for_assigned_disk(&cluster, "t", 2).await;
 
     cluster.stop(2).await;
     let topic_id = std::fs::read(cluster.log_dir(2).join("t-0/partition.metadata")).unwrap();
@@ -213,4 +217,70 @@ async fn partition_that_lost_its_only_disk_restarts_empty_after_an_unclean_elect
     .await;
     assert_eq!(consume_values(&client, "t", 1).await, [7]);
     assert!(stray.exists());
+}
+
+#[tokio::test]
+async fn share_group_that_lost_its_state_continues_after_its_offsets_are_reset() {
+    let mut cluster = Cluster::start_with("lost-share-state", 2, 1, &SINGLE_NODE_CONFIGS);
+    cluster.wait_ready().await;
+    create_filled_topic(&cluster, "t", &[1], &[]).await;
+    let client = connect_client(&cluster).await;
+    let admin = Admin::new(client.clone());
+
+    set_offset_reset_earliest(&client, "workers").await;
+    let mut member = new_share_consumer(&client, "workers");
+    consume_and_acknowledge(&mut member, RECORDS as usize, false).await;
+    member.leave().await.unwrap();
+
+    let state_topic = "__share_group_state";
+    let moves = [
+        (state_topic.to_owned(), 0, Some(vec![2])),
+        ("__consumer_offsets".to_owned(), 0, Some(vec![1])),
+    ];
+    assert!(admin.reassign(&moves).await.unwrap().is_empty());
+    let have_moved = async || admin.reassignments().await.unwrap().is_empty();
+    wait_until("node 2 has only the share group state", have_moved).await;
+    wait_for_assigned_disk(&cluster, state_topic, 2).await;
+
+    cluster.stop(2).await;
+    cluster.replace_disk(2);
+    cluster.start_node(2);
+    cluster.wait_ready().await;
+
+    let partitions = [(state_topic.to_owned(), 0)];
+    let is_elected = async || {
+        let failures = admin.elect_leaders(Some(&partitions), true).await;
+        failures.is_ok_and(|failures| failures.is_empty())
+    };
+    wait_until("the partition restarts empty", is_elected).await;
+
+    let offsets = BTreeMap::from([(("t".to_owned(), 0), 4)]);
+    admin
+        .alter_share_offsets("workers", &offsets)
+        .await
+        .unwrap();
+
+    let mut member = new_share_consumer(&client, "workers");
+    let received = consume_and_acknowledge(&mut member, 2, false).await;
+    assert_eq!(received, [(4, 1), (5, 1)]);
+}
+
+#[tokio::test]
+async fn trim_can_be_repeated_after_the_start_offset_checkpoint_is_removed() {
+    let mut cluster = Cluster::start_with("removed-start-offsets", 2, 1, &[]);
+    cluster.wait_ready().await;
+    create_filled_topic(&cluster, "t", &[2], &[]).await;
+    let client = connect_client(&cluster).await;
+    let admin = Admin::new(client.clone());
+    admin.delete_records("t", 0, 2).await.unwrap();
+
+    cluster.stop(2).await;
+    let checkpoint = cluster.log_dir(2).join("log-start-offset-checkpoint");
+    std::fs::remove_file(checkpoint).unwrap();
+    cluster.start_node(2);
+    cluster.wait_ready().await;
+
+    assert_eq!(admin.delete_records("t", 0, 2).await.unwrap(), 2);
+    let values = consume_values(&client, "t", RECORDS as usize - 2).await;
+    assert_eq!(values, Vec::from_iter(2..RECORDS));
 }

@@ -1,6 +1,8 @@
 //! Promotion, failover and failback.
 
 use super::{FIRST_SEGMENT, Site, mirrored_pair};
+use crate::cluster::damage::stray_dirs;
+use crate::cluster::metadata_loss::recover_metadata;
 use crate::cluster::nodes::{Cluster, SINGLE_NODE_CONFIGS, wait_until};
 use crate::cluster::tiered_storage::{create_tiered_topic, produce_range, tiered_storage_configs};
 use crate::cluster::transactions::{transactional_producer, write_in_transaction};
@@ -469,4 +471,50 @@ async fn recovery_point_survives_a_new_topic_but_not_the_addition_of_an_old_one(
             .recovery_point_time,
         -1
     );
+}
+
+/// Follows "If the copy was outdated" in `docs/book/recovery-metadata.md`.
+#[tokio::test]
+async fn records_survive_metadata_that_has_forgotten_their_cutover_or_their_topic() {
+    let (source, mut destination) = mirrored_pair("mirror-forgotten-cutover", 1).await;
+    let metadata_dir = destination.cluster.log_dir(1).join("__cluster_metadata-0");
+    let old_metadata = TempDir::new_in(
+        Path::new(env!("CARGO_TARGET_TMPDIR")),
+        "mirror-old-metadata",
+    );
+
+    destination.cluster.stop(1).await;
+    copy_files(&metadata_dir, &old_metadata);
+    destination.cluster.start_node(1);
+
+    destination.cut_over(CutoverKind::Promotion).await;
+    destination.produce("t", 10..15).await;
+    destination.create_with("later", 0..3).await;
+    source.produce("t", 100..108).await;
+
+    destination.cluster.stop(1).await;
+    std::fs::remove_dir_all(&metadata_dir).unwrap();
+    copy_files(&old_metadata, &metadata_dir);
+    recover_metadata(&destination.cluster, 1);
+    destination.cluster.start_node(1);
+
+    destination
+        .wait_for_partition("t", |one| {
+            one.state == "failed" && one.reason.contains("offsets 10 to 14 were written here")
+        })
+        .await;
+    destination.assert_values("t", 0..15).await;
+
+    assert!(destination.cluster.has_entry_with_prefix(1, "later-0."));
+    assert_eq!(stray_dirs(&destination.cluster, 1), 1);
+}
+
+/// Copies a directory that has no subdirectories.
+fn copy_files(from: &Path, to: &Path) {
+    std::fs::create_dir_all(to).expect("the directory should be created");
+
+    for entry in std::fs::read_dir(from).expect("the directory should exist") {
+        let name = entry.expect("the directory should be readable").file_name();
+        std::fs::copy(from.join(&name), to.join(&name)).expect("the file should be copied");
+    }
 }
