@@ -52,6 +52,11 @@ impl<'a> DynamicConfig<'a> {
         self.get("log.segment.bytes")
     }
 
+    /// Returns `log.segment.delete.delay.ms`, which applies to the topics that do not set `file.delete.delay.ms`.
+    pub fn default_file_delete_delay_ms(self) -> i64 {
+        self.get("log.segment.delete.delay.ms")
+    }
+
     /// Returns `log.cleaner.backoff.ms`.
     pub fn cleaner_backoff(self) -> Duration {
         Duration::from_millis(self.get("log.cleaner.backoff.ms"))

@@ -41,9 +41,8 @@ const OVERDUE_INTERVALS: i64 = 8;
 const MAX_BACKOFF_INTERVALS: i64 = 16;
 /// The rest of a plan is discarded after this time, because its sizes and disk space are out of date.
 const PLAN_LIFETIME_MS: i64 = 600_000;
-/// The wait after a move that frees disk space. A removed replica is deleted after `log.segment.delete.delay.ms`, and a
-/// plan before that would move too much.
-const DELETION_WAIT_MS: i64 = 120_000;
+/// How long after its delay a replica's files may still exist, because deletions run periodically.
+const DELETION_MARGIN_MS: i64 = 60_000;
 /// A batch that takes longer than this is reported.
 const SLOW_BATCH_MS: i64 = 3_600_000;
 
@@ -60,9 +59,18 @@ pub struct BalancerSettings {
     pub dead_broker_timeout_ms: i64,
     /// The `segment.bytes` of topics that do not set it.
     pub default_segment_bytes: u64,
+    /// `log.segment.delete.delay.ms`.
+    pub file_delete_delay_ms: i64,
 }
 
 impl BalancerSettings {
+    /// Returns when the space of a replica that is removed at `now` will be free. A plan before that would move too
+    /// much.
+    #[must_use]
+    pub fn space_freed_at(&self, now: MonotonicTime) -> MonotonicTime {
+        now.plus_millis(self.file_delete_delay_ms.saturating_add(DELETION_MARGIN_MS))
+    }
+
     /// Returns the time that is a number of intervals after `start`.
     fn after(&self, start: MonotonicTime, intervals: i64) -> MonotonicTime {
         start.plus_millis(self.interval_ms.saturating_mul(intervals))
@@ -226,7 +234,7 @@ impl AutoBalancer {
 
         let is_wanted =
             |planned: &PlannedReassignment| settings.is_enabled && !problems.interrupts(planned);
-        self.check_batch(now, image, is_wanted, &mut out);
+        self.check_batch(now, image, settings, is_wanted, &mut out);
         if !settings.is_enabled || !out.changes.is_empty() {
             return out;
         }
@@ -356,6 +364,7 @@ impl AutoBalancer {
         &mut self,
         now: MonotonicTime,
         image: &MetadataImage,
+        settings: &BalancerSettings,
         is_wanted: impl Fn(&PlannedReassignment) -> bool,
         out: &mut BalancerOutput,
     ) {
@@ -375,7 +384,7 @@ impl AutoBalancer {
                     if PartitionCondition::NotLedByPreferred.applies_to(partition) {
                         out.changes.push(BalancerChange::Elect(planned.clone()));
                     }
-                    self.on_completed(now, &planned);
+                    self.on_completed(now, settings, &planned);
                     out.events.push(BalancerEvent::Completed(planned));
                 }
                 Some(partition) if !is_wanted(&planned) || self.is_blocked(image, partition) => {
@@ -398,12 +407,17 @@ impl AutoBalancer {
         }
     }
 
-    fn on_completed(&mut self, now: MonotonicTime, planned: &PlannedReassignment) {
+    fn on_completed(
+        &mut self,
+        now: MonotonicTime,
+        settings: &BalancerSettings,
+        planned: &PlannedReassignment,
+    ) {
         if let Some((schedule, _)) = &mut self.plan {
             schedule.complete(planned);
         }
         if planned.reason == Reason::DiskSpace {
-            self.deletions_done_at = now.plus_millis(DELETION_WAIT_MS);
+            self.deletions_done_at = settings.space_freed_at(now);
         }
     }
 

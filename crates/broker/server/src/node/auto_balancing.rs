@@ -25,9 +25,6 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 const BUSY_TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// The tick interval of a task that only checks whether it is needed again.
 const IDLE_TICK_INTERVAL: Duration = Duration::from_secs(1);
-/// The wait in ms after a move between log directories. The old copy is deleted after `log.segment.delete.delay.ms`,
-/// and another move before that would not be needed.
-const DELETION_WAIT_MS: i64 = 120_000;
 
 fn is_enabled(context: &NodeContext) -> bool {
     DynamicConfig::new(&context.config, &context.quorum.borrow_image()).is_balancer_enabled()
@@ -42,6 +39,7 @@ fn current_settings(context: &NodeContext) -> BalancerSettings {
         max_concurrent_moves: config.balancer_max_concurrent_moves(),
         dead_broker_timeout_ms: config.balancer_dead_broker_timeout_ms(),
         default_segment_bytes: config.default_segment_bytes(),
+        file_delete_delay_ms: config.default_file_delete_delay_ms(),
     }
 }
 
@@ -70,13 +68,12 @@ impl LoadReporter {
         if !Self::is_needed(broker) {
             return IDLE_TICK_INTERVAL;
         }
-        let (now, interval_ms) = (
-            broker.context.clock.monotonic(),
-            current_settings(&broker.context).interval_ms,
-        );
+
+        let now = broker.context.clock.monotonic();
+        let settings = current_settings(&broker.context);
         let is_due = self
             .last_sent_at
-            .is_none_or(|at| now >= at.plus_millis(interval_ms));
+            .is_none_or(|at| now >= at.plus_millis(settings.interval_ms));
         if !is_due || Arc::strong_count(&self.in_flight) > 1 {
             return BUSY_TICK_INTERVAL;
         }
@@ -88,7 +85,7 @@ impl LoadReporter {
             dirs.start_relieving_move(broker);
         }
         if partitions.has_pending_moves() {
-            self.next_move_at = now.plus_millis(DELETION_WAIT_MS);
+            self.next_move_at = settings.space_freed_at(now);
         }
 
         let epoch = BrokerEpoch(broker.context.epoch.load(Ordering::Acquire));

@@ -52,6 +52,7 @@ impl Rig {
             max_concurrent_moves: 10,
             dead_broker_timeout_ms: 30_000,
             default_segment_bytes: 1 << 20,
+            file_delete_delay_ms: 60_000,
         };
         let (balancer, disk_percent) = (AutoBalancer::default(), vec![10; usize::from(brokers)]);
         Rig {
