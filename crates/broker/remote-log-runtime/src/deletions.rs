@@ -3,7 +3,8 @@
 //! Deletions run in a task of their own, concurrently with uploads (KIP-950).
 
 use super::leader_tasks::TieringWorker;
-use super::metadata_topic::{check_batches, leads_metadata_partition};
+use super::metadata_entries::decode_entries;
+use super::metadata_topic::leads_metadata_partition;
 use super::{PartitionKey, RemoteMetadataCache};
 use crate::error::TieringError;
 use client::{Isolation, read_to_end};
@@ -15,7 +16,6 @@ use remote_log::{
     SegmentState, TopicIdPartition,
 };
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -472,17 +472,12 @@ impl TieringWorker {
                 Isolation::ReadUncommitted,
                 &mut |records| {
                     // The objects of a segment whose records were skipped would look orphaned.
-                    check_batches(records.bytes(), Offset(position))?;
-                    position = records.next_offset();
+                    for entry in decode_entries(records.bytes(), Offset(position))? {
+                        inventory.apply(&entry.partition, &entry.event);
+                    }
 
-                    records.for_each(&mut |record| {
-                        if let Some(Ok((topic_partition, event))) =
-                            record.value.map(remote_log::decode)
-                        {
-                            inventory.apply(&topic_partition, &event);
-                        }
-                        ControlFlow::Continue(())
-                    })
+                    position = records.next_offset();
+                    Ok(())
                 },
             )
             .await?;

@@ -12,6 +12,7 @@ mod deletions;
 mod error;
 mod forgotten_topics;
 mod leader_tasks;
+mod metadata_entries;
 mod metadata_topic;
 mod pending_uploads;
 mod reads;

@@ -2,19 +2,17 @@
 
 use super::RemoteLogManager;
 use crate::error::TieringError;
+use crate::metadata_entries::{MetadataEntry, ReadError, decode_entries};
 use backup_runtime::create_metadata_topic;
 use client::{
     Client, Consumer, ConsumerOptions, Error, Isolation, Producer, ProducerOptions, ProducerRecord,
     Start,
 };
 use partition::ReplicaManager;
-use record::Batches;
 use record::Header;
 use remote_log::{METADATA_TOPIC, RemoteLogMetadataEvent, TopicDefinition, TopicIdPartition};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
-use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -259,10 +257,10 @@ async fn assign_metadata_partitions(
     Ok(())
 }
 
-/// Applies the records of a poll. Rewinds the partitions whose records are corrupt, and returns the last such error.
+/// Applies the records of a poll. Rewinds the partitions whose records cannot be read, and returns the last such error.
 ///
-/// Corrupt records are read again until they have been repaired or salvaged. A node that skipped them could delete a
-/// segment that is needed, or rely on one that has been deleted.
+/// Such records are read again until they have been repaired or salvaged, or the node has been upgraded. A node that
+/// skipped them could delete a segment that is needed, or rely on one that has been deleted.
 fn apply_polled(
     manager: &ReplicaManager,
     remote_logs: &RemoteLogManager,
@@ -272,76 +270,49 @@ fn apply_polled(
     let mut result = Ok(());
     for records in polled {
         let position = remote_logs.consumed_offsets.get()[&records.partition];
-        match check_batches(records.bytes(), position) {
-            Ok(()) => apply_records(manager, remote_logs, records),
+
+        match decode_entries(records.bytes(), position) {
+            Ok(entries) => apply_entries(manager, remote_logs, records, entries),
             Err(error) => {
-                if let Ok(local) = manager.partition_by_name(METADATA_TOPIC, records.partition) {
+                if let ReadError::Corrupt { .. } = error
+                    && let Ok(local) = manager.partition_by_name(METADATA_TOPIC, records.partition)
+                {
                     local.report_invalid_batch(position);
                 }
 
                 consumer.rewind(METADATA_TOPIC, records.partition, position.0);
-                result = Err(error);
+                result = Err(error.into());
             }
         }
     }
     result
 }
 
-/// Checks that `batches` are intact and continue the log at `position`. No CRC covers a base offset, but the metadata
-/// topic is not compacted, so a gap reveals a corrupt one.
-pub(super) fn check_batches(batches: &[u8], mut position: Offset) -> Result<(), Error> {
-    for batch in Batches::new(batches) {
-        let corrupt = |reason: &dyn Display| {
-            Error::Invalid(format!(
-                "the batch at offset {position} is corrupt: {reason}"
-            ))
-        };
-        let batch = batch.map_err(|error| corrupt(&error))?;
-        batch.verify_crc().map_err(|error| corrupt(&error))?;
-
-        let base_offset = batch.header.base_offset;
-        if base_offset != position {
-            return Err(corrupt(&format_args!("it starts at offset {base_offset}")));
-        }
-
-        position = batch.header.next_offset();
-    }
-    Ok(())
-}
-
-/// Applies metadata records and updates the affected partitions.
-fn apply_records(
+/// Applies the entries that were decoded from `records`, and updates the affected partitions.
+fn apply_entries(
     manager: &ReplicaManager,
     remote_logs: &RemoteLogManager,
     records: &client::PartitionRecords,
+    entries: Vec<MetadataEntry>,
 ) {
     let mut changed = BTreeSet::new();
-    let read = records.for_each(&mut |record| {
-        match record.value.map(remote_log::decode) {
-            Some(Ok((tp, event))) => {
-                let key = (tp.topic_id, tp.partition);
-                changed.insert(key);
-                remote_logs.apply_event(tp, event);
-                let definition = record.headers().find(|(name, _)| name == TopicDefinition::HEADER_KEY).and_then(|(_, text)| text);
-                if let Some(text) = definition {
-                    remote_logs.metadata_cache.lock().topic_definitions.insert(key, String::from_utf8_lossy(text).into());
-                }
-            }
-            Some(Err(reason)) => {
-                tracing::error!(partition = records.partition, offset = %record.offset, %reason, "skipped an invalid record in {METADATA_TOPIC}");
-            }
-            None => {}
+    for entry in entries {
+        let key = (entry.partition.topic_id, entry.partition.partition);
+        changed.insert(key);
+        remote_logs.apply_event(entry.partition, entry.event);
+
+        if let Some(definition) = entry.topic_definition {
+            let mut cache = remote_logs.metadata_cache.lock();
+            cache.topic_definitions.insert(key, definition.into());
         }
-        ControlFlow::Continue(())
-    });
-    if let Err(error) = read {
-        tracing::error!(%error, "skipped unreadable records in {METADATA_TOPIC}");
     }
+
     for key in changed {
         if let Some(partition) = manager.partitions.get(key.0, key.1) {
             remote_logs.update_partition(key, &partition);
         }
     }
+
     remote_logs.consumed_offsets.update(|read_to| {
         read_to.insert(records.partition, Offset(records.next_offset()));
     });
@@ -355,41 +326,4 @@ pub(super) fn leads_metadata_partition(manager: &ReplicaManager, index: i32) -> 
         .by_name(METADATA_TOPIC)
         .and_then(|topic| topic.partition(index));
     partition.map_or(NodeId::NONE, |partition| partition.leader) == manager.context.node_id
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Offset, check_batches};
-    use record::{BatchBuilder, BatchOptions, NewRecord};
-
-    /// Returns a batch of two records for each base offset.
-    fn batches(base_offsets: &[i64]) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        for base_offset in base_offsets {
-            let mut builder = BatchBuilder::new(BatchOptions {
-                base_offset: Offset(*base_offset),
-                ..BatchOptions::default()
-            });
-            builder.append(&NewRecord::default());
-            builder.append(&NewRecord::default());
-            bytes.extend(builder.build());
-        }
-        bytes
-    }
-
-    /// Regression test: the reader skipped a corrupt batch, or continued at its corrupt base offset.
-    #[test]
-    fn only_intact_batches_without_gaps_are_accepted() {
-        let is_accepted = |bytes: &[u8], position| check_batches(bytes, Offset(position)).is_ok();
-        let mut intact = batches(&[4, 6]);
-        assert!(is_accepted(&intact, 4));
-
-        assert!(!is_accepted(&intact, 5));
-        assert!(!is_accepted(&intact, 2));
-        assert!(!is_accepted(&batches(&[4, 70]), 4));
-        assert!(!is_accepted(&batches(&[4, 5]), 4));
-
-        *intact.last_mut().unwrap() ^= 1;
-        assert!(!is_accepted(&intact, 4));
-    }
 }

@@ -114,6 +114,19 @@ pub enum RemoteMetadataError {
     State(i8),
 }
 
+impl RemoteMetadataError {
+    /// Returns whether the record has the frame of remote log metadata, with a type, version or state that a later
+    /// release may define. Any other record that cannot be decoded was not written by a broker.
+    #[must_use]
+    pub fn is_from_later_release(&self) -> bool {
+        match self {
+            Self::Unknown { frame, .. } => *frame == FRAME_VERSION,
+            Self::State(_) => true,
+            Self::Malformed(_) => false,
+        }
+    }
+}
+
 /// Returns the `__remote_log_metadata` partition that holds a topic partition's metadata. `partitions` is the metadata
 /// topic's partition count.
 #[must_use]
