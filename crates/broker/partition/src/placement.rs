@@ -156,7 +156,13 @@ impl PartitionRegistry {
     }
 
     fn is_usable(&self, at: usize) -> bool {
-        self.is_data_dir[at] && !self.dirs[at].is_offline()
+        self.is_data_dir[at] && !self.has_dir_failed(at)
+    }
+
+    /// Returns whether a log directory is offline, or will be as soon as its disk sync thread has seen the failure.
+    fn has_dir_failed(&self, at: usize) -> bool {
+        let handle = &self.dirs[at];
+        handle.is_offline() || handle.wal.check_not_failed().is_err()
     }
 
     /// Returns whether a replica whose log directory is missing may be re-created empty in another log directory. As in
@@ -193,7 +199,7 @@ impl PartitionRegistry {
     }
 
     pub(super) fn has_offline_dir(&self) -> bool {
-        self.dirs.iter().any(LogDirHandle::is_offline)
+        (0..self.dirs.len()).any(|at| self.has_dir_failed(at))
     }
 
     /// Records that the log of a partition may be in a missing or offline log directory.
@@ -335,7 +341,7 @@ impl PartitionRegistry {
                 .ok_or(OfflineLogDirId(id)),
             id => self
                 .dir_index_by_id(id)
-                .filter(|at| !self.dirs[*at].is_offline())
+                .filter(|at| !self.has_dir_failed(*at))
                 .ok_or(OfflineLogDirId(id)),
         }
     }
@@ -359,7 +365,7 @@ impl PartitionRegistry {
     /// there, and creating a second one in another log directory would prevent the node from starting.
     pub(super) fn pin_to_attempted_dir(&self, missing: &UnopenedPartition<'_>, dir: usize) {
         self.report_dir_assignment(missing, dir);
-        if self.dirs[dir].is_offline() {
+        if self.has_dir_failed(dir) {
             self.on_log_dir_lost(missing.id, &missing.tp, missing.registration);
         }
     }

@@ -732,6 +732,22 @@ async fn partially_created_partition_is_not_created_again_in_another_log_dir() {
     }
 }
 
+/// Regression test, found by the simulator. The metadata changed before the controller had learned of the attempt.
+#[tokio::test]
+async fn partially_created_partition_stays_in_its_log_dir_before_the_failure_is_reported() {
+    let disk = disk_with_unassigned_partitions();
+    let failing_disk = FailingCreationDisk {
+        inner: disk.clone(),
+        failing_step: CreationStep::SyncDirectory,
+    };
+
+    let fixture = SteppedNodeFixture::start(Arc::new(failing_disk), &["/d1", "/d2"]);
+    super::failed_dirs::stop_cleanly(fixture);
+
+    assert!(dir_exists(&disk, "/d2/t-1"));
+    assert!(!dir_exists(&disk, "/d1/t-1"));
+}
+
 #[tokio::test]
 async fn metadata_only_log_dir_gets_no_partitions() {
     let disk = FaultyMemDisk::new(1);
