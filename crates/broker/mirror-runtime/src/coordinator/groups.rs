@@ -206,7 +206,42 @@ impl MirrorTask {
                 Err(error) => is_complete &= !self.report_commit_error(&id, &error),
             }
         }
+
+        if is_stopping
+            && self.config.is_failback
+            && let Err(error) = self.report_groups_unknown_to_source().await
+        {
+            let problem = format!("cannot read the groups of this cluster: {error}");
+            self.messages.problems.push(problem);
+            is_complete = false;
+        }
+
         Ok(is_complete)
+    }
+
+    /// Warns about the groups that keep offsets from before a failback. The failback may have removed their output, but
+    /// nothing tells which records a group has written, and a rewind to the log start would repeat all of its work.
+    async fn report_groups_unknown_to_source(&mut self) -> Result<(), client::Error> {
+        let admin = Admin::new(self.local.client.clone());
+
+        for group in admin.list_groups(&[], &[]).await? {
+            if self.core.stored.cutover_notes.len() > MAX_MESSAGES {
+                break;
+            }
+
+            let is_share_group = group.group_type.eq_ignore_ascii_case("share");
+            let current = fetch_offsets(&self.local, &group.id, is_share_group).await?;
+
+            if self.core.has_offset_unknown_to_source(&group.id, &current) {
+                self.core.stored.cutover_notes.insert(format!(
+                    "group {} keeps offsets that the source does not have. Reset them if the failback has removed \
+                     records that the group wrote",
+                    group.id
+                ));
+            }
+        }
+
+        Ok(())
     }
 
     /// Lowers the offsets of all local groups that are past a truncation, so that they do not skip the new records.

@@ -106,6 +106,23 @@ impl MirrorCoordinator {
         }
     }
 
+    /// Returns whether a group with the `current` offsets on this cluster reads a mirrored partition for which the
+    /// source has no offset of that group. The mirror cannot replace such an offset.
+    #[must_use]
+    pub fn has_offset_unknown_to_source(
+        &self,
+        group: &str,
+        current: &BTreeMap<PartitionName, GroupOffset>,
+    ) -> bool {
+        let at_source = self.stored.groups.get(group);
+
+        current.keys().any(|name| {
+            let is_mirrored = self.stored.partitions.contains_key(name);
+            let is_known = at_source.is_some_and(|group| group.offsets.contains_key(name));
+            is_mirrored && !is_known
+        })
+    }
+
     /// Reports a group that cannot continue from the recovery point, because a partition has skipped past it. Kafka
     /// Streams deletes repartition records soon after it has processed them, so a short lag is enough for that.
     pub(super) fn check_group_inputs(&mut self) {

@@ -248,6 +248,19 @@ impl Simulation {
                 ));
             }
         }
+
+        // The operator must reset a group that the source of a failback has never known.
+        let warning =
+            format!("group {TRANSFORMER_GROUP} keeps offsets that the source does not have");
+        if cutover
+            .report
+            .notes
+            .iter()
+            .any(|note| note.starts_with(&warning))
+        {
+            return Ok(());
+        }
+
         let input = (INPUT.to_owned(), 0);
         let transformed = transformed_until(&self.mirror.journal.borrow(), &history)?;
         let offset = copied

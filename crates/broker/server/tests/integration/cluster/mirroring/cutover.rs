@@ -303,6 +303,7 @@ async fn failback_copies_only_the_difference() {
     first.cluster.start_node(1);
     first.produce("t", 12..30).await;
     first.commit("g", 30).await;
+    first.commit("only-here", 30).await;
     second.produce("t", 100..105).await;
     second.commit("g", 12).await;
 
@@ -327,8 +328,12 @@ async fn failback_copies_only_the_difference() {
             one.last_incident.starts_with("removed offsets 10 to 29")
         })
         .await;
-    first.cut_over(CutoverKind::Promotion).await;
+    let report = first.cut_over(CutoverKind::Promotion).await;
     assert_eq!(first.committed("g").await.unwrap().offset, 12);
+
+    assert_eq!(first.committed("only-here").await.unwrap().offset, 10);
+    assert_eq!(report.notes.len(), 1, "{report:?}");
+    assert!(report.notes[0].starts_with("group only-here keeps offsets"));
 
     // The second cluster becomes the standby again.
     first.produce("t", 200..203).await;
