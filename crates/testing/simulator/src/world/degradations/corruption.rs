@@ -293,6 +293,14 @@ impl Simulation {
         let Some(node) = &self.machines[at].node else {
             return Some("the node is down".to_owned());
         };
+
+        // A move that had started just before the episode has removed the damage with the replica.
+        let image = node.metadata();
+        let partition = image.topics().by_id(key.0)?.partition(key.1)?;
+        if node.is_ready() && !partition.replicas.contains(&node_id(at)) {
+            return None;
+        }
+
         let Some(view) = node
             .partitions()
             .into_iter()
@@ -307,8 +315,6 @@ impl Simulation {
         {
             return Some(format!("the node still reports damage: {damage}"));
         }
-        let image = node.metadata();
-        let partition = image.topics().by_id(key.0)?.partition(key.1)?;
         if !partition.isr.contains(&node_id(at)) || self.service_problem(at).is_some() {
             return Some(format!(
                 "the replica is not in sync: {partition:?}, {view:?}"
