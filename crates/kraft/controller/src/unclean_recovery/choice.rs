@@ -241,6 +241,36 @@ mod tests {
     use super::{LogCondition, LogReport, NodeId, Offset, Presence, ReplicaState, choose};
     use types::{LeaderEpoch, Uuid};
 
+    /// Regression test, found by the simulator: the log with the corrupt epoch won, and the other was truncated.
+    #[test]
+    fn corrupt_leader_epoch_does_not_win_the_election() {
+        let report = |last_epoch, end| LogReport {
+            partition: (Uuid(7), 0),
+            leader_epoch: LeaderEpoch(12),
+            condition: LogCondition::Recovered,
+            log_start: Offset::ZERO,
+            log_end: Offset(end),
+            high_watermark: Offset::ZERO,
+            epochs: vec![
+                (LeaderEpoch(6), Offset::ZERO),
+                (LeaderEpoch(last_epoch), Offset(10)),
+            ],
+        };
+        let witness = |node, report| ReplicaState {
+            node: NodeId(node),
+            presence: Presence::Online,
+            is_witness: true,
+            has_lost_records: false,
+            report: Some(report),
+        };
+        let corrupt = report((1 << 29) + 8, 20);
+        let intact = report(8, 20);
+
+        let replicas = [witness(1, &corrupt), witness(2, &intact)];
+
+        assert_eq!(choose(&replicas, false).unwrap().leader, NodeId(2));
+    }
+
     #[test]
     fn replica_that_missed_the_rollback_of_a_mirror_is_not_elected() {
         for (epoch, leader) in [(1, 2), (2 * LeaderEpoch::CLUSTER_GAP, 1)] {
