@@ -257,38 +257,47 @@ fn slow_disk_problem(broker: i32, path: &str) -> HealthProblem {
     )
 }
 
-/// Reports an unfenced broker that no longer fetches the metadata log. Its heartbeats may still succeed, for example
-/// while the only controller's disk hangs, and its view of the partitions may then be out of date.
+/// Reports an unfenced broker that no longer keeps up with the metadata log. Its heartbeats may still succeed, for
+/// example while the only controller's disk hangs, and its view of the partitions may then be out of date.
 fn stale_broker_problem(quorum: &QuorumDescription, broker: i32) -> Option<HealthProblem> {
-    let is_voter = quorum.voters.iter().any(|voter| voter.node_id == broker);
+    if quorum.voters.iter().any(|voter| voter.node_id == broker) {
+        return None;
+    }
     let leader = quorum
         .voters
         .iter()
         .find(|voter| voter.node_id == quorum.leader_id)?;
 
     // A broker whose disk was replaced is listed with both directories for a while.
-    let entries = quorum
+    let observer = quorum
         .observers
         .iter()
-        .filter(|observer| observer.node_id == broker);
-    let last_fetch_ms = entries.map(|observer| observer.last_fetch_ms).max()?;
+        .filter(|observer| observer.node_id == broker && observer.last_fetch_ms > 0)
+        .max_by_key(|observer| observer.last_fetch_ms)?;
 
-    let silence_ms = leader.last_caught_up_ms - last_fetch_ms;
-    if is_voter || last_fetch_ms <= 0 || silence_ms <= LAG_MAX_MS {
+    let silence_ms = leader.last_caught_up_ms - observer.last_fetch_ms;
+    let lag_ms = leader.last_caught_up_ms - observer.last_caught_up_ms;
+    let (severity, reason) = if silence_ms > LAG_MAX_MS {
+        let seconds = silence_ms / 1_000;
+        let reason = format!("has not fetched the metadata log for {seconds} s");
+        (HealthSeverity::Degraded, reason)
+    } else if lag_ms > LAG_MAX_MS {
+        // Its requests arrive, but the responses may not.
+        let reason = "is behind the metadata log".to_owned();
+        (HealthSeverity::Recovering, reason)
+    } else {
         return None;
-    }
+    };
 
+    let fix = format!(
+        "check the logs and disks of broker {broker} and controller {}, and the network between them",
+        quorum.leader_id
+    );
     Some(HealthProblem::new(
-        HealthSeverity::Degraded,
+        severity,
         format!("broker {broker}"),
-        format!(
-            "has not fetched the metadata log for {} s",
-            silence_ms / 1_000
-        ),
-        format!(
-            "check the logs and disks of broker {broker} and controller {}, and the network between them",
-            quorum.leader_id
-        ),
+        reason,
+        fix,
     ))
 }
 

@@ -1,5 +1,6 @@
 use super::partitions::ClusterFacts;
-use super::{HealthFinding, HealthProblem, HealthSeverity};
+use super::{HealthFinding, HealthProblem, HealthSeverity, stale_broker_problem};
+use crate::admin::cluster::{QuorumDescription, QuorumReplica};
 use crate::metadata::PartitionMetadata;
 use protocol::messages::describe_mirrors_response::{
     DescribedMirror, MirrorProgress, MirroredPartition, MirroredTopic,
@@ -270,4 +271,33 @@ fn unclean_election_is_suggested_only_if_no_running_replica_is_complete() {
     let fix = fix_with(&[2, 1]);
     assert!(fix.contains("wait: broker 1 was in sync"), "{fix}");
     assert!(!fix.contains("--unclean"), "{fix}");
+}
+
+/// Regression test, found by the simulator: the broker's fetches arrived, but none of their responses did.
+#[test]
+fn broker_that_receives_no_metadata_is_reported() {
+    let replica = |node_id, last_fetch_ms, last_caught_up_ms| QuorumReplica {
+        node_id,
+        directory_id: types::Uuid(0),
+        log_end_offset: 0,
+        last_fetch_ms,
+        last_caught_up_ms,
+    };
+    let quorum = QuorumDescription {
+        leader_id: 9,
+        leader_epoch: 1,
+        high_watermark: 0,
+        voters: vec![replica(9, 10_000, 10_000)],
+        observers: vec![
+            replica(1, 9_900, 9_000),
+            replica(2, 9_900, 5_000),
+            replica(3, 5_000, 5_000),
+        ],
+        controllers: BTreeMap::new(),
+    };
+    let severity = |broker| stale_broker_problem(&quorum, broker).map(|problem| problem.severity);
+
+    assert_eq!(severity(1), None);
+    assert_eq!(severity(2), Some(HealthSeverity::Recovering));
+    assert_eq!(severity(3), Some(HealthSeverity::Degraded));
 }
