@@ -618,8 +618,8 @@ impl Log {
             .for_each(Segment::release_resources);
     }
 
-    /// Records that `epoch` starts at the log end offset. The entry is not written to the leader epoch checkpoint until
-    /// a record is appended in that epoch, because an epoch without records carries no information.
+    /// Records that `epoch` starts at the log end offset. The entry causes no write of the leader epoch checkpoint
+    /// until a record is appended in that epoch, because an epoch without records carries no information.
     ///
     /// After an unclean election this may also lower the tombstone removal offset. A disk error takes the log offline.
     pub fn start_epoch(&mut self, epoch: LeaderEpoch) {
@@ -653,7 +653,8 @@ impl Log {
     /// follower, because the new leader may send it records from an earlier epoch.
     pub fn remove_empty_epoch(&mut self) {
         if std::mem::take(&mut self.epoch_pending) {
-            self.epochs.truncate_from_end(self.log_end);
+            // A checkpoint that was written for another reason has the entry, and would apply it to the next records.
+            self.epochs_dirty |= self.epochs.truncate_from_end(self.log_end);
         }
     }
 }

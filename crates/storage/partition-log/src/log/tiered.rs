@@ -221,11 +221,15 @@ impl Log {
             path: self.partition_dir.segment_file_path(offset, SNAPSHOT),
             reason: "the producer snapshot from tiered storage cannot be parsed".into(),
         })?;
-        self.truncate_fully(offset)?;
-        // No local batch can rebuild this state after a crash, and without it an abort marker would abort nothing.
+
+        // No local batch can rebuild this state after a crash. Without the producers, an abort marker would abort
+        // nothing, and without the epochs, the log would not recognize its remote segments.
+        self.begin_restart(offset)?;
+
         self.producers = producers;
         self.store_producers(offset)?;
         self.sync_producer_snapshot(offset)?;
+
         self.disk
             .replace_atomically(&file, epochs_text)
             .map_err(DiskError::context("write", &file))?;
@@ -233,6 +237,8 @@ impl Log {
         if self.epochs.truncate_from_end(offset) {
             self.epochs.store(self.disk.as_ref(), &dir)?;
         }
+
+        self.finish_restart()?;
         self.tiered_start = Some(log_start).filter(|start| *start < offset);
         Ok(())
     }

@@ -328,29 +328,45 @@ impl Log {
     ///
     /// Fails on a disk error.
     pub fn truncate_fully(&mut self, offset: Offset) -> Result<(), LogError> {
+        self.begin_restart(offset)?;
+        self.epochs
+            .store(self.disk.as_ref(), &self.partition_dir.path())?;
+        self.finish_restart()
+    }
+
+    /// Removes all records and producer snapshots, and empties the log in memory so that it continues at `offset`.
+    ///
+    /// The directory has no segment until [`Log::finish_restart`], and a log that is opened in that state discards its
+    /// other files. The state for `offset` that is written in between therefore survives a crash as a whole or not at
+    /// all.
+    pub(super) fn begin_restart(&mut self, offset: Offset) -> Result<(), LogError> {
         self.truncation_count += 1;
         self.max_timestamp_scan = None;
         self.set_unflushed(true);
+
         self.record_truncation_in_wal(Offset::ZERO, 0)?;
         self.drop_segments_from(0, RemovalReason::LogRestarted)?;
+        self.segments.push(Segment::missing(offset));
+
+        self.log_start = offset;
+        self.log_end = offset;
+        self.recovery_point = offset;
+        self.tiered_start = None;
+        self.first_dirty_offset = Offset::ZERO;
+        self.producers = ProducerStates::default();
+        self.epochs = LeaderEpochs::default();
+
         for snapshot in list_snapshots(self.disk.as_ref(), &self.partition_dir.path())? {
             self.remove_file_if_exists(&self.partition_dir.segment_file_path(snapshot, SNAPSHOT))?;
         }
-        self.segments.push(Segment::create(
-            self.disk.as_ref(),
-            &self.partition_dir,
-            offset,
-        )?);
-        (self.log_start, self.log_end, self.recovery_point) = (offset, offset, offset);
-        self.tiered_start = None;
-        self.first_dirty_offset = Offset::ZERO;
-        self.limit_tombstone_removal_offset()?;
-        self.producers = ProducerStates::default();
-        self.epochs = LeaderEpochs::default();
-        self.epochs
-            .store(self.disk.as_ref(), &self.partition_dir.path())?;
-        self.dir_entries_dirty = true;
-        self.record_truncation_in_wal(Offset::ZERO, 0)
-            .map_err(Into::into)
+        Ok(self.limit_tombstone_removal_offset()?)
+    }
+
+    /// Durably creates the first segment of a restarted log.
+    pub(super) fn finish_restart(&mut self) -> Result<(), LogError> {
+        self.replace_missing_active_segment()?;
+        self.sync_dir()?;
+
+        Ok(self.record_truncation_in_wal(Offset::ZERO, 0)?)
     }
 }

@@ -312,6 +312,52 @@ fn log_restored_from_tiered_storage_starts_locally_where_remote_data_ends() {
     );
 }
 
+/// Regression test, found by the simulator: after a restart, the follower's records had the epoch of its leadership.
+#[test]
+fn epoch_without_records_leaves_the_checkpoint_that_retention_has_written() {
+    let disk = FaultyMemDisk::new(1);
+    let mut log = populated_tiered_log(&disk);
+    let end = log.log_end();
+
+    log.start_epoch(LeaderEpoch(1));
+    log.delete_records(Offset(100), end).unwrap();
+    assert!(log.drop_deleted().unwrap().is_some());
+
+    log.remove_empty_epoch();
+    append_batch(&mut log, 3, 20);
+    log.close().unwrap();
+    drop(log);
+
+    let (log, _) = Log::open(Arc::new(disk), tiered_log_options(Offset(100), true)).unwrap();
+    assert_eq!(log.epochs().epoch_for_offset(end), Some(LeaderEpoch(0)));
+}
+
+/// Regression test, found by the simulator: the log continued after the remote segments without their epochs.
+#[test]
+fn restart_after_remote_segments_is_atomic_in_a_power_loss() {
+    let producers = crate::ProducerStates::default().to_snapshot();
+
+    for operations in 0.. {
+        let disk = FaultyMemDisk::new(operations);
+        let mut log = populated_tiered_log(&disk);
+
+        disk.schedule_power_loss(operations);
+        log.reset_from_remote(Offset(500), Offset(7), b"0\n2\n0 0\n2 100\n", &producers)
+            .unwrap();
+        let Some(crashed) = disk.take_crashed_disk() else {
+            assert!(operations > 10);
+            break;
+        };
+
+        let options = tiered_log_options(Offset(7), false);
+        let (log, _) = Log::open(Arc::new(crashed), options).unwrap();
+        if log.log_end() == Offset(500) {
+            let epoch = log.epochs().epoch_for_offset(Offset(100));
+            assert_eq!(epoch, Some(LeaderEpoch(2)), "after {operations} operations");
+        }
+    }
+}
+
 /// Regression test: after a crash, recovery rebuilt the epochs from the local segments only, so no remote segment was
 /// recognized as belonging to the log.
 #[test]
