@@ -7,7 +7,6 @@
 use protocol::custom_tagged_fields::{EXTENDED_LOG_REPORTS_TAG, LOG_REPORTS_TAG};
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
 use protocol::wire::UnknownTags;
-use std::cmp::Ordering;
 use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
 
 /// The maximum number of leader epochs in a report.
@@ -185,33 +184,23 @@ impl LogReport {
         self.epochs.last().map(|(epoch, _)| *epoch)
     }
 
-    /// Returns the last leader epoch that the partition has had. No CRC covers the epoch of a batch, so recovery after a
-    /// crash can find a corrupt one, which must not make the log the most recent one.
-    fn last_possible_epoch(&self) -> Option<LeaderEpoch> {
-        let mut epochs = self.epochs.iter().map(|(epoch, _)| *epoch);
-        epochs.rfind(|epoch| *epoch <= self.leader_epoch)
-    }
-
-    fn has_corrupt_batch(&self) -> bool {
-        let is_reported = matches!(
-            self.condition,
-            LogCondition::Corrupt | LogCondition::NeedsRebuild
-        );
-        is_reported || self.last_epoch() != self.last_possible_epoch()
-    }
-
     /// Returns whether this log ends later than `other`, by last leader epoch and then by log end offset (KIP-966).
     /// Among equal logs, one without corrupt batches is preferred.
     pub(crate) fn is_ahead_of(&self, other: &LogReport) -> bool {
-        let by_epoch = match (self.last_possible_epoch(), other.last_possible_epoch()) {
-            (Some(ours), Some(theirs)) => ours.cmp(&theirs),
-            // A log that retention has emptied has no epochs, although it may be the most recent one.
-            (None, _) | (_, None) => Ordering::Equal,
+        // A log that retention has emptied has no epochs, although it may be the most recent one.
+        let has_epochs = self.last_epoch().is_some() && other.last_epoch().is_some();
+        let rank = |log: &LogReport| {
+            let is_corrupt = matches!(
+                log.condition,
+                LogCondition::Corrupt | LogCondition::NeedsRebuild
+            );
+            (
+                log.last_epoch().filter(|_| has_epochs),
+                log.log_end,
+                !is_corrupt,
+            )
         };
-        let by_end = self.log_end.cmp(&other.log_end);
-        let by_condition = other.has_corrupt_batch().cmp(&self.has_corrupt_batch());
-
-        by_epoch.then(by_end).then(by_condition).is_gt()
+        rank(self) > rank(other)
     }
 
     /// Returns whether this log has the last record of `other`, and more records after it. Two logs that have the same

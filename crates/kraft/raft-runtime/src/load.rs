@@ -85,8 +85,7 @@ fn read_stored_log(
     let root = &config.metadata_log_dir;
     let dir = root.join(METADATA_DIR);
     let bootstrap = read_bootstrap_records(disk.as_ref(), root, &dir)?;
-    let settings = raft_settings(config, found.directory_id, bootstrap.voters, &dir)
-        .map_err(LoadError::Other)?;
+    let settings = raft_settings(config, found.directory_id, bootstrap.voters);
 
     remove_partial_snapshots(disk.as_ref(), &dir)?;
     let newest = super::snapshot::list_snapshot_ids(disk.as_ref(), &dir)?.pop();
@@ -94,6 +93,14 @@ fn read_stored_log(
         Some(id) => load_checked_snapshot(disk.as_ref(), &dir, id)?,
         None => LoadedSnapshot::default(),
     };
+
+    // After a recovery of the metadata, only the snapshot names the voters.
+    let knows_voters = snapshot.voters.is_some() || !settings.voters.voters.is_empty();
+    if !knows_voters && settings.bootstrap.is_empty() {
+        let message = "no quorum is configured: set controller.quorum.bootstrap.servers or controller.quorum.voters. \
+             Format with --standalone only to start a new cluster, which has none of the existing topics";
+        return Err(LoadError::Other(LogError::malformed(dir, message)));
+    }
 
     let mut log = open_log(disk, config, &dir, found, progress)?;
     align_log_with_snapshot(&mut log, newest, disk.as_ref(), root)?;

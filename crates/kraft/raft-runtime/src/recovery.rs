@@ -98,7 +98,7 @@ impl MetadataCopy {
         let dir = root.join(METADATA_DIR);
         let bootstrap = read_bootstrap_records(disk, &root, &dir)?;
         let directory_id = meta.directory_id.unwrap_or(Uuid::ZERO);
-        let settings = raft_settings(config, directory_id, bootstrap.voters, &dir)?;
+        let settings = raft_settings(config, directory_id, bootstrap.voters);
 
         let mut damage = Vec::new();
         let (mut position, snapshot) = read_newest_intact_snapshot(disk, log_dir, &mut damage)?;

@@ -26,7 +26,7 @@ pub(crate) fn readable_voters(
         Err(LoadError::Damaged(_)) => None,
         Err(LoadError::Other(error)) => return Err(error),
     };
-    let settings = raft_settings(config, directory_id, formatted, &dir)?;
+    let settings = raft_settings(config, directory_id, formatted);
 
     let (mut position, snapshot) = read_newest_intact_snapshot(disk, &dir, &mut Vec::new())?;
     let mut replay = LogReplay::new(position.end, snapshot.voters, &settings.voters);

@@ -3,10 +3,8 @@
 use crate::nodes::NodeAddressBook;
 use config::NodeConfig;
 use network::PeerAddress;
-use partition_log::LogError;
 use raft::{QuorumTimeouts, Settings, VoterSet};
 use record::control::{Voter, VoterEndpoint, Voters};
-use std::path::Path;
 use std::time::Duration;
 use types::{NodeId, Uuid};
 
@@ -43,8 +41,7 @@ pub(crate) fn raft_settings(
     config: &NodeConfig,
     directory_id: Uuid,
     formatted: Option<Voters>,
-    dir: &Path,
-) -> Result<Settings, LogError> {
+) -> Settings {
     let local_replica = local_voter(config, directory_id);
     let named = config.quorum_voters.iter().map(|voter| {
         let (host, port) = (voter.endpoint.host.clone(), voter.endpoint.port);
@@ -72,13 +69,8 @@ pub(crate) fn raft_settings(
         },
     };
     let servers = bootstrap_servers(config).len();
-    if voters.voters.is_empty() && servers == 0 {
-        let message = "no quorum is configured: set controller.quorum.bootstrap.servers or controller.quorum.voters. Format \
-             with --standalone only to start a new cluster, which has none of the existing topics";
-        return Err(LogError::malformed(dir, message));
-    }
     let auto_join = config.value("controller.quorum.auto.join.enable") == Some("true");
-    Ok(Settings {
+    Settings {
         seed: u64::from(local_replica.node.0.unsigned_abs()),
         local_replica,
         voters,
@@ -87,7 +79,7 @@ pub(crate) fn raft_settings(
             .collect(),
         auto_join: config.roles.controller && auto_join,
         timeouts: raft_timeouts(config),
-    })
+    }
 }
 
 /// Returns the voter entry that describes this node. The entry has no endpoints if the configuration gives no address
