@@ -58,6 +58,15 @@ impl Fetcher {
         let Some(copied) = partition.fetch_position() else {
             return Ok(None);
         };
+
+        // The leader also rejects a last epoch that the partition has not had. It comes from a corrupt batch header,
+        // unless recovered metadata has forgotten a mirror's cutover.
+        let is_mirrored = partition.configs().0.mirror.is_some();
+        if copied.last_epoch > copied.leader_epoch && !is_mirrored {
+            let target = TruncationTarget::Divergence(copied.leader_epoch, copied.log_end);
+            return Ok(Some(target));
+        }
+
         if copied.log_end > end {
             return Ok(Some(TruncationTarget::Divergence(copied.last_epoch, end)));
         }

@@ -178,6 +178,29 @@ async fn unreadable_log_of_the_only_in_sync_replica_is_kept() {
     cluster.wait_in_sync("t", 2).await;
 }
 
+/// Regression test, found by the simulator: the leader rejected the follower's last epoch forever.
+#[tokio::test]
+async fn follower_replaces_a_recovered_batch_with_a_corrupt_leader_epoch() {
+    const EPOCH_POSITION: usize = 12;
+
+    let mut cluster = Cluster::start_with("corrupt-epoch", 2, 1, &[]);
+    cluster.wait_ready().await;
+    create_filled_topic(&cluster, "t", &[1, 2]).await;
+    let intact = segment_bytes(&cluster, 1, "t");
+    cluster.kill(2).await;
+
+    let mut corrupt = intact.clone();
+    let last_batch = intact.len() - intact.len() / RECORDS as usize;
+    corrupt[last_batch + EPOCH_POSITION] = 0x20;
+    std::fs::write(segment(&cluster, 2, "t"), corrupt).unwrap();
+    std::fs::remove_file(cluster.log_dir(2).join(partition_log::WRITE_AHEAD_FILE)).unwrap();
+    cluster.start_node(2);
+
+    let is_repaired = async || segment_bytes(&cluster, 2, "t") == intact;
+    wait_until("the batch is replaced", is_repaired).await;
+    cluster.wait_in_sync("t", 2).await;
+}
+
 /// Regression test: a new replica stopped for good at a batch that was corrupt on the leader.
 #[tokio::test]
 async fn leader_repairs_a_batch_that_a_follower_cannot_replicate() {
