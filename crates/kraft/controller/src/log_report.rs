@@ -184,6 +184,12 @@ impl LogReport {
         self.epochs.last().map(|(epoch, _)| *epoch)
     }
 
+    /// Returns whether the log ends in a leader epoch that the partition has not had. Either the epoch of a batch is
+    /// corrupt, which no CRC reveals, or recovered metadata has forgotten a mirror's cutover.
+    pub(crate) fn ends_in_unknown_epoch(&self) -> bool {
+        self.last_epoch() > Some(self.leader_epoch)
+    }
+
     /// Returns whether this log ends later than `other`, by last leader epoch and then by log end offset (KIP-966).
     /// Among equal logs, one without corrupt batches is preferred.
     pub(crate) fn is_ahead_of(&self, other: &LogReport) -> bool {

@@ -219,9 +219,14 @@ fn most_complete<'a, 'r>(replicas: &'a [ReplicaState<'r>]) -> Option<&'a Replica
             }
         })
     };
-    let Some((witness, base)) = latest(&|replica, _| replica.is_witness) else {
+
+    // Every witness has all committed records, so a corrupt epoch need not decide between them.
+    let plausible = latest(&|replica, log| replica.is_witness && !log.ends_in_unknown_epoch());
+    let best_witness = plausible.or_else(|| latest(&|replica, _| replica.is_witness));
+    let Some((witness, base)) = best_witness else {
         return latest(&|_, _| true).map(|(replica, _)| replica);
     };
+
     // A log with an earlier start offset would bring back deleted records. Accept that only if the witness has
     // demonstrably lost committed records.
     let is_acceptable =
@@ -241,34 +246,44 @@ mod tests {
     use super::{LogCondition, LogReport, NodeId, Offset, Presence, ReplicaState, choose};
     use types::{LeaderEpoch, Uuid};
 
-    /// Regression test, found by the simulator: the log with the corrupt epoch won, and the other was truncated.
-    #[test]
-    fn corrupt_leader_epoch_does_not_win_the_election() {
-        let report = |last_epoch, end| LogReport {
+    /// Chooses between two logs. The first ends in an epoch that the partition has not had, and is no longer than the
+    /// second.
+    fn choose_with_unknown_epoch(are_witnesses: bool) -> NodeId {
+        let report = |last_epoch| LogReport {
             partition: (Uuid(7), 0),
             leader_epoch: LeaderEpoch(12),
             condition: LogCondition::Recovered,
             log_start: Offset::ZERO,
-            log_end: Offset(end),
+            log_end: Offset(20),
             high_watermark: Offset::ZERO,
             epochs: vec![
                 (LeaderEpoch(6), Offset::ZERO),
                 (LeaderEpoch(last_epoch), Offset(10)),
             ],
         };
-        let witness = |node, report| ReplicaState {
+        let reports = [report(8 + LeaderEpoch::CLUSTER_GAP), report(8)];
+
+        let replicas = [(1, &reports[0]), (2, &reports[1])].map(|(node, report)| ReplicaState {
             node: NodeId(node),
             presence: Presence::Online,
-            is_witness: true,
+            is_witness: are_witnesses,
             has_lost_records: false,
             report: Some(report),
-        };
-        let corrupt = report((1 << 29) + 8, 20);
-        let intact = report(8, 20);
+        });
 
-        let replicas = [witness(1, &corrupt), witness(2, &intact)];
+        choose(&replicas, false).unwrap().leader
+    }
 
-        assert_eq!(choose(&replicas, false).unwrap().leader, NodeId(2));
+    /// Regression test, found by the simulator: the log with the corrupt epoch won, and the other was truncated.
+    #[test]
+    fn corrupt_leader_epoch_does_not_win_against_a_witness() {
+        assert_eq!(choose_with_unknown_epoch(true), NodeId(2));
+    }
+
+    /// A recovery of the metadata leaves no witnesses.
+    #[test]
+    fn records_of_a_forgotten_cutover_win_the_election() {
+        assert_eq!(choose_with_unknown_epoch(false), NodeId(1));
     }
 
     #[test]
