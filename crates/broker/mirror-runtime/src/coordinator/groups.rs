@@ -207,13 +207,9 @@ impl MirrorTask {
             }
         }
 
-        if is_stopping
-            && self.config.is_failback
-            && let Err(error) = self.report_groups_unknown_to_source().await
-        {
-            let problem = format!("cannot read the groups of this cluster: {error}");
-            self.messages.problems.push(problem);
-            is_complete = false;
+        let ends_failback = is_stopping && is_complete && self.config.is_failback;
+        if ends_failback {
+            self.report_groups_unknown_to_source().await;
         }
 
         Ok(is_complete)
@@ -221,27 +217,46 @@ impl MirrorTask {
 
     /// Warns about the groups that keep offsets from before a failback. The failback may have removed their output, but
     /// nothing tells which records a group has written, and a rewind to the log start would repeat all of its work.
-    async fn report_groups_unknown_to_source(&mut self) -> Result<(), client::Error> {
-        let admin = Admin::new(self.local.client.clone());
+    async fn report_groups_unknown_to_source(&mut self) {
+        let found = self.find_groups_unknown_to_source().await;
+        let notes = &mut self.core.stored.cutover_notes;
 
-        for group in admin.list_groups(&[], &[]).await? {
-            if self.core.stored.cutover_notes.len() > MAX_MESSAGES {
-                break;
+        match found {
+            Ok(groups) => {
+                for group in groups.iter().take(MAX_MESSAGES) {
+                    notes.insert(format!(
+                        "group {group} keeps offsets that do not come from the source. Reset them if the failback has \
+                         removed records that the group wrote"
+                    ));
+                }
             }
-
-            let is_share_group = group.group_type.eq_ignore_ascii_case("share");
-            let current = fetch_offsets(&self.local, &group.id, is_share_group).await?;
-
-            if self.core.has_offset_unknown_to_source(&group.id, &current) {
-                self.core.stored.cutover_notes.insert(format!(
-                    "group {} keeps offsets that the source does not have. Reset them if the failback has removed \
-                     records that the group wrote",
-                    group.id
-                ));
+            // A warning is no reason to keep the topics read-only.
+            Err(error) => {
+                tracing::warn!(%error, "failed to read the groups of this cluster");
+                notes.insert(
+                    "some groups may keep offsets that do not come from the source".to_owned(),
+                );
             }
         }
+    }
 
-        Ok(())
+    async fn find_groups_unknown_to_source(&self) -> Result<Vec<String>, client::Error> {
+        let admin = Admin::new(self.local.client.clone());
+        let groups = admin.list_groups(&[], &[]).await?;
+
+        let fetches = stream::iter(&groups).map(|group| {
+            let is_share_group = group.group_type.eq_ignore_ascii_case("share");
+            fetch_offsets(&self.local, &group.id, is_share_group)
+        });
+        let offsets: Vec<_> = fetches.buffered(MAX_CONCURRENT_GROUPS).collect().await;
+
+        let mut unknown = Vec::new();
+        for (group, current) in groups.iter().zip(offsets) {
+            if self.core.has_offset_unknown_to_source(&group.id, &current?) {
+                unknown.push(group.id.clone());
+            }
+        }
+        Ok(unknown)
     }
 
     /// Lowers the offsets of all local groups that are past a truncation, so that they do not skip the new records.

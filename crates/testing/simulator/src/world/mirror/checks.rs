@@ -250,23 +250,18 @@ impl Simulation {
         }
 
         // The operator must reset a group that the source of a failback has never known.
-        let warning =
-            format!("group {TRANSFORMER_GROUP} keeps offsets that the source does not have");
-        if cutover
-            .report
-            .notes
-            .iter()
-            .any(|note| note.starts_with(&warning))
-        {
+        let input = (INPUT.to_owned(), 0);
+        let key = (TRANSFORMER_GROUP, input.clone());
+        let source_offsets = cutover.promoted_offsets.as_ref();
+        let is_unknown = source_offsets.is_some_and(|offsets| !offsets.contains_key(&key));
+        let warning = format!("group {TRANSFORMER_GROUP} keeps offsets that do not come from");
+        let mut notes = cutover.report.notes.iter();
+        if is_unknown && notes.any(|note| note.starts_with(&warning)) {
             return Ok(());
         }
 
-        let input = (INPUT.to_owned(), 0);
         let transformed = transformed_until(&self.mirror.journal.borrow(), &history)?;
-        let offset = copied
-            .get(&(TRANSFORMER_GROUP, input.clone()))
-            .copied()
-            .unwrap_or(0);
+        let offset = copied.get(&key).copied().unwrap_or(0);
         // A failback continues from the offsets of the first cutover, which may not have been exact.
         let is_exact = cutover.destination == Cluster::Standby
             && (cutover.report.has_exact_group_offsets || cutover.promoted_offsets.is_some());
