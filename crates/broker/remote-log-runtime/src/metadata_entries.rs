@@ -1,4 +1,4 @@
-//! Decodes the batches of `__remote_log_metadata`, so that no reader acts on a part of a partition's history.
+//! Decodes the batches of `__remote_log_metadata`, and decides which records a reader must not skip.
 
 use record::{BatchView, Batches, RecordView};
 use remote_log::{
@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn record_that_no_broker_has_written_is_skipped() {
-        let bytes = batch(0, &[b"hello", b"", &valid_value()]);
+        let bytes = batch(0, &[b"hello", b"\x01hello", b"", &valid_value()]);
 
         assert_eq!(decode_entries(&bytes, Offset(0)).unwrap().len(), 1);
     }

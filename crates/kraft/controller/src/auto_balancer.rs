@@ -43,6 +43,8 @@ const MAX_BACKOFF_INTERVALS: i64 = 16;
 const PLAN_LIFETIME_MS: i64 = 600_000;
 /// How long after its delay a replica's files may still exist, because deletions run periodically.
 const DELETION_MARGIN_MS: i64 = 60_000;
+/// The longest wait for a deletion. It delays all plans, also those that replace a dead broker.
+const MAX_DELETION_WAIT_MS: i64 = 600_000;
 /// A batch that takes longer than this is reported.
 const SLOW_BATCH_MS: i64 = 3_600_000;
 
@@ -64,11 +66,11 @@ pub struct BalancerSettings {
 }
 
 impl BalancerSettings {
-    /// Returns when the space of a replica that is removed at `now` will be free. A plan before that would move too
-    /// much.
+    /// Returns when to expect the space of a replica that is removed at `now`. A plan before that would move too much.
     #[must_use]
     pub fn space_freed_at(&self, now: MonotonicTime) -> MonotonicTime {
-        now.plus_millis(self.file_delete_delay_ms.saturating_add(DELETION_MARGIN_MS))
+        let wait_ms = self.file_delete_delay_ms.saturating_add(DELETION_MARGIN_MS);
+        now.plus_millis(wait_ms.min(MAX_DELETION_WAIT_MS))
     }
 
     /// Returns the time that is a number of intervals after `start`.

@@ -17,6 +17,8 @@ const SEGMENT_UPDATE_API_KEY: u32 = 1;
 /// Record type for the deletion of a whole partition. Kafka 4.4 parses these records but neither acts on them nor
 /// writes them.
 const PARTITION_DELETION: u32 = 2;
+/// The highest record type or version that a later release is expected to define. Printable text exceeds it.
+const MAX_PLAUSIBLE_NUMBER: u32 = 15;
 
 /// The topic partition that a metadata record refers to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -120,7 +122,11 @@ impl RemoteMetadataError {
     #[must_use]
     pub fn is_from_later_release(&self) -> bool {
         match self {
-            Self::Unknown { frame, .. } => *frame == FRAME_VERSION,
+            Self::Unknown {
+                frame,
+                kind,
+                version,
+            } => *frame == FRAME_VERSION && *kind.max(version) <= MAX_PLAUSIBLE_NUMBER,
             Self::State(_) => true,
             Self::Malformed(_) => false,
         }

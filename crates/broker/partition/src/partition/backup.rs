@@ -111,7 +111,7 @@ impl Partition {
     ) -> Result<(), ApiError> {
         let end = remote.map_or(log_start, |remote| remote.offset);
         let needs_reset = |state: &LockedPartitionState| {
-            // A reset writes the leader epochs last, so they are missing if a crash interrupted it.
+            // An empty log can end at the right offset without having the state of the remote segments.
             let lacks_epochs =
                 remote.is_some() && state.log.epochs().epoch_for_offset(end.plus(-1)).is_none();
             state.log.size_bytes() == 0

@@ -364,6 +364,11 @@ impl Log {
 
     /// Durably creates the first segment of a restarted log.
     pub(super) fn finish_restart(&mut self) -> Result<(), LogError> {
+        assert!(
+            matches!(&self.segments[..], [only] if only.is_missing),
+            "the restart should have begun"
+        );
+
         self.replace_missing_active_segment()?;
         self.sync_dir()?;
 

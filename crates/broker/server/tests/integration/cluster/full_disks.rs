@@ -139,46 +139,41 @@ async fn replica_that_was_moved_away_while_its_node_was_down_is_deleted() {
     .await;
 }
 
-/// The replicas cannot be rebuilt on the full disk, so they are still damaged when they are reassigned.
+/// The replica cannot be rebuilt on the full disk, so it is still damaged when it is reassigned. After a crash, the
+/// checkpoints do not show which records it had.
 #[tokio::test]
 async fn reassigned_damaged_replica_is_deleted_unless_it_may_have_unique_records() {
-    let mut cluster = Cluster::start_with("damaged-moved-away", 3, 1, &[]);
-    cluster.wait_ready().await;
-    let admin = Admin::new(connect_client(&cluster).await);
+    for has_crashed in [false, true] {
+        let mut cluster = Cluster::start_with(&format!("damaged-moved-{has_crashed}"), 3, 1, &[]);
+        cluster.wait_ready().await;
+        create_filled_topic(&cluster, "t", &[3, 1]).await;
 
-    // The crash causes an election only for the partition that node 3 leads.
-    create_filled_topic(&cluster, "followed", &[1, 3]).await;
-    create_filled_topic(&cluster, "led", &[3, 1]).await;
-    cluster.kill(3).await;
+        if has_crashed {
+            cluster.kill(3).await;
+        } else {
+            cluster.stop(3).await;
+        }
+        cluster.wait_in_sync("t", 1).await;
+        std::fs::write(cluster.log_dir(3).join("t-0/partition.metadata"), "rot").unwrap();
 
-    let topics = ["followed", "led"];
-    for topic in topics {
-        cluster.wait_in_sync(topic, 1).await;
-        let file = format!("{topic}-0/partition.metadata");
-        std::fs::write(cluster.log_dir(3).join(file), "rot").unwrap();
+        let disk = FillableDisk {
+            is_full: AtomicBool::new(true),
+            ..FillableDisk::default()
+        };
+        cluster.start_node_on_disk(3, Arc::new(disk));
+        let admin = Admin::new(connect_client(&cluster).await);
+        await_problem(&admin, "t-0", "broker 3 cannot open its log").await;
+        assert_eq!(stray_dirs(&cluster, 3), 0);
+
+        let moves = [("t".to_owned(), 0, Some(vec![1, 2]))];
+        assert!(admin.reassign(&moves).await.unwrap().is_empty());
+
+        if has_crashed {
+            let is_kept = async || stray_dirs(&cluster, 3) == 1;
+            wait_until("the log is a stray replica", is_kept).await;
+        } else {
+            let is_deleted = async || !cluster.has_entry_with_prefix(3, "t-0");
+            wait_until("the log is deleted", is_deleted).await;
+        }
     }
-
-    let disk = FillableDisk {
-        is_full: AtomicBool::new(true),
-        ..FillableDisk::default()
-    };
-    cluster.start_node_on_disk(3, Arc::new(disk));
-    for topic in topics {
-        await_problem(
-            &admin,
-            &format!("{topic}-0"),
-            "broker 3 cannot open its log",
-        )
-        .await;
-    }
-    assert_eq!(stray_dirs(&cluster, 3), 0);
-
-    let moves = topics.map(|topic| (topic.to_owned(), 0, Some(vec![1, 2])));
-    assert!(admin.reassign(&moves).await.unwrap().is_empty());
-
-    let is_deleted = async || !cluster.has_entry_with_prefix(3, "followed-0");
-    wait_until("the follower's log is deleted", is_deleted).await;
-    let is_kept = async || stray_dirs(&cluster, 3) == 1;
-    wait_until("the former leader's log is a stray replica", is_kept).await;
-    assert!(cluster.has_entry_with_prefix(3, "led-0."));
 }
