@@ -193,7 +193,8 @@ async fn follower_replaces_a_recovered_batch_with_a_corrupt_leader_epoch() {
     let last_batch = intact.len() - intact.len() / RECORDS as usize;
     corrupt[last_batch + EPOCH_POSITION] = 0x20;
     std::fs::write(segment(&cluster, 2, "t"), corrupt).unwrap();
-    std::fs::remove_file(cluster.log_dir(2).join(partition_log::WRITE_AHEAD_FILE)).unwrap();
+    let _exists_only_if_used =
+        std::fs::remove_file(cluster.log_dir(2).join(partition_log::WRITE_AHEAD_FILE));
     cluster.start_node(2);
 
     let is_repaired = async || segment_bytes(&cluster, 2, "t") == intact;

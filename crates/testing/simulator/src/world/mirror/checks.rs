@@ -257,7 +257,8 @@ impl Simulation {
         let warning = format!("group {TRANSFORMER_GROUP} keeps offsets that do not come from");
         let mut notes = cutover.report.notes.iter();
         if is_unknown && notes.any(|note| note.starts_with(&warning)) {
-            return Ok(());
+            let reset = workload::reset_transformer;
+            return self.call(cutover.destination, "the reset", reset).await;
         }
 
         let transformed = transformed_until(&self.mirror.journal.borrow(), &history)?;

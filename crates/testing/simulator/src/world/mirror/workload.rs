@@ -312,6 +312,14 @@ async fn new_producer(admin: &Admin, transactional_id: Option<&str>) -> Result<P
     Producer::new(admin.client().clone(), options).await
 }
 
+/// Makes the transformer read all of its input again.
+pub(super) async fn reset_transformer(admin: &Admin) -> Result<(), Error> {
+    let offsets = offset_commit(&(INPUT.to_owned(), 0), 0);
+    admin
+        .commit_group_offsets(TRANSFORMER_GROUP, &offsets)
+        .await
+}
+
 fn offset_commit(
     partition: &TopicPartition,
     offset: i64,

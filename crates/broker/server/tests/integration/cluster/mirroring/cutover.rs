@@ -503,6 +503,8 @@ async fn records_survive_metadata_that_has_forgotten_their_cutover_or_their_topi
     recover_metadata(&destination.cluster, 1);
     destination.cluster.start_node(1);
 
+    // The old clients know the leader epoch of the cutover.
+    let destination = Site::connect(destination.cluster).await;
     destination
         .wait_for_partition("t", |one| {
             one.state == "failed" && one.reason.contains("offsets 10 to 14 were written here")
