@@ -294,9 +294,13 @@ impl Simulation {
             return Some("the node is down".to_owned());
         };
 
-        // A move that had started just before the episode has removed the damage with the replica.
         let image = node.metadata();
-        let partition = image.topics().by_id(key.0)?.partition(key.1)?;
+        let topic = image.topics().by_id(key.0);
+        let Some(partition) = topic.and_then(|topic| topic.partition(key.1)) else {
+            return Some("the node does not know the partition".to_owned());
+        };
+
+        // A move that had started just before the episode has removed the damage with the replica.
         if node.is_ready() && !partition.replicas.contains(&node_id(at)) {
             return None;
         }
