@@ -29,7 +29,7 @@ pub(crate) struct ReplicationInvariants {
 }
 
 /// The acknowledged records of one partition. A record below a leader's high watermark counts as acknowledged, whether
-/// or not a response has reached its producer. This includes the compacted and internal topics, which have no log model.
+/// or not a response has reached its producer. This includes compacted and internal topics, which have no log model.
 #[derive(Debug, Default)]
 struct AcknowledgedRecords {
     /// The end offset of the acknowledged records.
