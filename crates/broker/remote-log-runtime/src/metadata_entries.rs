@@ -80,8 +80,8 @@ fn decode_batch(batch: &BatchView<'_>, entries: &mut Vec<MetadataEntry>) -> Resu
     Ok(())
 }
 
-/// Returns `None` for a record that no broker has written. It says nothing about any segment, so a client that produces
-/// to the topic by mistake does not stop tiered storage.
+/// Returns `None` for a record that no broker has written. It says nothing about any segment, so a client that
+/// produces to the topic by mistake does not stop tiered storage.
 fn decode_record(record: &RecordView<'_>) -> Result<Option<MetadataEntry>, ReadError> {
     let offset = record.offset;
 

@@ -257,9 +257,9 @@ async fn assign_metadata_partitions(
     Ok(())
 }
 
-/// Applies the records of a poll. Rewinds the partitions whose records cannot be read, and returns the last such error.
+/// Applies the records of a poll. Rewinds the partitions that cannot be read, and returns the last such error.
 ///
-/// Such records are read again until they have been repaired or salvaged, or the node has been upgraded. A node that
+/// Their records are read again until they have been repaired or salvaged, or the node has been upgraded. A node that
 /// skipped them could delete a segment that is needed, or rely on one that has been deleted.
 fn apply_polled(
     manager: &ReplicaManager,
