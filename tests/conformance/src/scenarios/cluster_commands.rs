@@ -53,9 +53,11 @@ pub(super) fn commands_manage_cluster(context: &ScenarioContext<'_>) -> Result<(
     check_unclean_election(cli, &pair).context("without node 2")?;
 
     let second = plans[1].launch(context)?;
-    await_json(cli, &["cluster", "health"], |report| {
-        report["healthy"] == true && report["brokers"] == 3
-    })?;
+    let timeout = format!("--timeout={}", CLIENT_DEADLINE.as_secs());
+    ensure_contains(
+        &cli.run_for_stdout(&["cluster", "health", "--wait", &timeout])?,
+        &["healthy: 3 brokers"],
+    )?;
     await_json(cli, &["cluster", "describe"], |report| {
         report["under_replicated"]["count"] == 0
     })?;

@@ -27,8 +27,11 @@ pub(crate) enum ClusterCommand {
         connection: ConnectionArgs,
     },
     /// Report cluster problems and their causes; fails if there are any
-    #[command(after_help = examples!("thalweg cluster health"))]
+    #[command(after_help = examples!("thalweg cluster health", "thalweg cluster health --wait --timeout 10m"))]
     Health {
+        /// Wait up to --timeout for the cluster to become healthy
+        #[arg(long)]
+        wait: bool,
         #[command(flatten)]
         connection: ConnectionArgs,
     },
@@ -201,7 +204,7 @@ impl ClusterCommand {
     pub(crate) fn connection(&self) -> &ConnectionArgs {
         match self {
             ClusterCommand::Describe { connection }
-            | ClusterCommand::Health { connection }
+            | ClusterCommand::Health { connection, .. }
             | ClusterCommand::Drain { connection, .. }
             | ClusterCommand::Balance { connection, .. }
             | ClusterCommand::Move { connection, .. }
@@ -226,7 +229,15 @@ pub(crate) async fn run(command: ClusterCommand) -> Result<(), Failure> {
     let admin = Admin::new(connection.connect().await?);
     match command {
         ClusterCommand::Describe { .. } => describe::run(&admin, format).await,
-        ClusterCommand::Health { .. } => health::run(&admin, format).await,
+        ClusterCommand::Health { wait, connection } => {
+            let health = if wait {
+                health::await_healthy(&admin, connection.timeout()).await?
+            } else {
+                admin.check_health_with_mirrors().await?
+            };
+
+            health::report(health, format)
+        }
         ClusterCommand::Drain {
             broker, execution, ..
         } => reassignment::balance_or_drain(&admin, Some(broker), &execution, format).await,

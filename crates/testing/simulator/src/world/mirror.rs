@@ -218,8 +218,15 @@ impl Simulation {
                 && !self.mirror.has_old_transactions
             {
                 let problem = |world: &mut Simulation| {
-                    (!has_recovery_point(world))
-                        .then(|| "the mirror has no recovery point".to_owned())
+                    if has_recovery_point(world) {
+                        return None;
+                    }
+
+                    let progress = world.mirror.progress.borrow();
+                    Some(format!(
+                        "the mirror has no recovery point, and reports {:?}",
+                        progress.problems
+                    ))
                 };
                 self.expect(problem, "without faults").await;
             }

@@ -5,26 +5,47 @@ use cli_common::output::{self, Failure, format_count, sanitize_for_terminal};
 use cli_common::style::Style;
 use client::{Admin, ClusterHealth, HealthFinding, HealthProblem, HealthSeverity};
 use serde_json::{Value, json};
+use tokio::time::{Duration, Instant, sleep};
 
 /// The maximum number of findings in text output. The JSON output has no such limit.
 const MAX_LISTED_FINDINGS: usize = 20;
 
-/// Succeeds if all brokers are online, every partition has a leader and is fully replicated, the controllers are
-/// caught up, and no mirror has a problem.
-pub(super) async fn run(admin: &Admin, format: OutputFormat) -> Result<(), Failure> {
+/// The pause between two checks of `--wait`.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Repeats the health check until it finds no problem or `timeout` has passed. Returns the last result.
+pub(super) async fn await_healthy(
+    admin: &Admin,
+    timeout: Duration,
+) -> Result<ClusterHealth, Failure> {
+    let deadline = Instant::now() + timeout;
+
+    loop {
+        let health = admin.check_health_with_mirrors().await?;
+        if health.problems.is_empty() || Instant::now() >= deadline {
+            return Ok(health);
+        }
+
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Prints the result of a health check. Fails if it has a problem.
+pub(super) fn report(health: ClusterHealth, format: OutputFormat) -> Result<(), Failure> {
     let ClusterHealth {
         problems,
         brokers,
         topics,
         partitions,
         ..
-    } = admin.check_health_with_mirrors().await?;
+    } = health;
     let sizes = [
         format_count(brokers, "broker"),
         format_count(topics, "topic"),
         format_count(partitions, "partition"),
     ];
     let findings = HealthFinding::group(&problems);
+
     if format == OutputFormat::Json {
         output::print_json_line(&json!({
             "healthy": problems.is_empty(), "brokers": brokers, "partitions": partitions,
@@ -42,6 +63,7 @@ pub(super) async fn run(admin: &Admin, format: OutputFormat) -> Result<(), Failu
             .iter()
             .try_for_each(output::print_line)?;
     }
+
     if problems.is_empty() {
         Ok(())
     } else {
