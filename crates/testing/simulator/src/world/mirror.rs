@@ -224,11 +224,15 @@ impl Simulation {
 
                     let progress = world.mirror.progress.borrow();
                     Some(format!(
-                        "the mirror has no recovery point, and reports {:?}",
-                        progress.problems
+                        "the mirror has no recovery point, and reports {:?} and {:?}",
+                        progress.problems, progress.notes
                     ))
                 };
+
+                // A paused mirror takes no recovery points, and the source deletes records in the meantime.
+                self.mirror.journal.borrow_mut().forbids_pauses = true;
                 self.expect(problem, "without faults").await;
+                self.mirror.journal.borrow_mut().forbids_pauses = false;
             }
         }
         self.run_with_faults(steps / 8..steps).await;

@@ -59,7 +59,7 @@ pub(super) async fn supervise(
             };
             journal.borrow_mut().rejected_writes +=
                 u64::from(error.code() == Some(ErrorCode::PolicyViolation));
-        } else if rng.below(60) == 0 {
+        } else if rng.below(60) == 0 && !journal.borrow().forbids_pauses {
             retry_until_ok(async || admin.alter_mirror(MIRROR_NAME, &MirrorChange::Pause).await)
                 .await;
             sleep(Duration::from_millis(rng.below(2_000))).await;

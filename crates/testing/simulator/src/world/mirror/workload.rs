@@ -41,6 +41,8 @@ pub(super) struct Journal {
     pub(super) deleted_until: BTreeMap<TopicPartition, i64>,
     /// The number of writes that a read-only topic has rejected.
     pub(super) rejected_writes: u64,
+    /// Whether the operator must not pause the mirror, because the simulation waits for its progress.
+    pub(super) forbids_pauses: bool,
 }
 
 /// A transaction, or some records outside of one.
