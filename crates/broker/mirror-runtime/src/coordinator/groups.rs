@@ -13,6 +13,8 @@ use std::collections::BTreeMap;
 use types::ErrorCode;
 
 const MAX_CONCURRENT_GROUPS: usize = 64;
+/// The number of groups that a failback's warning names. It leaves room for the other notes.
+const MAX_NAMED_GROUPS: usize = MAX_MESSAGES / 2;
 /// The first OffsetFetch version that reports pending transactional offsets, and the last one with a single group.
 const STABLE_OFFSETS_VERSION: i16 = 7;
 /// Unchanged offsets are compared with the local ones once in this many cycles, because those can expire.
@@ -223,10 +225,22 @@ impl MirrorTask {
 
         match found {
             Ok(groups) => {
-                for group in groups.iter().take(MAX_MESSAGES) {
+                for group in groups.iter().take(MAX_NAMED_GROUPS) {
                     notes.insert(format!(
                         "group {group} keeps offsets that do not come from the source. Reset them if the failback has \
                          removed records that the group wrote"
+                    ));
+                }
+
+                let unnamed = groups.len().saturating_sub(MAX_NAMED_GROUPS);
+                if unnamed > 0 {
+                    tracing::warn!(
+                        ?groups,
+                        "these groups keep offsets that do not come from the source"
+                    );
+                    notes.insert(format!(
+                        "{unnamed} more groups keep offsets that do not come from the source. The mirror coordinator's \
+                         log names them"
                     ));
                 }
             }
