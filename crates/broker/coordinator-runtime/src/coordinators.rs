@@ -37,11 +37,12 @@ use metadata::{MetadataChanges, MetadataImage};
 use parking_lot::{Mutex, RwLock};
 use partition::PartitionRegistry;
 use partition::partition::Partition;
+use protocol::replica_status::ReplicaCondition;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use telemetry::{CoordinatorMetrics, Metrics};
 use tokio::sync::oneshot;
-use types::{ApiError, Clock, ErrorCode, LeaderEpoch, MonotonicTime, Uuid};
+use types::{ApiError, Clock, ErrorCode, LeaderEpoch, MonotonicTime, TopicPartition, Uuid};
 
 /// A state machine that is persisted in an internal topic.
 pub trait CoordinatorStateMachine:
@@ -207,6 +208,12 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
     /// Returns the indexes of the internal topic partitions for which this node is the coordinator.
     pub fn shard_indexes(&self) -> Vec<i32> {
         self.shards.read().keys().copied().collect()
+    }
+
+    /// Returns the partitions whose shards do not serve requests, each with the reason.
+    pub(crate) fn shard_problems(&self) -> Vec<(TopicPartition, ReplicaCondition)> {
+        let hosts: Vec<Arc<ShardRuntime<M>>> = self.shards.read().values().cloned().collect();
+        hosts.iter().filter_map(|host| host.problem()).collect()
     }
 
     /// Applies a metadata change to the coordinator. Call this after the change has been applied to this node's

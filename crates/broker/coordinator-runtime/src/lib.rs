@@ -18,12 +18,13 @@ use lag::GroupLagHistories;
 use node_context::NodeContext;
 use partition::ReplicaManager;
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
+use protocol::replica_status::ReplicaCondition;
 use share_partitions::SharePartitionManager;
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use types::{ApiError, ErrorCode, MonotonicTime, ProducerId};
+use types::{ApiError, ErrorCode, MonotonicTime, ProducerId, TopicPartition};
 
 /// How long the controller may take to allocate producer IDs.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -69,6 +70,14 @@ pub struct Coordinators {
 }
 
 impl Coordinators {
+    /// Returns the partitions of the internal topics whose coordinators do not serve requests, each with the reason.
+    pub fn shard_problems(&self) -> Vec<(TopicPartition, ReplicaCondition)> {
+        let mut problems = self.groups.shard_problems();
+        problems.extend(self.transactions.shard_problems());
+        problems.extend(self.share_states.shard_problems());
+        problems
+    }
+
     /// Runs one iteration of the coordinator thread, and returns the time at which the next iteration is due.
     pub fn run_once(self: &Arc<Self>) -> Option<MonotonicTime> {
         let next = [

@@ -361,6 +361,11 @@ impl TieringWorker {
         key: PartitionKey,
         partition: &Arc<Partition>,
     ) -> Result<(), TieringError> {
+        // A log that resumed after an older segment would reuse the offsets of the later ones.
+        self.topic
+            .await_committed_events(&self.remote_logs, key)
+            .await?;
+
         let is_undeleted = self.adopt_deleted_topic_segments(key, partition).await?;
         let newest = {
             let known = self.remote_logs.metadata_cache.lock();

@@ -17,6 +17,7 @@ mod metadata_topic;
 mod pending_uploads;
 mod reads;
 mod state;
+mod status;
 mod store_check;
 mod undelete;
 
@@ -29,6 +30,7 @@ use partition::partition::Partition;
 use quota::TokenBucket;
 use remote_log::{RemoteLog, RemoteLogMetadataEvent, RemoteSegment, TopicIdPartition};
 use remote_storage::{ObjectStore, RemoteSegmentReader, RemoteSegmentStore, StoreSettings};
+use status::ReadFailure;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -66,6 +68,7 @@ pub struct RemoteLogManager {
     /// Whether this node's store check has shown that it can read from the store. Local retention requires it.
     is_store_readable: AtomicBool,
     store_problems: Mutex<StoreProblems>,
+    read_failures: Mutex<BTreeMap<PartitionKey, ReadFailure>>,
     /// Requests a store check ahead of its schedule.
     check_requested: Notify,
     /// Requests a scan for segments to upload ahead of its schedule.
@@ -148,6 +151,7 @@ impl RemoteLogManager {
             read_quota: Mutex::new(TokenBucket::new_full(MonotonicTime(0), Duration::ZERO, 0.0)),
             is_store_readable: AtomicBool::new(false),
             store_problems: Mutex::default(),
+            read_failures: Mutex::default(),
             check_requested: Notify::new(),
             upload_requested: Notify::new(),
             backup_status: Mutex::default(),

@@ -1,6 +1,6 @@
 //! Reads and writes `__remote_log_metadata` as an ordinary client, over dedicated connections.
 
-use super::RemoteLogManager;
+use super::{PartitionKey, RemoteLogManager};
 use crate::error::TieringError;
 use crate::metadata_entries::{MetadataEntry, ReadError, decode_entries};
 use backup_runtime::create_metadata_topic;
@@ -22,8 +22,8 @@ use types::{NodeId, Offset};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The backoff after an error.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
-/// The timeout for reading a written record back.
-const READ_BACK_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a task waits for the reader to reach an offset.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The writer for the metadata topic.
 pub(super) struct MetadataTopic {
@@ -122,16 +122,46 @@ impl MetadataTopic {
             return Err(format!("{METADATA_TOPIC}-{partition} has lost records that this node has read; restart the node").into());
         }
 
-        let is_read = remote_logs
-            .consumed_offsets
-            .wait_for(|read_to| (read_to.get(&partition)?.0 >= end).then_some(()));
-        match tokio::time::timeout(READ_BACK_TIMEOUT, is_read).await {
-            Ok(()) => Ok(()),
-            Err(_elapsed) => {
-                Err(format!("failed to read back the records of {METADATA_TOPIC}-{partition} before offset {end}")
-                    .into())
-            }
-        }
+        await_read(remote_logs, partition, end).await
+    }
+
+    /// Waits until this node has applied every event that has been committed for the partition so far. Its reader may
+    /// lag, or may have stopped at a record that it cannot decode.
+    pub(super) async fn await_committed_events(
+        &self,
+        remote_logs: &RemoteLogManager,
+        (topic_id, index): PartitionKey,
+    ) -> Result<(), TieringError> {
+        let partition = remote_log::metadata_partition(topic_id, index, self.partitions);
+
+        let (_, end) = self
+            .client
+            .offset_range(METADATA_TOPIC, partition, Isolation::ReadUncommitted)
+            .await
+            .map_err(|error| {
+                format!("failed to find the end of {METADATA_TOPIC}-{partition}: {error}")
+            })?;
+
+        await_read(remote_logs, partition, end).await
+    }
+}
+
+/// Waits until the reader has applied the records of a metadata partition before the offset `end`.
+async fn await_read(
+    remote_logs: &RemoteLogManager,
+    partition: i32,
+    end: i64,
+) -> Result<(), TieringError> {
+    let is_read = remote_logs
+        .consumed_offsets
+        .wait_for(|read_to| (read_to.get(&partition)?.0 >= end).then_some(()));
+
+    match tokio::time::timeout(READ_TIMEOUT, is_read).await {
+        Ok(()) => Ok(()),
+        Err(_elapsed) => Err(format!(
+            "failed to read the records of {METADATA_TOPIC}-{partition} before offset {end}"
+        )
+        .into()),
     }
 }
 

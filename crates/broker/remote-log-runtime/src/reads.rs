@@ -7,7 +7,7 @@ use partition::ReplicaManager;
 use partition::partition::{FoundOffset, Isolation, Partition};
 use partition_log::TxnEntry;
 use remote_log::{RemoteLog, RemoteSegment};
-use remote_storage::{RemoteRecords, RemoteSegmentRef, RemoteStorageError};
+use remote_storage::{RemoteRecords, RemoteSegmentRef};
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
@@ -84,13 +84,6 @@ pub fn to_file_range(records: RemoteRecords, from: usize, len: usize) -> FileRan
 }
 
 type RemoteReadHandle<T> = JoinHandle<Result<T, ApiError>>;
-
-fn storage_error(error: &RemoteStorageError) -> ApiError {
-    ApiError::new(
-        ErrorCode::KafkaStorageError,
-        format!("failed to read from tiered storage: {error}"),
-    )
-}
 
 /// Starts a remote read. The read continues even if the request stops waiting for it, and its result then stays in the
 /// cache for the next fetch.
@@ -274,7 +267,7 @@ impl RemoteLogManager {
             .reader
             .read(&source, offset, bytes_max, min_one_batch)
             .await;
-        let records = records.map_err(|error| storage_error(&error))?;
+        let records = self.observe_read(&source, records)?;
         let aborted = match isolation {
             Isolation::ReadCommitted => Some(
                 self.read_aborted_transactions(
@@ -310,7 +303,7 @@ impl RemoteLogManager {
                 .reader
                 .collect_aborted_transactions(&next, offset, upper, &mut found)
                 .await;
-            if is_complete.map_err(|error| storage_error(&error))? {
+            if self.observe_read(&next, is_complete)? {
                 return Ok(found);
             }
             searched_to = next.segment.end_offset();
@@ -347,7 +340,7 @@ impl RemoteLogManager {
                 .reader
                 .find_time(&copied, time, start, record_bytes_max)
                 .await;
-            if let Some(found) = found.map_err(|error| storage_error(&error))? {
+            if let Some(found) = self.observe_read(&copied, found)? {
                 let (timestamp, offset, epoch) =
                     (found.timestamp, found.offset.0, Some(found.epoch));
                 return Ok(Some(FoundOffset {

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 /// The interval between checks while they pass.
 const CHECK_INTERVAL: Duration = Duration::from_mins(5);
-/// The minimum interval between a check that passed and one that a failed upload or deletion requests.
+/// The minimum interval between a check that passed and one that a failed upload, read or deletion requests.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The delay after a failed check. It doubles with each failure.
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -38,20 +38,24 @@ impl RemoteLogManager {
     /// Describes the most serious current problem with the object store: a failed check, or uploads or deletions that
     /// keep failing.
     pub fn store_error(&self) -> Option<String> {
-        let StoreProblems {
-            check,
-            uploads,
-            deletions,
-        } = &*self.store_problems.lock();
-        match check {
-            Some(error) if matches!(error.step, CheckStep::Upload | CheckStep::Read) => {
-                Some(error.to_string())
-            }
-            _ => uploads
-                .clone()
-                .or_else(|| deletions.clone())
-                .or_else(|| check.as_ref().map(ToString::to_string)),
+        if let Some(error) = self.store_access_error() {
+            return Some(error);
         }
+
+        let problems = self.store_problems.lock();
+        let task_error = problems.uploads.as_ref().or(problems.deletions.as_ref());
+        match task_error {
+            Some(error) => Some(error.clone()),
+            None => problems.check.as_ref().map(ToString::to_string),
+        }
+    }
+
+    /// Describes the failure of the last check, if it could not even upload an object and read it back.
+    pub(super) fn store_access_error(&self) -> Option<String> {
+        let problems = self.store_problems.lock();
+        let error = problems.check.as_ref()?;
+
+        matches!(error.step, CheckStep::Upload | CheckStep::Read).then(|| error.to_string())
     }
 
     fn set_store_readable(&self, manager: &ReplicaManager, is_readable: bool) {

@@ -31,11 +31,13 @@ impl TieringWorker {
         let Some(origin) = partition.restore_source() else {
             return Ok(false);
         };
+
+        // A segment that is not adopted now is deleted with the old topic.
         let from = (origin, key.1);
-        self.remote_logs
-            .wait_for_metadata(from)
-            .await
-            .map_err(|error| error.to_string())?;
+        self.topic
+            .await_committed_events(&self.remote_logs, from)
+            .await?;
+
         let found = self
             .remote_logs
             .metadata_cache

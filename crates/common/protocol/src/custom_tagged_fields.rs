@@ -42,6 +42,10 @@ pub const REPLICA_STATUS_TAG: u32 = 10_010;
 /// request with [`REPLICA_STATUS_TAG`]. Its value is empty.
 pub const FULL_LOG_DIR_TAG: u32 = 10_011;
 
+/// The tag that marks a log directory whose disk has stopped responding, in the response to a DescribeLogDirs request
+/// with [`REPLICA_STATUS_TAG`]. Its value is empty.
+pub const STALLED_LOG_DIR_TAG: u32 = 10_012;
+
 /// The tag that marks a log directory that is demoted as slow, in the response to a DescribeLogDirs request with
 /// [`REPLICA_STATUS_TAG`]. Its value is empty.
 pub const SLOW_LOG_DIR_TAG: u32 = 10_110;

@@ -10,7 +10,7 @@ use crate::wire::Reader;
 const MAX_DETAIL_CHARS: usize = 256;
 
 /// A follower's replication state, or the reason it cannot replicate.
-/// A leader is `CaughtUp` unless its log is damaged.
+/// A leader is `CaughtUp` unless its log is damaged or it cannot serve its clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum ReplicaCondition {
@@ -36,11 +36,27 @@ pub enum ReplicaCondition {
     CorruptLog = 9,
     /// The replica's log failed to open.
     UnreadableLog = 10,
+    /// The leader's log is empty, and it rejects all requests until it knows where the remote log ends.
+    AwaitingRemoteLog = 11,
+    /// The leader has no remote log metadata for some offsets that are not in its local log.
+    MissingRemoteMetadata = 12,
+    /// Some of the leader's records are only in the object store, and its last store check failed.
+    StoreFailing = 13,
+    /// Some of the leader's records are only in the object store, and it has not loaded the remote log metadata yet.
+    LoadingRemoteMetadata = 14,
+    /// The leader has recently failed to read a remote segment.
+    RemoteReadFailed = 15,
+    /// The topic is being restored from a backup, and rejects clients until that is complete.
+    Restoring = 16,
+    /// The leader of an internal topic's partition is taking long to load the coordinator's state, or is reloading it.
+    CoordinatorLoading = 17,
+    /// The leader of an internal topic's partition cannot run the coordinator, and does not try again.
+    CoordinatorFailed = 18,
 }
 
 impl ReplicaCondition {
     /// All states, in the order of their codes.
-    pub const ALL: [ReplicaCondition; 11] = [
+    pub const ALL: [ReplicaCondition; 19] = [
         Self::CaughtUp,
         Self::CatchingUp,
         Self::Throttled,
@@ -52,6 +68,14 @@ impl ReplicaCondition {
         Self::CorruptBatch,
         Self::CorruptLog,
         Self::UnreadableLog,
+        Self::AwaitingRemoteLog,
+        Self::MissingRemoteMetadata,
+        Self::StoreFailing,
+        Self::LoadingRemoteMetadata,
+        Self::RemoteReadFailed,
+        Self::Restoring,
+        Self::CoordinatorLoading,
+        Self::CoordinatorFailed,
     ];
 
     /// Returns the state's name in metric labels and logs.
@@ -69,15 +93,45 @@ impl ReplicaCondition {
             Self::CorruptBatch => "corrupt_batch",
             Self::CorruptLog => "corrupt_log",
             Self::UnreadableLog => "unreadable_log",
+            Self::AwaitingRemoteLog => "awaiting_remote_log",
+            Self::MissingRemoteMetadata => "missing_remote_metadata",
+            Self::StoreFailing => "store_failing",
+            Self::LoadingRemoteMetadata => "loading_remote_metadata",
+            Self::RemoteReadFailed => "remote_read_failed",
+            Self::Restoring => "restoring",
+            Self::CoordinatorLoading => "coordinator_loading",
+            Self::CoordinatorFailed => "coordinator_failed",
         }
     }
 
     /// Returns whether a follower in this state cannot be expected to get in sync without intervention.
     #[must_use]
     pub fn is_stalled(self) -> bool {
-        !matches!(
+        !self.is_progressing() && !self.is_leader_problem()
+    }
+
+    /// Returns whether a follower in this state is in sync, or needs only time to get there.
+    #[must_use]
+    pub fn is_progressing(self) -> bool {
+        matches!(
             self,
             Self::CaughtUp | Self::CatchingUp | Self::Throttled | Self::Repairing
+        )
+    }
+
+    /// Returns whether this is the state of a leader that cannot serve all clients, although its local log is intact.
+    #[must_use]
+    pub fn is_leader_problem(self) -> bool {
+        matches!(
+            self,
+            Self::AwaitingRemoteLog
+                | Self::MissingRemoteMetadata
+                | Self::StoreFailing
+                | Self::LoadingRemoteMetadata
+                | Self::RemoteReadFailed
+                | Self::Restoring
+                | Self::CoordinatorLoading
+                | Self::CoordinatorFailed
         )
     }
 
@@ -116,8 +170,14 @@ impl ReplicaStatus {
     /// Returns the status of a replica that has nothing to report.
     #[must_use]
     pub fn caught_up() -> ReplicaStatus {
+        ReplicaStatus::new(ReplicaCondition::CaughtUp)
+    }
+
+    /// Returns a status without progress or detail.
+    #[must_use]
+    pub fn new(state: ReplicaCondition) -> ReplicaStatus {
         ReplicaStatus {
-            state: ReplicaCondition::CaughtUp,
+            state,
             progress: ReplicaProgress::default(),
             detail: String::new(),
         }

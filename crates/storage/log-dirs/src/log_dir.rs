@@ -39,6 +39,7 @@ pub struct LogDirHandle {
     space_monitor: Mutex<SpaceMonitor>,
     clock: Arc<dyn Clock>,
     offline: AtomicBool,
+    stalled: AtomicBool,
     /// Called when the directory goes offline. Set once the directory has partitions.
     on_offline: OnceLock<OfflineCallback>,
     /// For each checkpoint file, the partitions that have been removed from this directory but may still have an entry
@@ -110,6 +111,7 @@ impl LogDirHandle {
             committer: Arc::new(Committer::new(clock)),
             maintenance: OperationTracker::default(),
             offline: AtomicBool::new(false),
+            stalled: AtomicBool::new(false),
             on_offline: OnceLock::new(),
             removed_partitions: Mutex::default(),
             high_watermark_delta: Mutex::default(),
@@ -349,6 +351,16 @@ impl LogDirHandle {
     /// Returns the disk operations in progress, for a [`StallDetector`](crate::StallDetector). Never blocks.
     pub fn operations_in_progress(&self) -> DiskOperations {
         DiskOperations([self.committer.oldest_commit(), self.maintenance.current()])
+    }
+
+    /// Records the verdict of the directory's [`StallDetector`](crate::StallDetector).
+    pub fn set_stalled(&self, is_stalled: bool) {
+        self.stalled.store(is_stalled, Ordering::Relaxed);
+    }
+
+    /// Returns whether the directory's disk has stopped responding.
+    pub fn is_stalled(&self) -> bool {
+        self.stalled.load(Ordering::Relaxed)
     }
 
     /// Returns whether the directory has failed.

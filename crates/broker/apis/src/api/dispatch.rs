@@ -289,7 +289,7 @@ fn handler_for(key: ApiKey) -> Option<Handler> {
         ApiKey::OffsetForLeaderEpoch => |broker, caller, _, body| Ok(api::records::offset_for_leader_epoch::handle(&broker.replica_manager, caller, &decode(caller, body)?)),
         ApiKey::DescribeConfigs => |broker, caller, _, body| Ok(api::configs::describe_configs::handle(broker, caller, &decode(caller, body)?)),
         ApiKey::AlterConfigs => |broker, caller, _, body| Ok(api::configs::alter_configs::handle_legacy(broker, caller, decode(caller, body)?)),
-        ApiKey::DescribeLogDirs => |broker, caller, _, body| Ok(api::cluster::describe_log_dirs::handle(&broker.replica_manager, caller, &decode(caller, body)?)),
+        ApiKey::DescribeLogDirs => |broker, caller, _, body| Ok(api::cluster::describe_log_dirs::handle(broker, caller, &decode(caller, body)?)),
         ApiKey::AlterReplicaLogDirs => |broker, caller, _, body| Ok(api::cluster::alter_log_dirs::handle(&broker.replica_manager, caller, &decode(caller, body)?)),
         ApiKey::CreatePartitions => |broker, caller, _, body| Ok(api::topics::create_partitions::handle(&broker.context, caller, decode(caller, body)?)),
         ApiKey::IncrementalAlterConfigs => |broker, caller, _, body| Ok(api::configs::alter_configs::handle_incremental(broker, caller, decode(caller, body)?)),

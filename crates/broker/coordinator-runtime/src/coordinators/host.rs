@@ -12,6 +12,7 @@ use metadata::MetadataImage;
 use parking_lot::{Mutex, MutexGuard};
 use partition::partition::{HighWatermarkListener, Partition, WakeupSignal, end_batch};
 use pending_high_watermark::PendingHighWatermark;
+use protocol::replica_status::ReplicaCondition;
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Deref, DerefMut};
@@ -19,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{self, AtomicU64, Ordering};
 use telemetry::Metrics;
 use tokio::sync::oneshot;
-use types::{ApiError, Clock, ErrorCode, LeaderEpoch, MonotonicTime, Offset, Uuid};
+use types::{ApiError, Clock, ErrorCode, LeaderEpoch, MonotonicTime, Offset, TopicPartition, Uuid};
 
 /// A request that waits for its reply.
 struct ReplyWaiter<M: StateMachine> {
@@ -41,6 +42,9 @@ const MAX_REPAIR_BACKOFF_MS: i64 = 30_000;
 /// How often (ms) a coordinator shard rechecks the ISR size while its partition is under min ISR. The shard does not
 /// fire expired timers during that time.
 const MIN_ISR_CHECK_MS: i64 = 250;
+
+/// How long (ms) a new shard may load before the health check reports it.
+const EXPECTED_LOAD_MS: i64 = 10_000;
 
 /// The shard states reported in metrics.
 pub(super) const SHARD_STATE_NAMES: [&str; 3] = ["loading", "active", "closed"];
@@ -82,6 +86,7 @@ impl PendingMetadataUpdate {
 pub(super) struct ShardRuntime<M: CoordinatorStateMachine> {
     partition: Arc<Partition>,
     epoch: LeaderEpoch,
+    created_at: MonotonicTime,
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
     inner: Mutex<ShardRuntimeInner<M>>,
@@ -205,6 +210,7 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
         Arc::new(Self {
             partition,
             epoch,
+            created_at: clock.monotonic(),
             clock,
             metrics,
             inner: Mutex::new(inner),
@@ -587,6 +593,20 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
             ShardState::Closed => SHARD_STATE_NAMES[2],
         };
         (state, inner.pending_requests.len())
+    }
+
+    /// Returns the shard's partition and condition if the shard does not serve requests, unless it is still new.
+    pub(super) fn problem(&self) -> Option<(TopicPartition, ReplicaCondition)> {
+        let is_new = self.clock.monotonic() < self.created_at.plus_millis(EXPECTED_LOAD_MS);
+
+        let condition = match self.lock().state {
+            ShardState::Open(_) => return None,
+            ShardState::Loading(_) if is_new => return None,
+            ShardState::Loading(_) => ReplicaCondition::CoordinatorLoading,
+            ShardState::Closed => ReplicaCondition::CoordinatorFailed,
+        };
+
+        Some((self.partition.tp.clone(), condition))
     }
 
     /// Closes the shard to new requests and fails the pending ones.

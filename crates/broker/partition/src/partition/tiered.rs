@@ -205,6 +205,11 @@ impl Partition {
         ))
     }
 
+    /// Returns whether the leader lacks the remote log metadata of some offsets that are not in its local log.
+    pub fn has_remote_gap(&self) -> bool {
+        self.lock().has_remote_gap
+    }
+
     /// Returns whether some records exist only in tiered storage. If so, a lookup by timestamp must search there first.
     pub fn has_remote_only_records(&self) -> bool {
         let state = self.lock();

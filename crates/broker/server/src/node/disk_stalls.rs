@@ -70,6 +70,8 @@ impl DiskStallMonitor {
                 Some(StallEvent::Recovered) => tracing::info!(%dir, "disk responds again"),
                 None => {}
             }
+            handle.set_stalled(detector.is_stalled());
+
             // The controller has already moved the partitions of an offline directory to other brokers.
             stalled_dirs += i64::from(detector.is_stalled() && !handle.is_offline());
         }

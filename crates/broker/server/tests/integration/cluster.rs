@@ -33,6 +33,7 @@ mod slow_disks;
 mod stale_state;
 mod startup;
 mod streams;
+mod tiered_health;
 mod tiered_storage;
 mod tokens;
 mod transactions;

@@ -24,7 +24,8 @@ const LAG_MAX_MS: i64 = 3_000;
 /// How serious a health problem is. The most serious sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HealthSeverity {
-    /// A partition has no leader, a broker's disk is full, or the cluster has no active controller.
+    /// A partition has no leader or fails requests, a broker does not respond or has a full or stalled disk, or the
+    /// cluster has no active controller.
     Outage,
     /// A partition has fewer in-sync replicas than `min.insync.replicas`, so it rejects writes with `acks=all`.
     UnderMinIsr,
@@ -156,6 +157,12 @@ impl Admin {
                 .iter()
                 .map(|(broker, path)| full_disk_problem(*broker, path)),
         );
+        for (broker, error) in &facts.unreachable {
+            problems.push(unreachable_broker_problem(*broker, error));
+        }
+        for (broker, path) in &facts.stalled_dirs {
+            problems.push(stalled_disk_problem(*broker, path));
+        }
         for (broker, path) in &facts.slow_dirs {
             problems.push(slow_disk_problem(*broker, path));
         }
@@ -237,6 +244,28 @@ fn fenced_broker_problem(node: &BrokerNode, probe: Result<(), ChannelError>) -> 
         detail: probe.err().map(|error| error.to_string()),
         ..problem
     }
+}
+
+/// Describes a broker that the controller considers alive, but that this client cannot use.
+fn unreachable_broker_problem(broker: i32, error: &str) -> HealthProblem {
+    HealthProblem {
+        detail: Some(error.to_owned()),
+        ..HealthProblem::new(
+            HealthSeverity::Outage,
+            format!("broker {broker}"),
+            "is not fenced, but does not respond",
+            "check that it is running, and that clients can reach the address in its advertised.listeners",
+        )
+    }
+}
+
+fn stalled_disk_problem(broker: i32, path: &str) -> HealthProblem {
+    HealthProblem::new(
+        HealthSeverity::Outage,
+        format!("broker {broker}"),
+        format!("has a stalled disk: an operation in {path} does not complete"),
+        "check the device and the kernel log",
+    )
 }
 
 fn full_disk_problem(broker: i32, path: &str) -> HealthProblem {

@@ -1,28 +1,32 @@
 //! DescribeLogDirs (KIP-113, KIP-827): the contents and free space of each log directory.
 
+use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use metadata::DemotionReason;
 use network::Reply;
 use partition::ReplicaManager;
 use protocol::custom_tagged_fields::{
-    FULL_LOG_DIR_TAG, REPLICA_STATUS_TAG, SLOW_LOG_DIR_TAG, UNCLEANABLE_PARTITION_TAG,
+    FULL_LOG_DIR_TAG, REPLICA_STATUS_TAG, SLOW_LOG_DIR_TAG, STALLED_LOG_DIR_TAG,
+    UNCLEANABLE_PARTITION_TAG,
 };
 use protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use protocol::replica_status::ReplicaStatus;
+use protocol::replica_status::{ReplicaCondition, ReplicaStatus};
 use protocol::wire::UnknownTags;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{ErrorCode, TopicPartition};
 
 pub(crate) fn handle(
-    manager: &ReplicaManager,
+    broker: &Broker,
     caller: &Caller,
     request: &DescribeLogDirsRequest<'_>,
 ) -> Reply {
+    let manager = &broker.replica_manager;
+
     if let Err(error) = caller.check(Operation::Describe, Resource::CLUSTER) {
         // Older response versions have no top-level error code. As in Kafka, an unauthorized client that uses one of
         // them gets an empty list of log directories.
@@ -38,17 +42,18 @@ pub(crate) fn handle(
     let statuses = request
         .unknown_tags
         .get(REPLICA_STATUS_TAG)
-        .map(|_| replica_fetcher::replica_statuses(manager));
+        .map(|_| replica_statuses(broker));
     let is_requested = |tp: &TopicPartition| {
         requested
             .as_ref()
             .is_none_or(|all| all.contains(&(&*tp.topic, tp.partition.0)))
     };
-    let is_damaged = |tp: &TopicPartition| {
+    // The caller cannot tell from the metadata that these replicas have a problem, so it does not ask for them.
+    let has_hidden_problem = |tp: &TopicPartition| {
         statuses
             .as_ref()
             .and_then(|all| all.get(tp))
-            .is_some_and(|one| one.state.is_damaged())
+            .is_some_and(|one| one.state.is_damaged() || one.state.is_leader_problem())
     };
     let results = manager.log_dirs.iter().enumerate().map(|(at, dir)| {
         let log_dir = Cow::Owned(dir.dir.path().display().to_string());
@@ -75,7 +80,7 @@ pub(crate) fn handle(
         };
         for partition in manager.partitions.in_dir(at) {
             let tp = &partition.tp;
-            if is_requested(tp) || is_damaged(tp) {
+            if is_requested(tp) || has_hidden_problem(tp) {
                 add(
                     tp,
                     partition.size_bytes(),
@@ -87,7 +92,7 @@ pub(crate) fn handle(
             .partitions
             .unopened_in_dir(at)
             .into_iter()
-            .filter(is_damaged)
+            .filter(has_hidden_problem)
         {
             add(&tp, 0, tagged_replica(&tp, false, statuses.as_ref()));
         }
@@ -111,6 +116,9 @@ pub(crate) fn handle(
         let mut unknown_tags = UnknownTags::default();
         if statuses.is_some() && dir.space_budget.is_full() {
             unknown_tags.push(FULL_LOG_DIR_TAG, Vec::new());
+        }
+        if statuses.is_some() && dir.is_stalled() {
+            unknown_tags.push(STALLED_LOG_DIR_TAG, Vec::new());
         }
         if statuses.is_some() && is_slow(manager, at) {
             unknown_tags.push(SLOW_LOG_DIR_TAG, Vec::new());
@@ -145,6 +153,33 @@ pub(crate) fn handle(
         results: results.collect(),
         ..DescribeLogDirsResponse::default()
     })
+}
+
+/// Returns the status of each replica that has a problem. Later steps take precedence, because they find the causes of
+/// what earlier ones find.
+fn replica_statuses(broker: &Broker) -> BTreeMap<TopicPartition, ReplicaStatus> {
+    let manager = &broker.replica_manager;
+    let mut statuses = BTreeMap::new();
+
+    for (tp, condition) in broker.coordinators.shard_problems() {
+        statuses.insert(tp, ReplicaStatus::new(condition));
+    }
+
+    if let Some(remote_logs) = &broker.remote_log_manager {
+        statuses.extend(remote_logs.leader_statuses(manager));
+    }
+
+    for partition in manager.partitions.all() {
+        if partition.is_restoring() && partition.is_leader() {
+            statuses.insert(
+                partition.tp.clone(),
+                ReplicaStatus::new(ReplicaCondition::Restoring),
+            );
+        }
+    }
+
+    statuses.extend(replica_fetcher::replica_statuses(manager));
+    statuses
 }
 
 /// Returns whether the controller has demoted log directory `at` as slow.

@@ -22,7 +22,7 @@ use test_util::TempDir;
 
 /// Special ListOffsets timestamps.
 const EARLIEST_TIMESTAMP: i64 = -2;
-const EARLIEST_LOCAL_TIMESTAMP: i64 = -4;
+pub(super) const EARLIEST_LOCAL_TIMESTAMP: i64 = -4;
 const LATEST_TIERED_TIMESTAMP: i64 = -5;
 /// Record value size: 1 KB, in segments of 1 MiB.
 const VALUE_BYTES: usize = 1_000;
@@ -107,7 +107,7 @@ pub(super) async fn produce_range(client: &Client, values: std::ops::Range<u32>)
         .expect("all records should be acknowledged");
 }
 
-async fn offset_for_timestamp(client: &Client, timestamp: i64) -> i64 {
+pub(super) async fn offset_for_timestamp(client: &Client, timestamp: i64) -> i64 {
     let found = client
         .list_offset("t", 0, timestamp, Isolation::ReadUncommitted)
         .await;

@@ -21,9 +21,13 @@ pub(super) async fn await_healthy(
     let deadline = Instant::now() + timeout;
 
     loop {
-        let health = admin.check_health_with_mirrors().await?;
-        if health.problems.is_empty() || Instant::now() >= deadline {
-            return Ok(health);
+        let result = admin.check_health_with_mirrors().await;
+        let may_improve = match &result {
+            Ok(health) => !health.problems.is_empty(),
+            Err(error) => error.is_retriable(),
+        };
+        if !may_improve || Instant::now() >= deadline {
+            return Ok(result?);
         }
 
         sleep(CHECK_INTERVAL).await;

@@ -16,6 +16,8 @@ pub(super) struct ClusterFacts {
     pub(super) serving: BTreeSet<i32>,
     /// For each unfenced broker, the statuses of its out-of-sync and damaged replicas, or why they are unknown.
     pub(super) statuses: BTreeMap<i32, Result<ReplicaStatuses, String>>,
+    /// The unfenced brokers that do not respond, each with the error.
+    pub(super) unreachable: BTreeMap<i32, String>,
     /// `min.insync.replicas` of the topics for which it is known.
     pub(super) min_isr: BTreeMap<String, usize>,
     /// The number of replicas that do not count toward the cap of `min.insync.replicas` because a reassignment is
@@ -25,6 +27,8 @@ pub(super) struct ClusterFacts {
     pub(super) eligible_replicas: BTreeMap<(String, i32), Vec<i32>>,
     /// The broker and path of each log directory whose free space is below the disk reserve.
     pub(super) full_dirs: BTreeSet<(i32, String)>,
+    /// The broker and path of each log directory whose disk has stopped responding.
+    pub(super) stalled_dirs: BTreeSet<(i32, String)>,
     /// The broker and path of each log directory that the controller has demoted as slow.
     pub(super) slow_dirs: BTreeSet<(i32, String)>,
     /// For each broker, the topic and partition of its out-of-sync replicas in those directories.
@@ -62,7 +66,7 @@ pub(super) fn out_of_sync(partition: &PartitionMetadata) -> impl Iterator<Item =
 }
 
 impl ClusterFacts {
-    /// Returns the problem of an offline, under-replicated or damaged partition, or `None` if it is healthy.
+    /// Returns the problem of an unavailable, under-replicated or damaged partition, or `None` if it is healthy.
     pub(super) fn diagnose(
         &self,
         topic: &str,
@@ -71,7 +75,14 @@ impl ClusterFacts {
         let problem = if partition.leader < 0 {
             self.diagnose_leaderless(topic, partition)
         } else {
-            self.diagnose_replicas(topic, partition)?
+            let found = [
+                self.diagnose_leader(topic, partition),
+                self.diagnose_replicas(topic, partition),
+            ];
+            found
+                .into_iter()
+                .flatten()
+                .min_by_key(|problem| problem.severity)?
         };
         let subject = format!("{topic}-{}", partition.partition);
         Some(HealthProblem {
@@ -144,6 +155,30 @@ impl ClusterFacts {
         let is_serving = |broker: &i32| self.serving.contains(broker);
 
         partition.replicas.iter().any(is_online) || partition.offline.iter().any(is_serving)
+    }
+
+    /// Returns the problem of a partition whose leader cannot serve all clients.
+    fn diagnose_leader(&self, topic: &str, partition: &PartitionMetadata) -> Option<HealthProblem> {
+        let status = self.status(topic, partition, partition.leader)?;
+        if !status.state.is_leader_problem() {
+            return None;
+        }
+
+        // A store that rejects the check's upload may still serve reads.
+        let (severity, condition) = match status.state {
+            ReplicaCondition::StoreFailing => (
+                HealthSeverity::Degraded,
+                "has tiered records that may be unreadable",
+            ),
+            _ => (HealthSeverity::Outage, "is failing requests"),
+        };
+
+        let cause = self.reported_cause(topic, partition, partition.leader);
+        let reason = format!("{condition}: {}", cause.reason);
+        Some(HealthProblem {
+            detail: cause.detail.map(str::to_owned),
+            ..HealthProblem::new(severity, "", reason, cause.fix)
+        })
     }
 
     fn diagnose_replicas(
@@ -275,7 +310,7 @@ impl ClusterFacts {
             None => cause("has not opened its log"),
             Some(None) => cause("is out of sync and reports no cause"),
             Some(Some(status))
-                if !status.state.is_stalled() && self.is_slow(topic, partition, broker) =>
+                if status.state.is_progressing() && self.is_slow(topic, partition, broker) =>
             {
                 ReplicaCause::new(
                     format!("broker {broker} has a slow disk"),
@@ -287,7 +322,7 @@ impl ClusterFacts {
                 ReplicaCause {
                     reason: format!("broker {broker} {reason}"),
                     fix,
-                    is_recovering: !status.state.is_stalled(),
+                    is_recovering: status.state.is_progressing(),
                     status: Some(status),
                     detail: Some(status.detail.as_str()).filter(|detail| !detail.is_empty()),
                 }
@@ -346,6 +381,44 @@ fn explain_state(state: ReplicaCondition, broker: i32, leader: i32) -> (String, 
                 "see the `failed to open the log` error of broker {broker}, and restore the file that it names. As a \
                  last resort, `thalweg storage salvage --dry-run` shows which records you would give up"
             ),
+        ),
+        ReplicaCondition::AwaitingRemoteLog => (
+            "has an empty log, and is finding out where the remote log ends".into(),
+            format!(
+                "wait; if it lasts, check the object store, __remote_log_metadata and the log of broker {broker}"
+            ),
+        ),
+        ReplicaCondition::MissingRemoteMetadata => (
+            "lacks the remote log metadata of some records".into(),
+            format!(
+                "restore __remote_log_metadata; the log of broker {broker} names the missing offsets"
+            ),
+        ),
+        ReplicaCondition::StoreFailing => (
+            "fails its object store check".into(),
+            "check the object store, its permissions and the rsm.config.* settings".into(),
+        ),
+        ReplicaCondition::LoadingRemoteMetadata => (
+            "is loading the remote log metadata".into(),
+            format!(
+                "wait; if it lasts, check __remote_log_metadata and the log of broker {broker}"
+            ),
+        ),
+        ReplicaCondition::RemoteReadFailed => (
+            "cannot read a remote segment".into(),
+            "check the object store, and restore the object if it is missing or corrupt".into(),
+        ),
+        ReplicaCondition::Restoring => (
+            "is restoring the topic from a backup".into(),
+            "wait; if `thalweg cluster restore` was interrupted, run it again".into(),
+        ),
+        ReplicaCondition::CoordinatorLoading => (
+            "is loading the coordinator's state".into(),
+            format!("wait; if it lasts, check the log of broker {broker}"),
+        ),
+        ReplicaCondition::CoordinatorFailed => (
+            "cannot run the coordinator".into(),
+            format!("see the `failed to load coordinator state` error of broker {broker}"),
         ),
     }
 }

@@ -7,7 +7,9 @@ use crate::admin::topic_limits::MAX_TOPICS_PER_REQUEST;
 use crate::error::Error;
 use crate::metadata::{BrokerNode, TopicMetadata};
 use network::{Channel, ChannelError, ChannelOptions};
-use protocol::custom_tagged_fields::{FULL_LOG_DIR_TAG, REPLICA_STATUS_TAG, SLOW_LOG_DIR_TAG};
+use protocol::custom_tagged_fields::{
+    FULL_LOG_DIR_TAG, REPLICA_STATUS_TAG, SLOW_LOG_DIR_TAG, STALLED_LOG_DIR_TAG,
+};
 use protocol::messages::describe_log_dirs_request::{
     DescribableLogDirTopic, DescribeLogDirsRequest,
 };
@@ -55,15 +57,13 @@ impl Admin {
         for (node, _) in brokers.iter().filter(|(_, is_fenced)| !is_fenced) {
             facts.serving.insert(node.id);
             let partitions = requested.remove(&node.id).unwrap_or_default();
-            let (id, query) = (
-                node.id,
-                replica_statuses(
-                    node.address(),
-                    self.query_options(),
-                    status_request(partitions),
-                ),
+            let id = node.id;
+            let query = query_broker(
+                node.address(),
+                self.query_options(),
+                status_request(partitions),
             );
-            queries.spawn(async move { (id, query.await.map_err(|error| error.to_string())) });
+            queries.spawn(async move { (id, query.await) });
         }
         for topics in affected.chunks(MAX_TOPICS_PER_REQUEST) {
             // Without the config, a partition below its minimum ISR is still reported as under-replicated.
@@ -85,18 +85,7 @@ impl Admin {
         let _may_be_incomplete = tokio::time::timeout(QUERY_TIMEOUT, query).await;
 
         for (id, report) in queries.join_all().await {
-            let statuses = report.map(|report| {
-                let with_broker = |dir: String| (id, dir);
-                facts
-                    .full_dirs
-                    .extend(report.full_dirs.into_iter().map(with_broker));
-                facts
-                    .slow_dirs
-                    .extend(report.slow_dirs.into_iter().map(with_broker));
-                facts.slow_replicas.insert(id, report.slow_replicas);
-                report.statuses
-            });
-            facts.statuses.insert(id, statuses);
+            facts.add_report(id, report);
         }
         facts
     }
@@ -211,6 +200,35 @@ impl Admin {
     }
 }
 
+impl ClusterFacts {
+    fn add_report(&mut self, broker: i32, report: Result<BrokerReport, Error>) {
+        let report = match report {
+            Ok(report) => report,
+            Err(error) => {
+                // A broker that rejects the request may still serve its clients.
+                if let Error::Channel(_) = error
+                    && !error.is_unsupported()
+                {
+                    self.unreachable.insert(broker, error.to_string());
+                }
+                self.statuses.insert(broker, Err(error.to_string()));
+                return;
+            }
+        };
+
+        let with_broker = |dir: String| (broker, dir);
+        self.full_dirs
+            .extend(report.full_dirs.into_iter().map(with_broker));
+        self.stalled_dirs
+            .extend(report.stalled_dirs.into_iter().map(with_broker));
+        self.slow_dirs
+            .extend(report.slow_dirs.into_iter().map(with_broker));
+
+        self.slow_replicas.insert(broker, report.slow_replicas);
+        self.statuses.insert(broker, Ok(report.statuses));
+    }
+}
+
 fn status_request(partitions: BTreeMap<&str, Vec<i32>>) -> DescribeLogDirsRequest<'static> {
     let topics = partitions
         .into_iter()
@@ -230,20 +248,33 @@ fn status_request(partitions: BTreeMap<&str, Vec<i32>>) -> DescribeLogDirsReques
 struct BrokerReport {
     statuses: ReplicaStatuses,
     full_dirs: Vec<String>,
+    stalled_dirs: Vec<String>,
     slow_dirs: Vec<String>,
     /// The listed replicas that are in one of `slow_dirs`, by topic and partition.
     slow_replicas: BTreeSet<(String, i32)>,
 }
 
 /// Sends `request` on a connection of its own, so that an unresponsive broker delays no other request.
-async fn replica_statuses(
+async fn query_broker(
     address: String,
     options: ChannelOptions,
     request: DescribeLogDirsRequest<'static>,
 ) -> Result<BrokerReport, Error> {
-    let channel = Channel::connect(&address, options).await?;
+    // A broker that fails to respond is reported as an outage, which a single slow response does not justify.
+    match query_broker_once(&address, options.clone(), &request).await {
+        Err(error) if error.is_retriable() => query_broker_once(&address, options, &request).await,
+        result => result,
+    }
+}
+
+async fn query_broker_once(
+    address: &str,
+    options: ChannelOptions,
+    request: &DescribeLogDirsRequest<'static>,
+) -> Result<BrokerReport, Error> {
+    let channel = Channel::connect(address, options).await?;
     let version = channel.negotiate_version::<DescribeLogDirsRequest>(0..=i16::MAX)?;
-    let frame = channel.send(&request, version).await?;
+    let frame = channel.send(request, version).await?;
     let response = frame.decode()?;
     Error::check_error_code("cannot describe the log dirs", response.error_code, None)?;
 
@@ -251,6 +282,9 @@ async fn replica_statuses(
     for dir in &response.results {
         if dir.unknown_tags.get(FULL_LOG_DIR_TAG).is_some() {
             report.full_dirs.push(dir.log_dir.to_string());
+        }
+        if dir.unknown_tags.get(STALLED_LOG_DIR_TAG).is_some() {
+            report.stalled_dirs.push(dir.log_dir.to_string());
         }
         let is_slow = dir.unknown_tags.get(SLOW_LOG_DIR_TAG).is_some();
         if is_slow {

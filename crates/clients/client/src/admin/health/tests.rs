@@ -83,7 +83,7 @@ fn health_tells_the_causes_of_an_out_of_sync_replica_apart() {
         );
         assert_eq!(
             problem.severity == HealthSeverity::Degraded,
-            state.is_stalled()
+            !state.is_progressing()
         );
         assert!(reasons.insert(problem.reason));
     }

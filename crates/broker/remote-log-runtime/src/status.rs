@@ -1,0 +1,120 @@
+//! Determines which leaders on this node cannot serve their tiered records, for `thalweg cluster health`.
+
+use super::{PartitionKey, RemoteLogManager};
+use partition::ReplicaManager;
+use partition::partition::Partition;
+use protocol::replica_status::{ReplicaCondition, ReplicaStatus};
+use remote_storage::{RemoteSegmentRef, RemoteStorageError};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+use types::{ApiError, ErrorCode, TopicPartition, Uuid};
+
+/// How long a failed read is reported. A consumer that is still blocked fails again sooner.
+const READ_FAILURE_LIFETIME: Duration = Duration::from_secs(15);
+
+/// The last failed read of a partition's remote segments.
+pub(super) struct ReadFailure {
+    segment_id: Uuid,
+    time: Instant,
+    error: String,
+}
+
+impl ReadFailure {
+    fn is_recent(&self) -> bool {
+        self.time.elapsed() < READ_FAILURE_LIFETIME
+    }
+}
+
+impl RemoteLogManager {
+    /// Records the result of reading a remote segment for a client, and converts its error for that client.
+    pub(super) fn observe_read<T>(
+        &self,
+        source: &RemoteSegmentRef,
+        result: Result<T, RemoteStorageError>,
+    ) -> Result<T, ApiError> {
+        let key = (
+            source.topic_partition.topic_id,
+            source.topic_partition.partition,
+        );
+        let segment_id = source.segment.id;
+        let mut failures = self.read_failures.lock();
+
+        match result {
+            Ok(read) => {
+                if failures
+                    .get(&key)
+                    .is_some_and(|failure| failure.segment_id == segment_id)
+                {
+                    failures.remove(&key);
+                }
+                Ok(read)
+            }
+            Err(error) => {
+                let failure = ReadFailure {
+                    segment_id,
+                    time: Instant::now(),
+                    error: error.to_string(),
+                };
+                failures.retain(|_, failure| failure.is_recent());
+                failures.insert(key, failure);
+                self.check_requested.notify_one();
+
+                let reason = format!("failed to read from tiered storage: {error}");
+                Err(ApiError::new(ErrorCode::KafkaStorageError, reason))
+            }
+        }
+    }
+
+    /// Returns the status of each leader on this node that has a problem with tiered storage. Takes time proportional
+    /// to the number of tiered partitions.
+    pub fn leader_statuses(
+        &self,
+        manager: &ReplicaManager,
+    ) -> BTreeMap<TopicPartition, ReplicaStatus> {
+        let mut statuses = BTreeMap::new();
+        for (key, partition) in manager.partitions.tiered_with_keys() {
+            if partition.is_leader()
+                && let Some(status) = self.leader_status(key, &partition)
+            {
+                statuses.insert(partition.tp.clone(), status);
+            }
+        }
+        statuses
+    }
+
+    fn leader_status(&self, key: PartitionKey, partition: &Partition) -> Option<ReplicaStatus> {
+        if partition.is_awaiting_remote_state() {
+            return Some(ReplicaStatus {
+                detail: self.store_error().unwrap_or_default(),
+                ..ReplicaStatus::new(ReplicaCondition::AwaitingRemoteLog)
+            });
+        }
+
+        if !partition.is_tiered() || !partition.has_remote_only_records() {
+            return None;
+        }
+
+        if !self.metadata_cache.lock().is_complete(key) {
+            return Some(ReplicaStatus::new(ReplicaCondition::LoadingRemoteMetadata));
+        }
+
+        if partition.has_remote_gap() {
+            return Some(ReplicaStatus::new(ReplicaCondition::MissingRemoteMetadata));
+        }
+
+        if let Some(failure) = self.read_failures.lock().get(&key)
+            && failure.is_recent()
+        {
+            return Some(ReplicaStatus {
+                detail: failure.error.clone(),
+                ..ReplicaStatus::new(ReplicaCondition::RemoteReadFailed)
+            });
+        }
+
+        Some(ReplicaStatus {
+            detail: self.store_access_error()?,
+            ..ReplicaStatus::new(ReplicaCondition::StoreFailing)
+        })
+    }
+}
