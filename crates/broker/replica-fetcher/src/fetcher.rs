@@ -631,9 +631,12 @@ impl Fetcher {
                 bytes: bytes.len(),
                 contains_log_start,
             }),
-            Ok(false) => partition
-                .has_pending_log_start()
-                .then_some(FetchOutcome::LogStartAdvanced),
+            Ok(false) => {
+                // Retention may have moved this replica's log start already. The leader still has to learn of that.
+                let is_reported_start_behind = position.log_start < log_start;
+                let must_report = is_reported_start_behind || partition.has_pending_log_start();
+                must_report.then_some(FetchOutcome::LogStartAdvanced)
+            }
             Err(error) if error.code == ErrorCode::CorruptMessage => {
                 Some(FetchOutcome::Corrupt(error))
             }

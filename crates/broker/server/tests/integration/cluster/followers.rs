@@ -2,7 +2,8 @@
 //! for such a fetch to time out.
 
 use super::nodes::{Cluster, QuorumLayout, wait_until};
-use crate::cluster::{consume_values, produce};
+use super::tiered_storage::produce_range;
+use crate::cluster::{connect_client, consume_values, produce, set_config};
 use client::{
     Admin, Client, ClientOptions, ConfigResource, NewTopic, PoolId, Producer, ProducerOptions,
 };
@@ -305,4 +306,40 @@ async fn follower_rejects_produce_with_a_leader_hint_only_from_v10() {
             "version {version}"
         );
     }
+}
+
+/// Regression test, found by the simulator. The follower of an idle partition did not tell its leader what its own
+/// retention had deleted. DeleteRecords then waited for it forever, and it could not rejoin the ISR.
+#[tokio::test]
+async fn idle_follower_reports_a_log_start_that_its_own_retention_has_moved() {
+    let configs = [
+        ("log.retention.check.interval.ms", "50"),
+        ("log.segment.bytes", "1048576"),
+        ("log.message.timestamp.after.max.ms", "9223372036854775807"),
+    ];
+    let cluster = Cluster::start_with("follower-retention", 2, 1, &configs);
+    cluster.wait_ready().await;
+    let client = connect_client(&cluster).await;
+    let admin = Admin::new(client.clone());
+    let topic = NewTopic {
+        name: "t".to_owned(),
+        assignments: [(0, vec![1, 2])].into(),
+        ..NewTopic::default()
+    };
+    admin.create_topic(&topic, false).await.unwrap();
+    produce_range(&client, 0..1_500).await;
+
+    let follower = ConfigResource::Broker(Some(2));
+    set_config(&client, &follower, "log.retention.bytes", Some("1"))
+        .await
+        .unwrap();
+    wait_until("the follower has deleted its first segment", async || {
+        !cluster
+            .log_dir(2)
+            .join("t-0/00000000000000000000.log")
+            .exists()
+    })
+    .await;
+
+    admin.delete_records("t", 0, 10).await.unwrap();
 }
