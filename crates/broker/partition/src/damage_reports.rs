@@ -8,7 +8,7 @@ use controller::{LogCondition, LogReport};
 use metadata::PartitionRegistration;
 use parking_lot::Mutex;
 use partition_log::Corruption;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::Notify;
 use types::{NodeId, Offset, TopicPartition, Uuid};
@@ -151,6 +151,7 @@ impl PartitionRegistry {
 
         let loss = loss.filter(|_| is_replicated);
         self.on_replica_event(&partition.tp, ReplicaEvent::Opened { loss });
+        self.inherited_losses.lock().remove(&partition.tp);
 
         // A log that replaces a quarantined one has lost records too.
         let reason = match self.lifecycle.lock().state(&partition.tp) {
@@ -185,6 +186,16 @@ impl PartitionRegistry {
 
         let committed = checkpointed?;
         let log_end = partition.log_end();
+
+        let inherited = self.inherited_losses.lock().get(&partition.tp).copied();
+        if let Some(end) = inherited
+            && log_end < end
+        {
+            let reason =
+                format!("the log ends at offset {log_end}, but it had records up to offset {end}");
+            return Some(rebuild(end, reason));
+        }
+
         // With `pagecache` durability, a power loss is expected to lose committed records on every replica.
         if committed <= log_end || !partition.requires_fsync() {
             return None;
@@ -196,10 +207,12 @@ impl PartitionRegistry {
         Some(rebuild(committed, reason))
     }
 
-    /// Returns the checkpointed offsets that prove a loss of records which the controller may not know of. The high
-    /// watermark checkpoint must keep them, or the replica would pass for complete after the next restart.
-    pub(crate) fn unreported_losses(&self) -> Vec<(TopicPartition, Offset)> {
-        let mut losses = Vec::new();
+    /// Returns the checkpointed offsets that prove a loss of records which the controller may not know of. See
+    /// [`crate::unreported_losses`].
+    pub(crate) fn unreported_losses(&self) -> BTreeMap<TopicPartition, Offset> {
+        // A loss moves from here to the lifecycle, so it must be looked for in this order.
+        let mut losses = self.inherited_losses.lock().clone();
+
         for (tp, state) in self.lifecycle.lock().unsettled() {
             let end = match state {
                 ReplicaState::DirectoryMissing { end } => Some(*end),

@@ -257,11 +257,12 @@ pub fn write_offset_checkpoint(
 
         let mut checkpoint = partitions_checkpoint(name, &partitions, unopened);
 
-        // A missing partition directory belongs to no log directory. Startup ignores the entries of the others.
+        // A missing partition directory belongs to no log directory, so each of them lists all losses.
         if name == checkpoint_name::HIGH_WATERMARK {
             for (tp, end) in manager.partitions.unreported_losses() {
-                let high_watermark = checkpoint.0.entry(tp).or_insert(end);
-                *high_watermark = end.max(*high_watermark);
+                checkpoint
+                    .0
+                    .insert(crate::unreported_losses::checkpoint_key(&tp), end);
             }
         }
         if lists_metadata_log {

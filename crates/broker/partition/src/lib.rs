@@ -22,6 +22,7 @@ mod reopen;
 mod scrub;
 mod strays;
 pub mod truncation;
+pub mod unreported_losses;
 
 use crate::partition::{CheckpointOffsets, LogDirContext, Partition, log_config};
 use assignments::PendingDirAssignments;
@@ -127,6 +128,8 @@ pub struct PartitionRegistry {
     traffic_stats_by_topic: Mutex<BTreeMap<Uuid, Arc<TopicTraffic>>>,
     /// The state of every replica. No I/O other than reading topic IDs at startup happens under this lock.
     lifecycle: Mutex<ReplicaLifecycle>,
+    /// The losses of records that an earlier process could not report, until the logs that they concern are opened.
+    inherited_losses: Mutex<BTreeMap<TopicPartition, Offset>>,
     /// Duplicate partition directories in other log directories, in addition to the one that `lifecycle` has.
     duplicate_dirs: Mutex<Vec<(TopicPartition, FoundPartitionDir)>>,
     /// Whether a log directory from the previous run is missing or has failed. Set only while partitions are being
@@ -170,6 +173,16 @@ impl PartitionRegistry {
         clock: Arc<dyn Clock>,
         rng: SeededRng,
     ) -> Self {
+        let mut missing = found.missing;
+        let mut inherited_losses = BTreeMap::new();
+        for (tp, end) in found.unreported_losses {
+            if found.primary_dirs.contains_key(&tp) {
+                inherited_losses.insert(tp, end);
+            } else {
+                missing.insert(tp, end);
+            }
+        }
+
         let log_dir_moves = LogDirMoves::new(found.future_logs);
         let cleaner_queues = cleaner::CleanerQueues::new(dirs.len());
         Self {
@@ -193,7 +206,8 @@ impl PartitionRegistry {
             dirs,
             by_id: ShardedRwLock::new(BTreeMap::new()),
             traffic_stats_by_topic: Mutex::default(),
-            lifecycle: Mutex::new(ReplicaLifecycle::new(found.primary_dirs, found.missing)),
+            lifecycle: Mutex::new(ReplicaLifecycle::new(found.primary_dirs, missing)),
+            inherited_losses: Mutex::new(inherited_losses),
             duplicate_dirs: Mutex::new(found.duplicates),
             has_missing_dirs: AtomicBool::new(false),
             unreported_offline: Mutex::default(),

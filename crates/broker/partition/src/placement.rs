@@ -48,6 +48,8 @@ pub struct FoundPartitionDirs {
     pub strays: BTreeMap<std::path::PathBuf, usize>,
     /// The partitions that a checkpoint file lists but whose directory is missing, each with its checkpointed offset.
     pub missing: BTreeMap<TopicPartition, Offset>,
+    /// The [unreported losses](crate::unreported_losses) that the checkpoint files list.
+    pub unreported_losses: BTreeMap<TopicPartition, Offset>,
 }
 
 impl FoundPartitionDirs {

@@ -186,7 +186,11 @@ impl LockedLogDirs {
             .iter()
             .chain(&state.high_watermarks.0)
         {
-            if *offset > Offset::ZERO && !live.contains(tp) {
+            if let Some(damaged) = partition::unreported_losses::partition_of(tp) {
+                self.partition_dirs
+                    .unreported_losses
+                    .insert(damaged, *offset);
+            } else if *offset > Offset::ZERO && !live.contains(tp) {
                 self.partition_dirs.missing.insert(tp.clone(), *offset);
             }
         }

@@ -127,14 +127,17 @@ async fn loss_that_the_controller_has_not_heard_of_outlasts_a_restart() {
     cluster.stop(1).await;
 
     cluster.remove_partition_dir(2, "t-0");
-    cluster.start_node(2);
-    cluster.stop(2).await;
 
-    let high_watermarks = cluster.read_text(2, "replication-offset-checkpoint");
-    assert!(
-        high_watermarks.contains(&format!("t 0 {RECORDS}")),
-        "{high_watermarks}"
-    );
+    for _ in 0..2 {
+        cluster.start_node(2);
+        cluster.stop(2).await;
+
+        // As the partition's high watermark, the offset would later cover records that are not committed.
+        let checkpoint = cluster.read_text(2, "replication-offset-checkpoint");
+        let has_entry = |entry: String| checkpoint.lines().any(|line| line == entry);
+        assert!(has_entry(format!("#lost:t 0 {RECORDS}")), "{checkpoint}");
+        assert!(!has_entry(format!("t 0 {RECORDS}")), "{checkpoint}");
+    }
 }
 
 /// Regression test: the quarantined log was deleted, although its last records were on no other replica.
