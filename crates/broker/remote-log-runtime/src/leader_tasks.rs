@@ -20,7 +20,7 @@ use remote_log::{
     LocalLog, LocalSegment, RemoteLogMetadataEvent, RemoteSegment, SegmentState, TieringPlan,
     TopicIdPartition,
 };
-use remote_storage::{Backend, RemoteSegmentRef, UploadSource};
+use remote_storage::{Backend, UploadSource};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -51,7 +51,7 @@ pub(super) struct TieringWorker {
     pub(super) replica_manager: Arc<ReplicaManager>,
     pub(super) remote_logs: Arc<RemoteLogManager>,
     pub(super) client: Client,
-    topic: MetadataTopic,
+    pub(super) topic: MetadataTopic,
     upload_backoffs: RefCell<Backoffs>,
     pub(super) deletion_backoffs: RefCell<Backoffs>,
     pub(super) pending_uploads: RefCell<PendingUploads>,
@@ -352,61 +352,6 @@ impl TieringWorker {
             remote,
         );
         Ok(Some((local, plan)))
-    }
-
-    /// After a disk replacement, restarts the empty local log at the offset that follows the records in tiered storage.
-    /// Apache Kafka 4.4 instead deletes all remote segments in this situation.
-    async fn restore_from_remote(
-        &self,
-        key: PartitionKey,
-        partition: &Arc<Partition>,
-    ) -> Result<(), TieringError> {
-        // A log that resumed after an older segment would reuse the offsets of the later ones.
-        self.topic
-            .await_committed_events(&self.remote_logs, key)
-            .await?;
-
-        let is_undeleted = self.adopt_deleted_topic_segments(key, partition).await?;
-        let newest = {
-            let known = self.remote_logs.metadata_cache.lock();
-            known.logs.get(&key).and_then(|(tp, log)| {
-                let segment = Arc::new(log.latest_segment()?.clone());
-                Some(RemoteSegmentRef {
-                    topic_partition: Arc::clone(tp),
-                    segment,
-                })
-            })
-        };
-        let Some(newest) = newest else {
-            partition.on_remote_log_empty();
-            return Ok(());
-        };
-        let state = self
-            .remote_logs
-            .read_state_at_segment_end(&newest)
-            .await
-            .map_err(|error| error.to_string())?;
-        let end = newest.segment.end_offset();
-        let log_start = self.remote_logs.remote_log_start(key, end, &state.epochs);
-        let now = self.replica_manager.context.clock.wall_time();
-        partition
-            .restore_from_remote(end, log_start, &state.epochs, &state.producers, now)
-            .map_err(|e| e.to_string())?;
-        partition::truncation::checkpoint_log_start(&self.replica_manager, partition)
-            .map_err(|error| error.to_string())?;
-
-        match is_undeleted {
-            true => {
-                tracing::info!(partition = %partition.tp, %log_start, %end, "restored the deleted topic's records")
-            }
-            false => {
-                tracing::warn!(partition = %partition.tp, %log_start, %end, "the local log is empty; resuming it \
-                    after the last offset in tiered \
-                    storage. Records that were not uploaded \
-                    are lost");
-            }
-        }
-        Ok(())
     }
 
     pub(super) fn topic_partition(

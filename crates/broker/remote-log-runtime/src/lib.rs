@@ -16,6 +16,7 @@ mod metadata_entries;
 mod metadata_topic;
 mod pending_uploads;
 mod reads;
+mod resume;
 mod state;
 mod status;
 mod store_check;

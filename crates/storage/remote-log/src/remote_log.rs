@@ -128,15 +128,23 @@ impl RemoteLog {
     /// is lost, this segment gives a lower bound on the log's former end offset.
     #[must_use]
     pub fn latest_segment(&self) -> Option<&RemoteSegment> {
-        let finished = self
+        self.finished_newest_first().first().copied()
+    }
+
+    /// Returns the fully uploaded segments, in descending order of leader epoch and then of last offset.
+    #[must_use]
+    pub fn finished_newest_first(&self) -> Vec<&RemoteSegment> {
+        let mut finished: Vec<&RemoteSegment> = self
             .segments()
-            .filter(|segment| segment.state == SegmentState::CopyFinished);
-        finished.max_by_key(|segment| {
-            (
-                segment.epochs.last().map(|(epoch, _)| *epoch),
-                segment.last_offset,
-            )
-        })
+            .filter(|segment| segment.state == SegmentState::CopyFinished)
+            .collect();
+
+        finished.sort_by_key(|segment| {
+            let last_epoch = segment.epochs.last().map(|(epoch, _)| *epoch);
+            (last_epoch, segment.last_offset)
+        });
+        finished.reverse();
+        finished
     }
 
     /// Returns the fully uploaded segments that contain `offset`, regardless of leader epoch history.

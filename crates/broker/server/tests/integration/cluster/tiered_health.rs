@@ -132,6 +132,27 @@ async fn empty_leader_waits_while_the_store_has_nothing_of_its_topic() {
     assert_eq!(consume_values(admin.client(), "t", 1).await[0], 0);
 }
 
+/// Regression test, found by the simulator: the partition stayed blocked for good.
+#[tokio::test]
+async fn empty_leader_resumes_after_segments_that_were_deleted_from_the_store() {
+    let store = TempDir::new("tiers-health-deleted");
+    let (mut cluster, _) = stopped_node_with_tiered_records("tiered-health-deleted", &store).await;
+    let objects = remove_objects(&store);
+    cluster.remove_partition_dir(1, "t-0");
+
+    // The object of a later segment, which the metadata has forgotten.
+    let mut paths = objects.iter().map(|(path, _)| path);
+    let segment = paths.find(|path| path.extension().is_some_and(|extension| extension == "log"));
+    std::fs::write(segment.unwrap().with_file_name("later.log"), "").unwrap();
+
+    let admin = start_node(&mut cluster).await;
+    produce_range(admin.client(), 2_000..2_001).await;
+
+    assert_eq!(consume_values(admin.client(), "t", 1).await, [2_000]);
+    assert!(offset_for_timestamp(admin.client(), EARLIEST_LOCAL_TIMESTAMP).await > 0);
+    await_healthy(&admin).await;
+}
+
 #[tokio::test]
 async fn missing_remote_log_metadata_is_reported() {
     let store = TempDir::new("tiers-health-gap");
