@@ -183,10 +183,12 @@ impl SimShareConsumer {
         };
         *epoch += 1;
         let end = cx.model.log_model_mut(*key).max_seen_high_watermark();
+        let epoch = cx.model.leader_epoch(*key);
         let context = ShareFetchContext {
             step: cx.step,
             sent_at: cx.now,
-            epoch: cx.model.leader_epoch(*key),
+            epoch,
+            response_epoch: epoch,
             may_reach_former_leader: cx.model.replicas.has_former_leader(*key),
             end,
         };
@@ -270,12 +272,18 @@ impl SimShareConsumer {
                     "{key:?}: offset {missing} was acquired, but its record is not in the response"
                 ));
             }
+
+            // The request may have been delayed until after a leader change, which releases all locks.
+            let fetch = ShareFetchContext {
+                response_epoch: cx.model.leader_epoch(key),
+                ..context
+            };
             let moment = (cx.step, cx.now);
             let result = cx.model.share_group.on_acquired(
                 key,
                 (first, last, acquired.delivery_count),
                 self.client_index,
-                context,
+                fetch,
                 moment,
             );
             cx.model.record_if_violation(

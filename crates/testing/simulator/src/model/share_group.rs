@@ -19,6 +19,8 @@ pub(crate) struct ShareFetchContext {
     pub(crate) sent_at: MonotonicTime,
     /// The partition's latest leader epoch.
     pub(crate) epoch: i32,
+    /// The partition's latest leader epoch when the response arrived. Equals `epoch` until then.
+    pub(crate) response_epoch: i32,
     /// Whether a former leader, whose locks its successor does not know, may answer the request.
     pub(crate) may_reach_former_leader: bool,
     /// The end offset of the records known to be committed.
@@ -79,7 +81,7 @@ impl ShareGroupModel {
                 ));
             }
             let is_locked = |acquisition: &RecordAcquisition| {
-                let has_same_leader = acquisition.fetch.epoch == fetch.epoch
+                let has_same_leader = acquisition.fetch.epoch == fetch.response_epoch
                     && !acquisition.fetch.may_reach_former_leader
                     && !fetch.may_reach_former_leader;
                 let lasts = has_same_leader && now < acquisition.fetch.sent_at.plus_millis(LOCK_MS);
