@@ -16,13 +16,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use supervisor::{AnonymousAccess, ClusterAccess, KafkaEndpoint, LoginSettings};
 use telemetry::{LogFormat, LogLevels};
-use tokio::time::Duration;
+use tokio::time::{Duration, Instant, sleep};
 
 /// Default command timeout.
 const DEFAULT_COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The longest command timeout, which keeps deadlines from overflowing.
 const MAX_COMMAND_TIMEOUT: Duration = Duration::from_secs(366 * 24 * 60 * 60);
+
+/// The pause between two attempts to reach a cluster that is still starting.
+const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
 /// The default address of a local node.
 const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
@@ -301,10 +304,26 @@ impl ConnectionArgs {
 
     /// Connects to the cluster that the arguments select.
     pub async fn connect(&self) -> Result<Client, Failure> {
+        self.connect_by(Instant::now()).await
+    }
+
+    /// Works like [`ConnectionArgs::connect`], but tries again until `deadline` while no bootstrap broker responds.
+    pub async fn connect_by(&self, deadline: Instant) -> Result<Client, Failure> {
         let mut options = client_options(&self.load_client_config()?, self.explicit_timeout())?;
         options.channel.security = self.client_security()?;
         let is_plaintext = options.channel.security.is_none();
-        Client::connect(&self.bootstrap_servers()?, options).await.map_err(|error| match &error {
+        let servers = self.bootstrap_servers()?;
+
+        let connected = loop {
+            match Client::connect(&servers, options.clone()).await {
+                Err(client::Error::Unreachable { .. }) if Instant::now() < deadline => {
+                    sleep(RECONNECT_DELAY).await
+                }
+                result => break result,
+            }
+        };
+
+        connected.map_err(|error| match &error {
             client::Error::Unreachable { last_error, .. } if is_plaintext && last_error.contains("was closed") => {
                 Failure::msg(format!(
                     "{error}. If the listener requires TLS or a login, pass a client config with --command-config or \

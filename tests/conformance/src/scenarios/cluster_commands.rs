@@ -53,7 +53,7 @@ pub(super) fn commands_manage_cluster(context: &ScenarioContext<'_>) -> Result<(
     check_unclean_election(cli, &pair).context("without node 2")?;
 
     let second = plans[1].launch(context)?;
-    let timeout = format!("--timeout={}", CLIENT_DEADLINE.as_secs());
+    let timeout = format!("--timeout={}", CLIENT_DEADLINE.as_secs() / 2);
     ensure_contains(
         &cli.run_for_stdout(&["cluster", "health", "--wait", &timeout])?,
         &["healthy: 3 brokers"],

@@ -226,17 +226,16 @@ impl ClusterCommand {
 pub(crate) async fn run(command: ClusterCommand) -> Result<(), Failure> {
     let connection = command.connection();
     let format = connection.output;
+
+    if let ClusterCommand::Health { wait: true, .. } = command {
+        return health::report(health::await_healthy(connection).await?, format);
+    }
+
     let admin = Admin::new(connection.connect().await?);
     match command {
         ClusterCommand::Describe { .. } => describe::run(&admin, format).await,
-        ClusterCommand::Health { wait, connection } => {
-            let health = if wait {
-                health::await_healthy(&admin, connection.timeout()).await?
-            } else {
-                admin.check_health_with_mirrors().await?
-            };
-
-            health::report(health, format)
+        ClusterCommand::Health { .. } => {
+            health::report(admin.check_health_with_mirrors().await?, format)
         }
         ClusterCommand::Drain {
             broker, execution, ..

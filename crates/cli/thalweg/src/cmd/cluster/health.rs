@@ -1,6 +1,6 @@
 //! `thalweg cluster health`: reports cluster problems and their causes, the most serious first.
 
-use cli_common::options::OutputFormat;
+use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure, format_count, sanitize_for_terminal};
 use cli_common::style::Style;
 use client::{Admin, ClusterHealth, HealthFinding, HealthProblem, HealthSeverity};
@@ -13,12 +13,10 @@ const MAX_LISTED_FINDINGS: usize = 20;
 /// The pause between two checks of `--wait`.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Repeats the health check until it finds no problem or `timeout` has passed. Returns the last result.
-pub(super) async fn await_healthy(
-    admin: &Admin,
-    timeout: Duration,
-) -> Result<ClusterHealth, Failure> {
-    let deadline = Instant::now() + timeout;
+/// Repeats the health check until it finds no problem or the command's timeout has passed. Returns the last result.
+pub(super) async fn await_healthy(connection: &ConnectionArgs) -> Result<ClusterHealth, Failure> {
+    let deadline = Instant::now() + connection.timeout();
+    let admin = Admin::new(connection.connect_by(deadline).await?);
 
     loop {
         let result = admin.check_health_with_mirrors().await;

@@ -267,7 +267,7 @@ impl Plan<'_> {
                 "  export THALWEG_COMMAND_CONFIG={}",
                 admin_dir.join(JAVA_FILE).display()
             ),
-            "  thalweg cluster health".to_owned(),
+            "  thalweg cluster health --wait".to_owned(),
             format!(
                 "  thalweg user create alice --client-files {}",
                 admin_dir.with_file_name("alice").display()
