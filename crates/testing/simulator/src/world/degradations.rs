@@ -46,6 +46,8 @@ pub(super) struct Episodes {
     pub(super) full_disk_faults: u64,
     /// The machines whose nodes must not start.
     pub(super) absent: Vec<usize>,
+    /// Whether the operator has elected a leader of `__remote_log_metadata` that may lack records.
+    pub(super) has_lost_remote_metadata: bool,
 }
 
 impl Episodes {
@@ -61,6 +63,7 @@ impl Episodes {
             full_disk: None,
             full_disk_faults: 0,
             absent: Vec::new(),
+            has_lost_remote_metadata: false,
         }
     }
 

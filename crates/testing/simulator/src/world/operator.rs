@@ -5,7 +5,7 @@ use crate::application::{SimProcess, retry_until_ok};
 use crate::machine::Machine;
 use crate::model::PartitionKey;
 use crate::swarm::Factor;
-use client::{Admin, ClientOptions, HealthProblem, HealthSeverity};
+use client::{Admin, ClientOptions, ConfigResource, HealthProblem, HealthSeverity, Isolation};
 use metadata::{MetadataImage, is_online_dir};
 use server::{PartitionView, SteppedNode};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +18,12 @@ const OPERATOR_MACHINE: usize = 20;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time within which a command must succeed, and the cluster must react to it, in milliseconds.
 const OPERATOR_LIMIT_MS: i64 = 30_000;
+/// The longest time between two store checks of a node whose last check has failed, in milliseconds.
+const STORE_CHECK_BACKOFF_MS: i64 = 60_000;
+/// How long an empty leader may look for the end of its remote log before the operator intervenes, in milliseconds.
+const RESUME_LIMIT_MS: i64 = 10_000;
+/// The ListOffsets timestamp that asks for the first offset on the leader's disk (KIP-405).
+const EARLIEST_LOCAL_TIMESTAMP: i64 = -4;
 /// The number of steps between two polls of a command.
 const STEPS_PER_POLL: u64 = 8;
 /// The time between two health checks while the operator waits for the cluster to recover.
@@ -88,6 +94,10 @@ impl Simulation {
             partitions.push((topic.name().to_string(), index));
         }
 
+        self.episodes.has_lost_remote_metadata |= partitions
+            .iter()
+            .any(|(topic, _)| topic == remote_log::METADATA_TOPIC);
+
         self.trace
             .record("unclean election", [partitions.len() as i64, 0, 0, 0]);
         let committed = self.highest_high_watermarks();
@@ -97,6 +107,10 @@ impl Simulation {
         let Some(failures) = self.run_command("an unclean election", elect).await else {
             return;
         };
+
+        if self.episodes.has_lost_remote_metadata {
+            self.unblock_empty_leaders().await;
+        }
 
         let when = format!("after an unclean election with failures {failures:?}");
         self.expect_without_clients(&when, Simulation::unconverged_reason)
@@ -114,6 +128,53 @@ impl Simulation {
         }
     }
 
+    /// Gives up the remote records of the topics whose empty leaders do not find their last segment, as the guide says.
+    async fn unblock_empty_leaders(&mut self) {
+        let deadline = self.clock.monotonic().plus_millis(RESUME_LIMIT_MS);
+        while self.clock.monotonic() < deadline {
+            if self.unconverged_reason().is_none() {
+                return;
+            }
+            self.run_background_once().await;
+        }
+
+        let problems = self.check_health().await.unwrap_or_default();
+        for (topic, _) in partitions_with(&problems, "is finding out where the remote log ends") {
+            let resource = ConfigResource::Topic(topic);
+            let changes = [
+                ("remote.storage.enable", "false"),
+                ("remote.log.delete.on.disable", "true"),
+            ]
+            .map(|(name, value)| (name.to_owned(), Some(value.to_owned())))
+            .into();
+
+            let disable = async move |admin: Admin| {
+                retry_until_ok(async || admin.alter_configs(&resource, &changes).await).await;
+            };
+            self.run_command("disabling tiered storage", disable).await;
+        }
+    }
+
+    /// Deletes the records whose remote log metadata is lost, as the health check suggests.
+    async fn trim_unreadable_records(&mut self, problems: &[HealthProblem]) {
+        for (topic, index) in
+            partitions_with(problems, "lacks the remote log metadata of some records")
+        {
+            let trim = async move |admin: Admin| {
+                retry_until_ok(async || {
+                    let isolation = Isolation::ReadUncommitted;
+                    let found = admin
+                        .client()
+                        .list_offset(&topic, index, EARLIEST_LOCAL_TIMESTAMP, isolation)
+                        .await?;
+                    admin.delete_records(&topic, index, found.0).await
+                })
+                .await;
+            };
+            self.run_command("trimming a partition", trim).await;
+        }
+    }
+
     /// Returns the highest high watermark of each partition's replicas on running nodes.
     pub(super) fn highest_high_watermarks(&self) -> BTreeMap<PartitionKey, Offset> {
         let mut highest = BTreeMap::new();
@@ -126,7 +187,12 @@ impl Simulation {
     }
 
     pub(super) async fn wait_for_healthy_report(&mut self) {
-        let deadline = self.clock.monotonic().plus_millis(OPERATOR_LIMIT_MS);
+        let limit_ms = match self.store {
+            Some(_) => OPERATOR_LIMIT_MS + STORE_CHECK_BACKOFF_MS,
+            None => OPERATOR_LIMIT_MS,
+        };
+        let deadline = self.clock.monotonic().plus_millis(limit_ms);
+
         while let Some(problems) = self.check_health().await {
             if problems.is_empty() {
                 return;
@@ -136,6 +202,10 @@ impl Simulation {
                 return self.model.record_violation(format!(
                     "the cluster has recovered, but the health check still reports {problems:?}"
                 ));
+            }
+
+            if self.episodes.has_lost_remote_metadata {
+                self.trim_unreadable_records(&problems).await;
             }
 
             self.run_command("a pause", async |_| {
@@ -273,6 +343,25 @@ fn leaderless_with_eligible_replica(image: &MetadataImage) -> BTreeSet<String> {
         }
     }
     names
+}
+
+/// Returns the topic and index of the partitions whose problem ends with `reason`.
+fn partitions_with(problems: &[HealthProblem], reason: &str) -> Vec<(String, i32)> {
+    let mut partitions = Vec::new();
+    for problem in problems
+        .iter()
+        .filter(|problem| problem.reason.ends_with(reason))
+    {
+        let (topic, index) = problem
+            .subject
+            .rsplit_once('-')
+            .expect("the subject is a partition");
+        partitions.push((
+            topic.to_owned(),
+            index.parse().expect("the subject is a partition"),
+        ));
+    }
+    partitions
 }
 
 fn suggests_election(problem: &HealthProblem, subject: &str) -> bool {

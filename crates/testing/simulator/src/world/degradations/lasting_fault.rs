@@ -65,7 +65,9 @@ impl Simulation {
 
         self.isolate().await;
         if !self.is_finished() && self.leaderless_partitions().is_empty() {
+            self.stop_store_faults();
             self.wait_for_healthy_report().await;
+            self.start_store_faults();
         }
 
         self.model.pauses_replica_moves = false;
