@@ -2,18 +2,19 @@
 //! segments after a disk replacement.
 //!
 //! If `__remote_log_metadata` has lost records too, it may list segments that have since been deleted. The log then
-//! resumes after the newest segment that still exists. A missing object may also mean that the node is configured with
-//! the wrong store, so the segments are given up only if the store has other objects of the topic.
+//! resumes after the newest listed segment that still exists. But an object is also missing if the node is configured
+//! with the wrong store, or while an operator copies the objects back. So a segment is given up only if the store
+//! proves that the metadata is outdated, or if the operator has asked for the remote log's deletion.
 
 use super::{PartitionKey, RemoteLogAuxState};
 use crate::error::TieringError;
 use crate::leader_tasks::TieringWorker;
 use partition::partition::Partition;
 use partition_log::ProducerStates;
-use remote_log::layout::object_key;
+use remote_log::layout::{SegmentDirectory, object_key};
 use remote_storage::{RemoteSegmentRef, RemoteStorageError};
 use std::sync::Arc;
-use types::Offset;
+use types::{Offset, Uuid};
 
 /// A `leader-epoch-checkpoint` without entries.
 const NO_EPOCHS: &[u8] = b"0\n0\n";
@@ -92,7 +93,7 @@ impl TieringWorker {
 
             let is_newest = position == 0;
             if is_newest && !partition.should_delete_remote() {
-                self.check_store_has_topic(source).await?;
+                self.check_metadata_is_outdated(source).await?;
             }
 
             tracing::warn!(
@@ -139,7 +140,10 @@ impl TieringWorker {
         };
 
         let is_deleted = matches!(error, RemoteStorageError::NotFound(_))
-            && !self.has_objects(&self.segment_prefix(source)).await?;
+            && self
+                .list_keys(&self.segment_prefix(source))
+                .await?
+                .is_empty();
         if is_deleted {
             Ok(None)
         } else {
@@ -147,10 +151,10 @@ impl TieringWorker {
         }
     }
 
-    async fn has_objects(&self, prefix: &str) -> Result<bool, TieringError> {
+    async fn list_keys(&self, prefix: &str) -> Result<Vec<String>, TieringError> {
         let listed = self.remote_logs.store.list_prefix(prefix).await;
         let objects = listed.map_err(|error| error.to_string())?;
-        Ok(!objects.is_empty())
+        Ok(objects.into_iter().map(|(key, _)| key).collect())
     }
 
     /// Returns the part of the key that a segment's objects share.
@@ -159,21 +163,44 @@ impl TieringWorker {
         object_key(prefix, &source.topic_partition, &source.segment, "")
     }
 
-    /// Fails if the store has no object of a segment's topic.
-    async fn check_store_has_topic(&self, source: &RemoteSegmentRef) -> Result<(), TieringError> {
-        // Keys end in `TOPIC/PARTITION/SEGMENT`.
-        let mut prefix = self.segment_prefix(source);
-        if let Some((slash, _)) = prefix.rmatch_indices('/').nth(1) {
-            prefix.truncate(slash + 1);
+    /// Fails unless the store has a segment after `newest` that the metadata does not list.
+    async fn check_metadata_is_outdated(
+        &self,
+        newest: &RemoteSegmentRef,
+    ) -> Result<(), TieringError> {
+        let tp = &newest.topic_partition;
+        let prefix = &self.remote_logs.store.settings().prefix;
+        let directory = format!("{prefix}{}", SegmentDirectory::for_uploads(tp).path);
+
+        let is_forgotten = |key: &str| {
+            parse_segment_key(key).is_some_and(|(first_offset, id)| {
+                first_offset >= newest.segment.end_offset()
+                    && self.remote_logs.segment_state(tp, id).is_none()
+            })
+        };
+
+        if self
+            .list_keys(&directory)
+            .await?
+            .iter()
+            .any(|key| is_forgotten(key))
+        {
+            return Ok(());
         }
 
-        if self.has_objects(&prefix).await? {
-            Ok(())
-        } else {
-            Err(format!(
-                "the object store has nothing under {prefix}; check the rsm.config.* settings"
-            )
-            .into())
-        }
+        let missing = self.segment_prefix(newest);
+        Err(format!(
+            "the object store lacks the last segment, {missing}*; check the rsm.config.* settings"
+        )
+        .into())
     }
+}
+
+/// Returns the first offset and the ID of the segment that an object belongs to. Its name is `OFFSET-ID.SUFFIX`.
+fn parse_segment_key(key: &str) -> Option<(Offset, Uuid)> {
+    let (_, name) = key.rsplit_once('/')?;
+    let (stem, _) = name.split_once('.')?;
+    let (first_offset, id) = stem.split_once('-')?;
+
+    Some((Offset(first_offset.parse().ok()?), id.parse().ok()?))
 }

@@ -1,5 +1,5 @@
-//! Tests in which follower fetches wait up to one hour for data. An `acks=all` request must complete without waiting
-//! for such a fetch to time out.
+//! Tests of idle followers. In most, their fetches wait up to one hour for data. An `acks=all` request must complete
+//! without waiting for such a fetch to time out.
 
 use super::nodes::{Cluster, QuorumLayout, wait_until};
 use super::tiered_storage::produce_range;

@@ -112,7 +112,7 @@ async fn missing_remote_segment_is_reported_until_it_is_restored() {
 
 /// The store may be the wrong one, so the leader must not give up the records.
 #[tokio::test]
-async fn empty_leader_waits_while_the_store_has_nothing_of_its_topic() {
+async fn empty_leader_waits_for_its_missing_segments() {
     let store = TempDir::new("tiers-health-empty");
     let (mut cluster, _) = stopped_node_with_tiered_records("tiered-health-empty", &store).await;
     let objects = remove_objects(&store);
@@ -143,7 +143,10 @@ async fn empty_leader_resumes_after_segments_that_were_deleted_from_the_store() 
     // The object of a later segment, which the metadata has forgotten.
     let mut paths = objects.iter().map(|(path, _)| path);
     let segment = paths.find(|path| path.extension().is_some_and(|extension| extension == "log"));
-    std::fs::write(segment.unwrap().with_file_name("later.log"), "").unwrap();
+    let later = segment
+        .unwrap()
+        .with_file_name("00000000000000005000-4L6g3nShT-eMCtK--X86sw.log");
+    std::fs::write(later, "").unwrap();
 
     let admin = start_node(&mut cluster).await;
     produce_range(admin.client(), 2_000..2_001).await;

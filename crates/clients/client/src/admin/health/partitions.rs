@@ -391,7 +391,8 @@ fn explain_state(state: ReplicaCondition, broker: i32, leader: i32) -> (String, 
         ReplicaCondition::MissingRemoteMetadata => (
             "lacks the remote log metadata of some records".into(),
             format!(
-                "restore __remote_log_metadata; the log of broker {broker} names the missing offsets"
+                "restore __remote_log_metadata. As a last resort, `thalweg topic trim` gives up the missing offsets, \
+                 which the log of broker {broker} names"
             ),
         ),
         ReplicaCondition::StoreFailing => (
