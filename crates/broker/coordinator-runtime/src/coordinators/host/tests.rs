@@ -12,6 +12,7 @@ use partition_log::{Disk, FaultyMemDisk};
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
+use protocol::replica_status::ReplicaCondition;
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -241,6 +242,10 @@ fn unreadable_log_closes_shard_without_reload() {
     assert!(
         !rig.host.take_due_load(),
         "a failed load should not be retried forever"
+    );
+    assert_eq!(
+        rig.host.problem().unwrap().1,
+        ReplicaCondition::CoordinatorFailed
     );
     assert_eq!(rig.commit_error_code(), ErrorCode::NotCoordinator);
     assert_eq!(

@@ -1,5 +1,6 @@
 //! Cluster backups and restores, with a directory as the object store.
 
+use super::health::await_problem;
 use super::nodes::{Cluster, QuorumLayout, SINGLE_NODE_CONFIGS, features_at, wait_until};
 use super::tiered_storage::{list_objects, tiered_storage_configs};
 use crate::cluster::{
@@ -394,6 +395,7 @@ async fn interrupted_restore_continues_its_backup_and_never_changes_the_source()
         ErrorCode::KafkaStorageError.code()
     );
     assert_fails(new.admin.take_cluster_backup().await, "is being restored");
+    await_problem(&new.admin, "t-0", "is restoring the topic from a backup").await;
     new.nodes.kill(1).await;
     new.nodes.start_node(1);
     old.write("t", 10..15).await;

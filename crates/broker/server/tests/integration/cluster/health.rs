@@ -1,4 +1,4 @@
-//! Tests that a health check and the metrics report why a follower is out of sync.
+//! Tests that a health check and the metrics report why a follower is out of sync or a broker is unusable.
 
 use super::nodes::{Cluster, wait_until};
 use super::peer_interception::{FetchDropFilter, start_intercepted};
@@ -113,4 +113,28 @@ async fn health_reports_the_followers_own_view() {
             .await
             .contains("\"leader_unreachable\"} 1")
     );
+}
+
+#[tokio::test]
+async fn broker_that_only_other_nodes_can_reach_is_reported() {
+    let configs = [
+        ("inter.broker.listener.name", "INTERNAL"),
+        (
+            "listener.security.protocol.map",
+            "PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT",
+        ),
+    ];
+    let mut cluster = Cluster::start_with("health-unreachable", 2, 1, &configs);
+    cluster.wait_ready().await;
+    cluster.stop(2).await;
+
+    // Nothing listens on port 1.
+    let addresses = cluster.inter_broker_addresses();
+    let (_, internal) = addresses.split_once(',').unwrap();
+    let advertised = format!("PLAINTEXT://127.0.0.1:1,INTERNAL://{internal}");
+    cluster.add_configs(&[("advertised.listeners", advertised.leak())]);
+    cluster.start_node(2);
+
+    let admin = Admin::new(connect_client(&cluster).await);
+    await_problem(&admin, "broker 2", "is not fenced, but does not respond").await;
 }

@@ -1,6 +1,8 @@
 //! Heartbeats and fencing do not wait for disks or for an OAuth provider. A broker whose disk hangs is fenced only when
 //! it asks for that, after `thalweg.disk.stall.timeout.ms`.
 
+use super::damage::create_filled_topic;
+use super::health::await_problem;
 use super::nodes::{Cluster, QuorumLayout, features_at, wait_until};
 use crate::cluster::{
     WAIT_TIMEOUT, connect_client, consume_values, create, produce, setup_topic_and_producer,
@@ -353,4 +355,28 @@ async fn other_nodes_take_over_while_syncs_are_stalled() {
         assert_failover_and_recovery("stall-leader-sync", false, |disk| &disk.sync_gate),
         assert_failover_and_recovery("stall-controller-sync", true, |disk| &disk.sync_gate),
     );
+}
+
+/// The only broker does not ask to be fenced, so the metadata shows no problem.
+#[tokio::test]
+async fn stalled_disk_of_the_only_broker_is_reported() {
+    let configs = [("thalweg.disk.stall.timeout.ms", "1000")];
+    let mut cluster = Cluster::start_with("stall-single", 1, 1, &configs);
+    cluster.stop(1).await;
+    let disk = start_with_gated_disk(&mut cluster, 1);
+    cluster.wait_ready().await;
+    create_filled_topic(&cluster, "t", &[1]).await;
+
+    let client = connect_client(&cluster).await;
+    let admin = Admin::new(client.clone());
+    let producer = Producer::new(client, ProducerOptions::default())
+        .await
+        .unwrap();
+
+    let closed = disk.sync_gate.close();
+    let operator = async {
+        await_problem(&admin, "broker 1", "does not complete").await;
+        drop(closed);
+    };
+    tokio::join!(produce(&producer, "t", 0..1), operator);
 }
