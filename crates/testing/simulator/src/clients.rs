@@ -48,6 +48,8 @@ pub(crate) struct SimClientContext<'a> {
     pub(crate) is_run_ending: bool,
     /// Whether a disk fault has occurred in this run, which may delay responses.
     pub(crate) had_disk_fault: bool,
+    /// Whether requests from one of this client's earlier connections may still arrive.
+    pub(crate) has_late_requests: bool,
     /// Whether there are several nodes. Leaders and coordinators can then move, and a node's metadata may be stale.
     pub(crate) is_cluster: bool,
     /// Whether topics use tiered storage.

@@ -76,6 +76,13 @@ pub struct RunOutcome {
     pub observed: Factors,
 }
 
+/// A connection that a client has closed, but whose requests may still arrive.
+struct AbandonedConnection {
+    client: usize,
+    node_index: usize,
+    link: SimConnection,
+}
+
 struct Simulation {
     options: Options,
     /// The clock that holds the simulation's true time. Clients read their wall clock time from this clock.
@@ -105,9 +112,7 @@ struct Simulation {
     /// For each client that changes cluster metadata, the index of the machine that received the client's most recent
     /// request.
     last_contacted_machines: BTreeMap<usize, usize>,
-    /// Connections that a client has closed but whose requests may still arrive, each with the index of its destination
-    /// node.
-    abandoned_connections: Vec<(usize, SimConnection)>,
+    abandoned_connections: Vec<AbandonedConnection>,
     /// Whether frames sent by clients are currently discarded.
     drops_client_frames: bool,
     is_final_phase: bool,

@@ -190,6 +190,7 @@ impl SimShareConsumer {
             epoch,
             response_epoch: epoch,
             may_reach_former_leader: cx.model.replicas.has_former_leader(*key),
+            may_lose_session: cx.has_late_requests,
             end,
         };
         self.in_flight

@@ -23,6 +23,8 @@ pub(crate) struct ShareFetchContext {
     pub(crate) response_epoch: i32,
     /// Whether a former leader, whose locks its successor does not know, may answer the request.
     pub(crate) may_reach_former_leader: bool,
+    /// Whether a late request may move the member's session to a closed connection, which releases the member's locks.
+    pub(crate) may_lose_session: bool,
     /// The end offset of the records known to be committed.
     pub(crate) end: i64,
 }
@@ -84,7 +86,9 @@ impl ShareGroupModel {
                 let has_same_leader = acquisition.fetch.epoch == fetch.response_epoch
                     && !acquisition.fetch.may_reach_former_leader
                     && !fetch.may_reach_former_leader;
-                let lasts = has_same_leader && now < acquisition.fetch.sent_at.plus_millis(LOCK_MS);
+                let lasts = has_same_leader
+                    && !acquisition.fetch.may_lose_session
+                    && now < acquisition.fetch.sent_at.plus_millis(LOCK_MS);
 
                 acquisition.member != member && acquisition.response_step < fetch.step && lasts
             };

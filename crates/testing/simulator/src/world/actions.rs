@@ -1,6 +1,6 @@
 //! The actions that the scheduler chooses from, and their execution.
 
-use super::{AffectedNodes, MAX_ABANDONED_CONNECTIONS, Simulation};
+use super::{AbandonedConnection, AffectedNodes, MAX_ABANDONED_CONNECTIONS, Simulation};
 use crate::client_connections::ClientConnections;
 use crate::clients::{Client, SimClientContext};
 use crate::connection::SimConnection;
@@ -418,6 +418,10 @@ impl Simulation {
                 .machines
                 .iter()
                 .any(|machine| machine.disk.faults_triggered() > 0),
+            has_late_requests: self
+                .abandoned_connections
+                .iter()
+                .any(|abandoned| abandoned.client == client),
             is_cluster: self.machines.len() > 1,
             is_tiered: self.store.is_some(),
             control: self.options.control,
@@ -489,15 +493,19 @@ impl Simulation {
     fn abandon_connections(&mut self, client: usize) {
         self.trace.record("disconnect", [client as i64, 0, 0, 0]);
         let routes = std::mem::take(&mut self.connections[client]);
-        self.keep_abandoned_connections(routes);
+        self.keep_abandoned_connections(client, routes);
         self.with_client(client, |client, cx| client.on_disconnect(cx));
     }
 
     /// Keeps abandoned connections whose frames may still arrive.
-    pub(super) fn keep_abandoned_connections(&mut self, routes: ClientConnections) {
-        for (at, link) in routes.into_connections() {
+    pub(super) fn keep_abandoned_connections(&mut self, client: usize, routes: ClientConnections) {
+        for (node_index, link) in routes.into_connections() {
             if self.abandoned_connections.len() < MAX_ABANDONED_CONNECTIONS && link.has_frame() {
-                self.abandoned_connections.push((at, link));
+                self.abandoned_connections.push(AbandonedConnection {
+                    client,
+                    node_index,
+                    link,
+                });
             }
         }
     }

@@ -335,7 +335,8 @@ impl Simulation {
 
     /// Breaks all connections to a node. Some of the responses that it has already sent still arrive.
     fn break_connections(&mut self, at: usize, is_dark: bool) {
-        self.abandoned_connections.retain(|(to, _)| *to != at);
+        self.abandoned_connections
+            .retain(|abandoned| abandoned.node_index != at);
         for client in 0..self.connections.len() {
             if self.connections[client].connection_to(at).is_none() {
                 continue;
@@ -343,7 +344,7 @@ impl Simulation {
             let mut routes = std::mem::take(&mut self.connections[client]);
             self.deliver_some_responses(client, at, &mut routes);
             routes.close(at);
-            self.keep_abandoned_connections(routes);
+            self.keep_abandoned_connections(client, routes);
             self.with_client(client, |client, cx| client.on_disconnect(cx));
         }
         self.machines[at]

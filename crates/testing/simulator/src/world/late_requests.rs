@@ -10,7 +10,7 @@ impl Simulation {
     /// Delivers the next frame of an abandoned connection, or drops the connection.
     pub(super) fn deliver_late_frame(&mut self, at: usize) {
         self.trace.record("late", [at as i64, 0, 0, 0]);
-        let (_, link) = &mut self.abandoned_connections[at];
+        let link = &mut self.abandoned_connections[at].link;
         if let Some(bytes) = link.next_frame()
             && let Some((version, mut end)) = end_txn(bytes)
         {
