@@ -335,22 +335,31 @@ impl Simulation {
                 .iter()
                 .map(|machine| machine.directory)
         };
-        let mut quorums = self
-            .machines
+
+        // A former leader may not know of the latest change, so ask the node with the newest log.
+        let nodes = self.machines.iter().flat_map(|machine| &machine.node);
+        let quorums: Vec<_> = nodes.map(SteppedNode::quorum_status).collect();
+        let Some(newest) = quorums
             .iter()
-            .filter_map(|machine| machine.node.as_ref())
-            .map(SteppedNode::quorum_status);
-        quorums.any(|quorum| {
+            .map(|quorum| (quorum.epoch, quorum.log_end))
+            .max()
+        else {
+            return false;
+        };
+
+        quorums.iter().any(|quorum| {
+            let is_current = (quorum.epoch, quorum.log_end) == newest;
             let has_all = quorum
                 .voters
                 .iter()
                 .map(|voter| voter.directory_id)
                 .eq(disks());
-            has_all
-                && quorum
-                    .voters
-                    .iter()
-                    .all(|voter| voter.log_end_offset == quorum.high_watermark)
+            let is_committed = quorum
+                .voters
+                .iter()
+                .all(|voter| voter.log_end_offset == quorum.high_watermark);
+
+            is_current && has_all && is_committed
         })
     }
 
