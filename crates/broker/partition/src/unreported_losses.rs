@@ -1,5 +1,5 @@
-//! Stores the losses of records that the controller may not know of, so that a replica does not pass for complete after
-//! the next restart (docs/rfcs/0003-damaged-replicas.md).
+//! Stores the losses of records that the controller may not know of, so that a replica does not pass for complete
+//! after the next restart (docs/rfcs/0003-damaged-replicas.md).
 //!
 //! Each loss is an entry in the high watermark checkpoint, with the offset up to which the replica had records. It is
 //! separate from the partition's own entry, because the records that the replica fetches in their place may not be

@@ -96,7 +96,7 @@ enum FetchOutcome {
         bytes: usize,
         contains_log_start: bool,
     },
-    /// The leader's log start offset advanced.
+    /// Nothing was appended, but this replica must adopt a higher log start offset, or report its own to the leader.
     LogStartAdvanced,
     /// The local log diverges from the leader's. The values are the latest leader epoch that the two logs may share,
     /// and that epoch's end offset on the leader.

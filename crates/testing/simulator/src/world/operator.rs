@@ -128,7 +128,7 @@ impl Simulation {
         }
     }
 
-    /// Gives up the remote records of the topics whose empty leaders do not find their last segment, as the guide says.
+    /// Gives up the remote records of the topics whose empty leaders do not find their last segment.
     async fn unblock_empty_leaders(&mut self) {
         let deadline = self.clock.monotonic().plus_millis(RESUME_LIMIT_MS);
         while self.clock.monotonic() < deadline {
