@@ -233,6 +233,37 @@ impl PartitionRegistry {
         losses
     }
 
+    /// Returns those of `partitions` that have an unreported loss.
+    pub(crate) fn losses_among<'t>(
+        &self,
+        partitions: impl IntoIterator<Item = &'t TopicPartition>,
+    ) -> Vec<TopicPartition> {
+        let mut partitions = partitions.into_iter().peekable();
+        if partitions.peek().is_none() {
+            return Vec::new();
+        }
+
+        let losses = self.unreported_losses();
+        partitions
+            .filter(|tp| losses.contains_key(tp))
+            .cloned()
+            .collect()
+    }
+
+    /// Forgets the losses of replicas that have been removed, so that no later topic of the same name inherits them.
+    pub(crate) fn forget_losses(&self, partitions: &[TopicPartition]) {
+        let mut keys = Vec::new();
+        for tp in partitions {
+            self.inherited_losses.lock().remove(tp);
+            keys.push(crate::unreported_losses::checkpoint_key(tp));
+        }
+
+        // Each log directory lists all losses.
+        for dir in 0..self.dirs.len() {
+            self.drop_checkpoint_entries(keys.iter().map(|key| (key, dir)));
+        }
+    }
+
     /// Reports the log of a leaderless partition, and completes the rebuild of a replica that has rejoined the ISR.
     /// Call this after `registration` has been applied to the partition.
     pub(crate) fn report_and_finish_rebuild(

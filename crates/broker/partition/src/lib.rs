@@ -461,16 +461,18 @@ impl PartitionRegistry {
         } else {
             usize::MAX
         };
-        for id in &changes.topics {
-            match image.topics().by_id(*id) {
-                Some(topic) => {
-                    let unopened =
-                        self.apply_leadership(config, image, topic, changes, &mut renamed);
-                    missing.extend(self.admit_or_defer(unopened, &mut allowance, dirs_per_step));
-                }
-                None => self.remove_topic(*id, config, image, &mut allowance, &mut renamed),
-            }
+
+        let changed = changes.topics.iter().copied();
+        let deleted = changed
+            .clone()
+            .filter(|id| image.topics().by_id(*id).is_none());
+        self.remove_topics(deleted, config, image, &mut allowance, &mut renamed);
+
+        for topic in changed.filter_map(|id| image.topics().by_id(id)) {
+            let unopened = self.apply_leadership(config, image, topic, changes, &mut renamed);
+            missing.extend(self.admit_or_defer(unopened, &mut allowance, dirs_per_step));
         }
+
         missing
             .iter()
             .for_each(|one| self.rename_deleted_dir(&one.tp, &mut renamed));

@@ -250,6 +250,12 @@ impl PartitionRegistry {
                     ReplicaEvent::Retired
                 };
                 self.on_replica_event(tp, event);
+
+                let had_lost_records = self.inherited_losses.lock().contains_key(tp);
+                if had_lost_records {
+                    self.forget_losses(std::slice::from_ref(tp));
+                }
+
                 self.retire_namesake(tp, found.dir)?;
                 Ok(None)
             }

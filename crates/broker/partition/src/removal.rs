@@ -28,55 +28,71 @@ pub(super) struct UnsyncedRenames {
 }
 
 impl PartitionRegistry {
-    /// Removes a deleted topic's partitions. Renames their directories for deletion and subtracts their number from
-    /// `allowance`. If they exceed it, defers all the renames.
-    pub(super) fn remove_topic(
+    /// Removes the partitions of deleted topics. Renames each topic's directories for deletion and subtracts their
+    /// number from `allowance`. If they exceed it, defers all the renames of that topic.
+    pub(super) fn remove_topics(
         &self,
-        id: Uuid,
+        ids: impl Iterator<Item = Uuid>,
         config: &NodeConfig,
         image: &MetadataImage,
         allowance: &mut usize,
         renamed: &mut UnsyncedRenames,
     ) {
-        self.settle_replicas_of(id, config, image, renamed);
+        let topics: Vec<_> = ids.map(|id| self.close_topic(id, config, image)).collect();
 
-        let removed: Vec<_> = self
+        let all = topics.iter().flatten();
+        self.drop_checkpoint_entries(all.map(|(tp, deleted)| (tp, deleted.dir)));
+
+        for partitions in topics {
+            let is_deferred = partitions.len() > *allowance;
+            if !is_deferred {
+                *allowance -= partitions.len();
+            }
+
+            for (tp, deleted) in partitions {
+                if is_deferred {
+                    self.on_replica_event(&tp, ReplicaEvent::RenameDeferred(deleted));
+                } else {
+                    self.rename_for_deletion(&tp, deleted, RemovalReason::TopicDeleted, renamed);
+                }
+            }
+        }
+    }
+
+    /// Takes a deleted topic out of service. Returns the directories of its partitions.
+    fn close_topic(
+        &self,
+        id: Uuid,
+        config: &NodeConfig,
+        image: &MetadataImage,
+    ) -> Vec<(TopicPartition, DeletedDir)> {
+        let mut deleted_dirs = self.settle_replicas_of(id, config, image);
+
+        let open: Vec<_> = self
             .by_id
             .write()
             .extract_if((id, 0)..=(id, i32::MAX), |_, _| true)
             .collect();
-        let closed: Vec<(TopicPartition, DeletedDir)> = removed
-            .into_iter()
-            .map(|(_, partition)| (partition.tp.clone(), self.close_partition(&partition)))
-            .collect();
-
-        let is_deferred = closed.len() > *allowance;
-        if !is_deferred {
-            *allowance -= closed.len();
-        }
-        for (tp, deleted) in closed {
-            if is_deferred {
-                self.on_replica_event(&tp, ReplicaEvent::RenameDeferred(deleted));
-            } else {
-                self.rename_for_deletion(&tp, deleted, RemovalReason::TopicDeleted, renamed);
-            }
+        for (_, partition) in open {
+            deleted_dirs.push((partition.tp.clone(), self.close_partition(&partition)));
         }
 
         self.traffic_stats_by_topic.lock().remove(&id);
         self.tiered_topics.lock().remove(&id);
         self.cleaner_queues.topics.lock().remove(&id);
         self.log_reports.remove_topic(id);
+
+        deleted_dirs
     }
 
-    /// Ends the repairs of a deleted topic's replicas, and deletes its logs that are not open. If a missing log
-    /// directory returns later, the topic's directories in it are handled as strays.
+    /// Ends the repairs of a deleted topic's replicas, and returns the directories of its logs that are not open. If a
+    /// missing log directory returns later, the topic's directories in it are handled as strays.
     fn settle_replicas_of(
         &self,
         id: Uuid,
         config: &NodeConfig,
         image: &MetadataImage,
-        renamed: &mut UnsyncedRenames,
-    ) {
+    ) -> Vec<(TopicPartition, DeletedDir)> {
         let mut replicas = Vec::new();
         for (tp, state) in self.lifecycle.lock().unsettled() {
             if state.topic_id() == Some(id) {
@@ -84,6 +100,9 @@ impl PartitionRegistry {
             }
         }
 
+        let losses = self.losses_among(replicas.iter().map(|(tp, _)| tp));
+
+        let mut deleted_dirs = Vec::new();
         for (tp, unopened_in) in replicas {
             self.on_replica_event(&tp, ReplicaEvent::Removed);
 
@@ -94,7 +113,46 @@ impl PartitionRegistry {
                 files: ReleasedFiles::default(),
                 delay_ms: log_config.file_delete_delay_ms,
             };
-            self.rename_for_deletion(&tp, deleted, RemovalReason::TopicDeleted, renamed);
+            deleted_dirs.push((tp, deleted));
+        }
+
+        self.forget_losses(&losses);
+        deleted_dirs
+    }
+
+    /// Drops partitions from the checkpoint files, with one rewrite for each log directory. `partitions` pairs each
+    /// with the index of its log directory.
+    ///
+    /// Call this before renaming the directories of a deleted topic. The files have no topic IDs, so after a crash, an
+    /// entry without a directory would make a new topic with the same name seem to have lost records.
+    ///
+    /// A lack of space is tolerated, because deleting a topic is the remedy for it. Any other disk error takes the log
+    /// directory offline.
+    pub(super) fn drop_checkpoint_entries<'t>(
+        &self,
+        partitions: impl IntoIterator<Item = (&'t TopicPartition, usize)>,
+    ) {
+        let mut dirs = BTreeSet::new();
+        for (tp, dir) in partitions {
+            self.dirs[dir].mark_partition_removed(tp);
+            dirs.insert(dir);
+        }
+
+        for dir in dirs {
+            let handle = &self.dirs[dir];
+            if handle.is_offline() {
+                continue;
+            }
+
+            let Err(error) = handle.purge_removed_partitions() else {
+                continue;
+            };
+            tracing::warn!(dir = %handle.dir.path().display(), %error, "failed to drop removed partitions from the checkpoint files");
+            if let LogError::Disk(error) = error
+                && !partition_log::is_out_of_space(&error.source)
+            {
+                handle.report_failure(&error);
+            }
         }
     }
 
@@ -257,9 +315,7 @@ impl PartitionRegistry {
         handle.mark_offline_on_disk_error(handle.dir.rename_with_suffix(tp, unique, reason))
     }
 
-    /// Makes the renames durable, and requests that the checkpoint files drop the partitions. The files have no topic
-    /// IDs, so after a crash, a remaining entry would make a new partition with the same name seem to have lost
-    /// records.
+    /// Makes the renames durable, and requests that the checkpoint files drop the partitions that they still list.
     pub(super) fn finish_removals(&self, renamed: &UnsyncedRenames) {
         self.sync_renamed_dirs(renamed);
         renamed

@@ -175,7 +175,16 @@ impl PartitionRegistry {
             .lock()
             .extract_if(.., is_unassigned)
             .collect();
-        let (mut renames, mut results) = (UnsyncedRenames::default(), Vec::new());
+
+        self.drop_entries_of_deleted_topics(
+            unopened
+                .iter()
+                .chain(&twins)
+                .map(|(tp, found)| (tp, found.dir)),
+        );
+
+        let mut renames = UnsyncedRenames::default();
+        let mut results = Vec::new();
         for (tp, found) in unopened.into_iter().chain(twins) {
             results.push(self.rename_stray(Some(image), &tp, found.dir, &mut renames));
         }
@@ -226,18 +235,36 @@ impl PartitionRegistry {
             }
         }
 
+        let losses = self.losses_among(&names);
         for tp in &names {
             self.on_replica_event(tp, ReplicaEvent::Retired);
         }
+        self.forget_losses(&losses);
+
         dirs
     }
 
     /// Retires a directory that has the name of partition `tp` but belongs to an earlier topic.
     pub(crate) fn retire_namesake(&self, tp: &TopicPartition, dir: usize) -> Result<(), LogError> {
+        self.drop_entries_of_deleted_topics([(tp, dir)]);
+
         let renamed = self.rename_stray(None, tp, dir, &mut UnsyncedRenames::default())?;
         sync_names(&self.dirs[dir])?;
         self.track_stray(renamed);
         Ok(())
+    }
+
+    /// Drops those of `strays` that belong to deleted topics from the checkpoint files. The others keep their entries
+    /// until they are renamed, because the metadata may be wrong about them.
+    fn drop_entries_of_deleted_topics<'t>(
+        &self,
+        strays: impl IntoIterator<Item = (&'t TopicPartition, usize)>,
+    ) {
+        let is_deleted = |(tp, dir): &(&TopicPartition, usize)| {
+            self.topic_id_in(*dir, &self.live_path(tp, *dir))
+                .is_some_and(|id| self.strays.is_deleted(id))
+        };
+        self.drop_checkpoint_entries(strays.into_iter().filter(is_deleted));
     }
 
     fn live_path(&self, tp: &TopicPartition, dir: usize) -> PathBuf {

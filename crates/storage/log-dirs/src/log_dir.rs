@@ -156,13 +156,31 @@ impl LogDirHandle {
     /// - The log start offset, which would hide records.
     /// - The high watermark, which would expose uncommitted records.
     pub fn purge_stale_checkpoints(&self, tp: &TopicPartition) -> Result<(), LogError> {
+        // Purge every removed partition, not just `tp`. Otherwise, recreating a topic with 10,000 partitions would
+        // rewrite the file 10,000 times.
+        self.purge_checkpoints_if(|removed| removed.contains(tp))
+    }
+
+    /// Deletes the entries of all removed partitions from the checkpoint files.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error, or if a file is malformed.
+    pub fn purge_removed_partitions(&self) -> Result<(), LogError> {
+        self.purge_checkpoints_if(|_| true)
+    }
+
+    /// Purges each checkpoint file for whose removed partitions `is_needed` returns true.
+    fn purge_checkpoints_if(
+        &self,
+        is_needed: impl Fn(&BTreeSet<TopicPartition>) -> bool,
+    ) -> Result<(), LogError> {
         let mut all_removed = self.removed_partitions.lock();
         for name in CHECKPOINTS_WITHOUT_TOPIC_ID {
-            // Purge every removed partition, not just `tp`. Otherwise, recreating a topic with 10,000 partitions would
-            // rewrite the file 10,000 times.
-            let Some(removed) = all_removed.get(name).filter(|removed| removed.contains(tp)) else {
+            let Some(removed) = all_removed.get(name).filter(|removed| is_needed(removed)) else {
                 continue;
             };
+
             let mut checkpoint = self.load_checkpoint(name)?;
             let len_before = checkpoint.0.len();
             checkpoint.0.retain(|tp, _| !removed.contains(tp));

@@ -176,6 +176,43 @@ async fn topic_is_recreated_empty_while_the_old_directories_are_being_renamed() 
     }
 }
 
+/// The checkpoint files have no topic IDs. After a crash, an entry without a directory would make a new topic with the
+/// same name seem to have lost records, and its replica could not be elected.
+#[tokio::test]
+async fn no_checkpoint_lists_a_deleted_topic_whose_directories_are_renamed() {
+    use partition_log::checkpoint_name::{HIGH_WATERMARK, RECOVERY_POINT_CHECKPOINT_FILE};
+
+    let listed_partitions = |disk: &FaultyMemDisk, file: &str| {
+        let checkpoint = partition_log::OffsetCheckpoint::load(disk, &Path::new("/d1").join(file))
+            .expect("the checkpoint should load");
+        checkpoint.0.keys().filter(|tp| &*tp.topic == "t").count()
+    };
+
+    // The renames of the larger topic are deferred.
+    for partitions in [2, 9] {
+        let (disk, mut fixture) = start_formatted();
+        fixture.create_topic("t", partitions);
+        fixture.produce("t", partitions, -1);
+        fixture.advance_millis(60_000);
+        for file in [HIGH_WATERMARK, RECOVERY_POINT_CHECKPOINT_FILE] {
+            assert_eq!(
+                listed_partitions(&disk, file),
+                partitions as usize,
+                "{file}"
+            );
+        }
+
+        delete(&mut fixture, "t");
+        drop(fixture);
+        let disk = disk.crash();
+
+        assert_eq!(count_dirs(&disk, "-delete"), 2);
+        for file in [HIGH_WATERMARK, RECOVERY_POINT_CHECKPOINT_FILE] {
+            assert_eq!(listed_partitions(&disk, file), 0, "{file}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn startup_completes_the_steps_that_a_crash_interrupted() {
     for steps in 0..8 {
