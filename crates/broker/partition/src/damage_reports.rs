@@ -184,9 +184,9 @@ impl PartitionRegistry {
             return Some(rebuild(*end, reason));
         }
 
-        let committed = checkpointed?;
         let log_end = partition.log_end();
 
+        // This also applies to a log whose creation was interrupted, which has no checkpoint.
         let inherited = self.inherited_losses.lock().get(&partition.tp).copied();
         if let Some(end) = inherited
             && log_end < end
@@ -195,6 +195,8 @@ impl PartitionRegistry {
                 format!("the log ends at offset {log_end}, but it had records up to offset {end}");
             return Some(rebuild(end, reason));
         }
+
+        let committed = checkpointed?;
 
         // With `pagecache` durability, a power loss is expected to lose committed records on every replica.
         if committed <= log_end || !partition.requires_fsync() {

@@ -5,8 +5,8 @@
 //!
 //! Periodic work visits only the logs that have changed, except when it rewrites one of Kafka's checkpoint files.
 
-use crate::ReplicaManager;
 use crate::partition::{CheckpointOffsets, Partition};
+use crate::{PartitionRegistry, ReplicaManager};
 use log_dirs::{FLUSH_BATCH_LOGS, FlushTasks, LogDirHandle};
 use partition_log::{
     BulkSync, DiskError, OffsetCheckpoint, PendingLogSync, SyncMethod, WriteAheadKey,
@@ -257,13 +257,8 @@ pub fn write_offset_checkpoint(
 
         let mut checkpoint = partitions_checkpoint(name, &partitions, unopened);
 
-        // A missing partition directory belongs to no log directory, so each of them lists all losses.
         if name == checkpoint_name::HIGH_WATERMARK {
-            for (tp, end) in manager.partitions.unreported_losses() {
-                checkpoint
-                    .0
-                    .insert(crate::unreported_losses::checkpoint_key(&tp), end);
-            }
+            add_unreported_losses(&mut checkpoint, &manager.partitions);
         }
         if lists_metadata_log {
             let metadata_log = TopicPartition::new(METADATA_TOPIC, 0);
@@ -280,6 +275,46 @@ pub fn write_offset_checkpoint(
         dropped.for_each(|deletion| handle.deletions.add(deletion));
     }
     Ok(())
+}
+
+/// Makes the losses of records that startup has found durable. Call this before any log is opened or created.
+///
+/// Creating a log drops the checkpoint entries of all missing directories, which until now are the only proof of their
+/// loss. Any failure other than a lack of space takes the log directory offline.
+pub fn checkpoint_losses_found_at_startup(registry: &PartitionRegistry) {
+    if registry.unreported_losses().is_empty() {
+        return;
+    }
+
+    let name = checkpoint_name::HIGH_WATERMARK;
+    for (at, handle) in registry.dirs.iter().enumerate() {
+        if handle.is_offline() || !registry.is_data_dir[at] {
+            continue;
+        }
+
+        let stored = handle.store_checkpoint(name, || {
+            let mut checkpoint =
+                partitions_checkpoint(name, &[], registry.unopened_partitions_in(at));
+            add_unreported_losses(&mut checkpoint, registry);
+            checkpoint
+        });
+        match stored {
+            Ok(_) => {}
+            Err(error) if partition_log::is_out_of_space(&error.source) => {
+                tracing::warn!(%error, "failed to checkpoint the replicas that have lost records");
+            }
+            Err(error) => handle.report_failure(&error),
+        }
+    }
+}
+
+/// Adds all losses to a high watermark checkpoint. A missing partition directory belongs to no log directory, so each
+/// of them lists all losses.
+fn add_unreported_losses(checkpoint: &mut OffsetCheckpoint, registry: &PartitionRegistry) {
+    for (tp, end) in registry.unreported_losses() {
+        let key = crate::unreported_losses::checkpoint_key(&tp);
+        checkpoint.0.insert(key, end);
+    }
 }
 
 fn partitions_checkpoint(

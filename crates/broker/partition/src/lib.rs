@@ -419,7 +419,7 @@ impl PartitionRegistry {
         let has_untrusted = self
             .in_dir(dir)
             .iter()
-            .any(|partition| partition.prevents_clean_shutdown(self.is_metadata_current()));
+            .any(|partition| partition.prevents_clean_shutdown());
 
         has_unopened || has_untrusted || self.log_reports.has_unsent_loss(None)
     }
@@ -575,6 +575,11 @@ impl PartitionRegistry {
         self.incarnation.get_or_init(|| incarnation);
     }
 
+    /// Records that the broker of a quorum's only voter has registered. Other brokers learn that from the metadata.
+    pub fn on_registered_locally(&self) {
+        self.is_broker_registered.store(true, Ordering::Release);
+    }
+
     /// Returns true exactly once: the first time that the metadata contains a registration with this process's
     /// incarnation ID.
     fn detect_broker_registration(&self, image: &MetadataImage) -> bool {
@@ -596,13 +601,15 @@ impl PartitionRegistry {
         partition: &Arc<Partition>,
         registration: &PartitionRegistration,
     ) {
-        let is_known =
-            self.incarnation.get().is_none() || self.is_broker_registered.load(Ordering::Acquire);
-        if registration.leader == self.node && !is_known {
+        if registration.leader == self.node && !self.is_metadata_current() {
             return;
         }
-        if is_known && registration.leader != NodeId::NONE && registration.isr.contains(&self.node)
-        {
+
+        // A crashed replica leaves the ISR when its broker registers. Only as a member of the ELR can it be elected
+        // without rejoining the ISR first.
+        let is_registered = self.is_broker_registered.load(Ordering::Acquire);
+        let has_leader = registration.leader != NodeId::NONE;
+        if is_registered && has_leader && !registration.elr.contains(&self.node) {
             partition.mark_confirmed();
         }
 

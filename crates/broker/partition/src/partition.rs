@@ -191,7 +191,7 @@ struct LockedPartitionState {
     is_mirrored: bool,
     commit_queue_status: CommitQueueStatus,
     status: LogStatus,
-    /// Whether the log was recovered after a crash, and the replica has not been in the ISR since.
+    /// Whether the log was recovered after a crash, and could be elected without a leader having compared it.
     is_unconfirmed: bool,
     /// Requests that wait for records to be committed.
     commit_waiters: Vec<(AwaitedOffset, Arc<WakeupSignal>)>,

@@ -468,6 +468,11 @@ impl PartitionRegistry {
         partition: &Partition,
         registration: &PartitionRegistration,
     ) {
+        // Metadata from before this process registered may show the replica leave and rejoin the ISR before the loss.
+        if !self.is_metadata_current() {
+            return;
+        }
+
         let has_left_isr = match self.lifecycle.lock().state(&partition.tp) {
             ReplicaState::CatchingUp(rebuild) => rebuild.has_left_isr,
             _ => return,

@@ -317,10 +317,12 @@ impl Replica {
         self.leader == self.node
     }
 
-    /// Returns whether the partition has no replica on another node.
+    /// Returns whether the partition is known to have no replica on another node. That is unknown until the
+    /// controller's first decision has been applied.
     #[must_use]
     pub fn is_only_replica(&self) -> bool {
-        self.peers.is_none()
+        let has_assignment = self.leader_epoch != LeaderEpoch::NONE;
+        has_assignment && self.peers.is_none()
     }
 
     /// Returns whether `node` is another replica of the partition and so may fetch from this one.

@@ -9,7 +9,7 @@ use partition_log::{Corruption, DiskError, LogError, PatchOutcome, SegmentScan, 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
-use types::{ApiError, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, Uuid};
+use types::{ApiError, ErrorCode, LeaderEpoch, MonotonicTime, Offset, Uuid};
 
 /// The maximum number of corrupt segments that a partition remembers. A later scrub finds the others again.
 const MAX_CORRUPTIONS: usize = 64;
@@ -385,18 +385,16 @@ impl Partition {
         self.lock().is_unconfirmed = true;
     }
 
-    /// Returns whether the next startup must treat this log as crashed: it is suspended, or the controller may be about
-    /// to compare it with other logs because of a crash. Metadata from before that crash still shows a leader.
-    pub(crate) fn prevents_clean_shutdown(&self, is_metadata_current: bool) -> bool {
+    /// Returns whether the next startup must treat this log as crashed: it is suspended, or the controller may have to
+    /// compare it with other logs because of a crash.
+    pub(crate) fn prevents_clean_shutdown(&self) -> bool {
         let state = self.lock();
-        let has_leader = is_metadata_current && state.replica.leader_and_epoch().0 != NodeId::NONE;
-        let awaits_comparison =
-            state.is_unconfirmed && !has_leader && !state.replica.is_only_replica();
+        let awaits_comparison = state.is_unconfirmed && !state.replica.is_only_replica();
 
         state.status == LogStatus::Suspended || awaits_comparison
     }
 
-    /// Records that the replica is in the ISR, so a leader has compared its log.
+    /// Records that a leader has compared the log with its own, or will before this replica can be elected.
     pub(crate) fn mark_confirmed(&self) {
         self.lock().is_unconfirmed = false;
     }

@@ -41,6 +41,18 @@ pub(crate) fn new_leader_with_configs(
     index: i32,
     configs: &BTreeMap<String, String>,
 ) -> Arc<Partition> {
+    let partition = new_unassigned_partition(disk, committer, index, configs);
+    elect_leader(&partition, 1, 0, (1, 1));
+    partition
+}
+
+/// Creates a partition to which no decision of the controller has been applied.
+pub(crate) fn new_unassigned_partition(
+    disk: &FaultyMemDisk,
+    committer: &Arc<Committer>,
+    index: i32,
+    configs: &BTreeMap<String, String>,
+) -> Arc<Partition> {
     let topic = Arc::new(
         TopicConfig::resolve(&|_| None, configs).expect("the test fixture should be valid"),
     );
@@ -72,9 +84,7 @@ pub(crate) fn new_leader_with_configs(
         topic,
         Arc::default(),
     );
-    let partition = Arc::new(partition);
-    elect_leader(&partition, 1, 0, (1, 1));
-    partition
+    Arc::new(partition)
 }
 
 /// Simulates a leader election with the given epoch, replica count and ISR size.

@@ -5,7 +5,8 @@ mod replica_cleanup;
 use super::append::CommitRequester;
 use super::{CommitGroup, Partition, PartitionEvent, WakeupSignal, log_config};
 use crate::partition::testing::{
-    drain_commits, elect_leader, new_leader_partition, replace_log, sample_batch,
+    drain_commits, elect_leader, new_leader_partition, new_unassigned_partition, replace_log,
+    sample_batch,
 };
 use crate::truncation::{Truncation, TruncationTarget, truncate_with};
 use config::TopicConfig;
@@ -983,15 +984,26 @@ fn failback_discards_a_log_that_was_compacted_with_the_truncated_records() {
 
 /// Regression test: after a clean shutdown, the crashed replica passed for intact and was elected with an empty log.
 #[test]
-fn leader_in_outdated_metadata_does_not_excuse_a_crash() {
+fn crashed_replica_prevents_a_clean_shutdown_until_it_is_confirmed() {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
-    let partition = new_leader_partition(&disk, &committer, 0);
-    elect_leader(&partition, 2, 1, (2, 2));
-    assert!(!partition.prevents_clean_shutdown(false));
+    let partition = new_unassigned_partition(&disk, &committer, 0, &BTreeMap::new());
+    assert!(!partition.prevents_clean_shutdown());
 
+    // Outdated metadata that names this node as the leader is not applied, so the other replicas are unknown.
     partition.mark_unconfirmed();
-    assert!(partition.prevents_clean_shutdown(false));
-    assert!(!partition.prevents_clean_shutdown(true));
+    assert!(partition.prevents_clean_shutdown());
+
+    elect_leader(&partition, 1, 0, (1, 1));
+    assert!(
+        !partition.prevents_clean_shutdown(),
+        "a single replica has nothing to be compared with"
+    );
+
+    elect_leader(&partition, 2, 1, (2, 2));
+    assert!(partition.prevents_clean_shutdown());
+
+    partition.mark_confirmed();
+    assert!(!partition.prevents_clean_shutdown());
 }

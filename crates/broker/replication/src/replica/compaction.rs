@@ -58,9 +58,14 @@ impl Replica {
     /// Returns the offset below which this replica may remove expired tombstones and transaction markers.
     #[must_use]
     pub fn tombstone_removal_bound(&self) -> Offset {
-        let Some(others) = &self.peers else {
+        if self.is_only_replica() {
             return self.high_watermark;
+        }
+        let Some(others) = &self.peers else {
+            // The other replicas are unknown.
+            return Offset::ZERO;
         };
+
         if self.is_leader() {
             return self
                 .slowest_follower()
@@ -128,5 +133,18 @@ impl Replica {
         known.was_empty |= is_log_empty;
         known.was_empty
             || report.is_none_or(|report| self.log_end >= report.removal_offset.min(high_watermark))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{NodeId, Offset, Replica};
+
+    /// A former leader applies no decision until it has registered, and its followers may lack its tombstones.
+    #[test]
+    fn replica_without_an_assignment_removes_no_tombstones() {
+        let replica = Replica::new(NodeId(1), true, Offset(9), Offset(9));
+
+        assert_eq!(replica.tombstone_removal_bound(), Offset::ZERO);
     }
 }

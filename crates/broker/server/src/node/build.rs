@@ -105,6 +105,8 @@ fn build_partitions(
         clock,
         rng,
     );
+    partition::flush::checkpoint_losses_found_at_startup(&partitions);
+
     let partitions = Arc::new(partitions);
     for (at, handle) in handles.iter().enumerate() {
         let partitions = Arc::downgrade(&partitions);
@@ -733,6 +735,8 @@ fn register_locally(
     if let Some(request) = &registration.controller {
         controller.submit_without_sync(0, request)?;
     }
+    partitions.on_registered_locally();
+
     // Report damaged logs before the broker is unfenced, so that they are not elected.
     while partitions.log_reports.has_unsent() {
         let reports = partitions

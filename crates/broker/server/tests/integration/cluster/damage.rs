@@ -128,9 +128,14 @@ async fn loss_that_the_controller_has_not_heard_of_outlasts_a_restart() {
 
     cluster.remove_partition_dir(2, "t-0");
 
-    for _ in 0..2 {
+    // The kill precedes the first periodic checkpoint.
+    for is_killed in [true, false] {
         cluster.start_node(2);
-        cluster.stop(2).await;
+        if is_killed {
+            cluster.kill(2).await;
+        } else {
+            cluster.stop(2).await;
+        }
 
         // As the partition's high watermark, the offset would later cover records that are not committed.
         let checkpoint = cluster.read_text(2, "replication-offset-checkpoint");
