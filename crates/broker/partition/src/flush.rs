@@ -258,7 +258,7 @@ pub fn write_offset_checkpoint(
         let mut checkpoint = partitions_checkpoint(name, &partitions, unopened);
 
         if name == checkpoint_name::HIGH_WATERMARK {
-            add_unreported_losses(&mut checkpoint, &manager.partitions);
+            add_unreported_losses(&mut checkpoint, handle, &manager.partitions);
         }
         if lists_metadata_log {
             let metadata_log = TopicPartition::new(METADATA_TOPIC, 0);
@@ -295,7 +295,7 @@ pub fn checkpoint_losses_found_at_startup(registry: &PartitionRegistry) {
         let stored = handle.store_checkpoint(name, || {
             let mut checkpoint =
                 partitions_checkpoint(name, &[], registry.unopened_partitions_in(at));
-            add_unreported_losses(&mut checkpoint, registry);
+            add_unreported_losses(&mut checkpoint, handle, registry);
             checkpoint
         });
         match stored {
@@ -308,13 +308,25 @@ pub fn checkpoint_losses_found_at_startup(registry: &PartitionRegistry) {
     }
 }
 
-/// Adds all losses to a high watermark checkpoint. A missing partition directory belongs to no log directory, so each
-/// of them lists all losses.
-fn add_unreported_losses(checkpoint: &mut OffsetCheckpoint, registry: &PartitionRegistry) {
-    for (tp, end) in registry.unreported_losses() {
+/// Adds all losses to the high watermark checkpoint of a log directory. A missing partition directory belongs to no log
+/// directory, so each of them lists all losses.
+fn add_unreported_losses(
+    checkpoint: &mut OffsetCheckpoint,
+    handle: &LogDirHandle,
+    registry: &PartitionRegistry,
+) {
+    let losses = registry.unreported_losses();
+    if losses.is_empty() {
+        return;
+    }
+
+    for (tp, end) in losses {
         let key = crate::unreported_losses::checkpoint_key(&tp);
         checkpoint.0.insert(key, end);
     }
+
+    // Write the next checkpoint in full too, so that even an idle log directory drops a loss that has been reported.
+    handle.wal.changes().invalidate_high_watermarks();
 }
 
 fn partitions_checkpoint(

@@ -28,7 +28,7 @@ pub enum LogCondition {
     Incomplete = 3,
     /// The log is too damaged to open.
     Unreadable = 4,
-    /// No damage is known, but the log was recovered after a crash and has not been in the ISR since. The loss of its
+    /// No damage is known, but the log was recovered after a crash and no leader has compared it since. The loss of its
     /// latest records may have gone unnoticed.
     Recovered = 5,
     /// The broker has no log, because the replica's log directory is gone. All its other log directories are online.
