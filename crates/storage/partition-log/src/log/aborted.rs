@@ -69,14 +69,18 @@ impl Log {
         Ok(())
     }
 
-    /// Durably writes the whole index of segment `at`, which has none. Writes no file if `entries` is empty.
-    pub(super) fn write_txn_index(
+    /// Atomically and durably replaces the whole index of segment `at`. Leaves no file if `entries` is empty.
+    pub(super) fn replace_txn_index(
         &mut self,
         at: usize,
         entries: &[TxnEntry],
     ) -> Result<(), DiskError> {
+        let path = self
+            .partition_dir
+            .segment_file_path(self.segments[at].base, "txnindex");
         if entries.is_empty() {
-            return Ok(());
+            self.segments[at].has_aborted = false;
+            return self.remove_file_if_exists(&path);
         }
 
         let mut bytes = Vec::with_capacity(entries.len() * TxnEntry::SIZE);
@@ -84,9 +88,6 @@ impl Log {
             entry.encode(&mut bytes);
         }
 
-        let path = self
-            .partition_dir
-            .segment_file_path(self.segments[at].base, "txnindex");
         self.disk
             .replace_atomically(&path, &bytes)
             .map_err(DiskError::context("write", &path))?;

@@ -5,6 +5,7 @@
 //! A log that has never been written needs neither: its directory listing is enough, and no file is opened.
 
 use super::files::{SegmentFileListing, clean_up_and_list_files};
+use super::producer_recovery::NO_END;
 use super::recover::{RecoveryListener, RecoveryStats, RecoveryTracker};
 use super::segment_list::SegmentList;
 use super::tombstone_removal::load_removal_offset;
@@ -309,7 +310,9 @@ impl Log {
         } else {
             self.segments[1..].partition_point(|next| next.base < self.recovery_point)
         };
-        self.restore_txn_indexes(flushed_count, files)?;
+
+        let synced_end = if clean { NO_END } else { self.recovery_point };
+        self.restore_txn_indexes(synced_end, files)?;
 
         for at in 0..flushed_count {
             if self.segments[at].is_missing {

@@ -8,20 +8,24 @@ use crate::TxnEntry;
 use crate::error::{DiskError, LogError};
 use crate::producers::{ProducerStates, SNAPSHOT};
 use crate::segment::LocatedBatch;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use types::{Offset, Timestamp};
 
+/// The end of an offset range that has no upper bound.
+pub(super) const NO_END: Offset = Offset(i64::MAX);
+
 impl Log {
     /// Removes the transaction indexes of the segments that start at or after `untrusted`. After a crash,
-    /// [`Log::load_producers`] rebuilds them.
+    /// [`Log::load_producers`] rebuilds them. An index with entries below the recovery point stays until that replaces
+    /// it, because the recovery after another crash may trust it.
     pub(super) fn remove_txn_indexes_from(
         &self,
         untrusted: Offset,
         files: &SegmentFileListing,
     ) -> Result<(), DiskError> {
         for base in files.offsets_of("txnindex") {
-            if base >= untrusted {
+            if base >= untrusted.max(self.recovery_point) {
                 self.remove_file_if_exists(
                     &self.partition_dir.segment_file_path(base, "txnindex"),
                 )?;
@@ -76,7 +80,7 @@ impl Log {
     }
 
     /// Discards the aborted transaction index entries at or after offset `untrusted`. The index files of later segments
-    /// have already been removed, so only the index of the segment that contains `untrusted` is truncated.
+    /// have been removed or will be replaced, so only the index of the segment that contains `untrusted` is truncated.
     fn discard_aborted_txns_from(&mut self, untrusted: Offset) -> Result<(), LogError> {
         let first = self
             .segments
@@ -109,7 +113,15 @@ impl Log {
                 self.store_producers(base)?;
             }
 
-            for entry in self.replay_segment(at, from)? {
+            let aborted = self.replay_segment(at, from..NO_END)?;
+
+            let has_synced_index = (untrusted_from..self.recovery_point).contains(&base);
+            if has_synced_index {
+                self.replace_txn_index(at, &aborted)?;
+                continue;
+            }
+
+            for entry in aborted {
                 if entry.last_offset >= untrusted_from {
                     self.append_aborted(at, entry)?;
                 }
@@ -118,9 +130,13 @@ impl Log {
         Ok(())
     }
 
-    /// Applies the batches of segment `at` from offset `from` to the producer state. Returns the transactions that they
+    /// Applies the batches of segment `at` within `offsets` to the producer state. Returns the transactions that they
     /// abort.
-    fn replay_segment(&mut self, at: usize, from: Offset) -> Result<Vec<TxnEntry>, LogError> {
+    fn replay_segment(
+        &mut self,
+        at: usize,
+        offsets: Range<Offset>,
+    ) -> Result<Vec<TxnEntry>, LogError> {
         let disk = Arc::clone(&self.disk);
         let dir = self.partition_dir.clone();
         let path = dir.segment_file_path(self.segments[at].base, "log");
@@ -129,7 +145,7 @@ impl Log {
         let mut aborted = Vec::new();
         let mut modified_time = None;
         let mut next = self.segments[at]
-            .locate_by_offset(disk.as_ref(), &dir, from)
+            .locate_by_offset(disk.as_ref(), &dir, offsets.start)
             .map_err(to_log_error)?;
 
         while let Some(LocatedBatch { position, header }) = next {
@@ -156,6 +172,9 @@ impl Log {
             // A replayed marker takes effect at once, whether or not the high watermark has reached it.
             self.producers.on_high_watermark(header.next_offset());
 
+            if header.next_offset() >= offsets.end {
+                break;
+            }
             next = self.segments[at]
                 .scan_for_batch(disk.as_ref(), &dir, position + header.size as u64, |_| true)
                 .map_err(to_log_error)?;
@@ -165,18 +184,22 @@ impl Log {
         Ok(aborted)
     }
 
-    /// Writes the transaction index of each of the first `count` segments that has neither that nor an offset index.
+    /// Writes the transaction index of each segment that has neither that nor an offset index. Reads only the batches
+    /// below `synced_end`, because those above it may be incomplete.
     ///
     /// Most segments need no transaction index, so only the missing offset index shows that it may have been removed.
     /// Call this before the offset indexes are rebuilt, so that a crash cannot destroy that evidence.
     pub(super) fn restore_txn_indexes(
         &mut self,
-        count: usize,
+        synced_end: Offset,
         files: &SegmentFileListing,
     ) -> Result<(), LogError> {
         // The producer state describes the segments before this one.
         let mut replayed = 0;
 
+        let count = self
+            .segments
+            .partition_point(|segment| segment.base < synced_end);
         for at in 0..count {
             let segment = &self.segments[at];
             let base = segment.base;
@@ -186,15 +209,15 @@ impl Log {
 
             let first = self.load_latest_snapshot_among(replayed..=at)?;
             for earlier in first.unwrap_or(replayed)..at {
-                self.replay_segment(earlier, Offset::ZERO)?;
+                self.replay_segment(earlier, Offset::ZERO..synced_end)?;
             }
 
-            let aborted = match self.replay_segment(at, base) {
+            let aborted = match self.replay_segment(at, base..synced_end) {
                 // Rebuilding the offset index fails too, and can tell corruption from a legacy format.
                 Err(LogError::Corrupt { .. }) => break,
                 result => result?,
             };
-            self.write_txn_index(at, &aborted)?;
+            self.replace_txn_index(at, &aborted)?;
             replayed = at + 1;
         }
 

@@ -404,6 +404,50 @@ fn transaction_index_that_was_removed_with_the_other_indexes_is_rebuilt() {
     }
 }
 
+/// Regression test: recovery removed the synced entries to rebuild them, and the recovery after the next crash trusted
+/// the index below the recovery point.
+#[test]
+fn second_crash_loses_no_aborted_transaction_below_the_recovery_point() {
+    let disk = FaultyMemDisk::new(1);
+    let mut log = log_with_large_segment(&disk);
+    append_producer_batch(&mut log, 7, 0, 1_000, true);
+    append_abort_marker(&mut log, 7);
+    (0..20).for_each(|i| append_producer_batch(&mut log, 8, i * 2, 1_000, false));
+    sync_log(&disk, &mut log);
+
+    let end = log.log_end();
+    let expected = log.aborted_transactions(Offset::ZERO, end).unwrap();
+    assert_eq!(expected.len(), 1);
+    drop(log);
+
+    // Either loss makes recovery scan the segment from its beginning.
+    for removed_suffix in ["leader-epoch-checkpoint", "index"] {
+        for operations in 0.. {
+            let disk = copy_disk(&disk);
+            let dir = Path::new(PARTITION_DIR);
+            for (name, _) in disk.list_names(dir).unwrap() {
+                if name.ends_with(removed_suffix) {
+                    disk.remove_file(&dir.join(name)).unwrap();
+                }
+            }
+
+            disk.fail_after_operations(Some(operations));
+            let was_interrupted = reopen_log(&disk, false, end).is_err();
+            disk.fail_after_operations(None);
+
+            let (mut log, _) = reopen_log(&disk, false, end).unwrap();
+            let aborted = log.aborted_transactions(Offset::ZERO, end).unwrap();
+            assert_eq!(
+                aborted, expected,
+                "without {removed_suffix}, after {operations} operations"
+            );
+            if !was_interrupted {
+                break;
+            }
+        }
+    }
+}
+
 /// Regression test: retention saw only the old timestamps at the end of the segment.
 #[test]
 fn emptied_time_index_is_rebuilt() {
