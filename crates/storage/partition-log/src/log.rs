@@ -588,6 +588,16 @@ impl Log {
     /// there are no producers.
     fn store_producers(&mut self, offset: Offset) -> Result<(), DiskError> {
         let file_path = self.partition_dir.segment_file_path(offset, SNAPSHOT);
+
+        // No batch is left from which recovery could rebuild this snapshot.
+        let is_irreplaceable = offset == self.segments[0].base && !self.producers.is_empty();
+        if is_irreplaceable {
+            return self
+                .disk
+                .replace_atomically(&file_path, &self.producers.to_snapshot())
+                .map_err(DiskError::context("write", &file_path));
+        }
+
         let file = self
             .disk
             .open(&file_path, crate::OpenMode::Truncate)

@@ -278,7 +278,8 @@ impl Log {
         }
         // Remove the indexes, producer snapshots and leader epochs left by the log that used to be in this directory,
         // so that the next startup does not load them.
-        let is_stale = |suffix: &str| matches!(suffix, "index" | "timeindex" | "snapshot");
+        let is_stale =
+            |suffix: &str| matches!(suffix, "index" | "timeindex" | "txnindex" | "snapshot");
         for (offset, suffix) in files
             .other_file_sizes
             .keys()

@@ -448,6 +448,60 @@ fn second_crash_loses_no_aborted_transaction_below_the_recovery_point() {
     }
 }
 
+/// Regression test: the new first segment inherited the index, which then aborted committed records.
+#[test]
+fn transaction_index_without_a_segment_is_removed() {
+    let disk = FaultyMemDisk::new(1);
+    let mut log = new_log(&disk);
+    append_producer_batch(&mut log, 7, 0, 1_000, true);
+    append_abort_marker(&mut log, 7);
+    sync_log(&disk, &mut log);
+    drop(log);
+
+    // A crash has interrupted a full truncation.
+    disk.remove_file(&file_path("00000000000000000000.log"))
+        .unwrap();
+    reopen_log(&disk, false, Offset::ZERO).unwrap();
+
+    let index = disk
+        .read(&file_path("00000000000000000000.txnindex"))
+        .unwrap();
+    assert_eq!(index, None);
+}
+
+/// Regression test: a flush rewrote the snapshot in place, although no batch was left to rebuild it from.
+#[test]
+fn interrupted_flush_keeps_the_producers_of_a_log_emptied_by_retention() {
+    for operations in 0.. {
+        let disk = FaultyMemDisk::new(1);
+        let mut log = new_log(&disk);
+        append_producer_batch(&mut log, 7, 0, 1_000, false);
+        sync_log(&disk, &mut log);
+
+        let end = log.log_end();
+        let deletion = log
+            .apply_retention(Timestamp(1 << 50), end)
+            .unwrap()
+            .unwrap();
+        deletion.remove(&disk).unwrap();
+        assert_eq!(log.log_start(), end);
+
+        disk.fail_after_operations(Some(operations));
+        let was_interrupted = log.close().is_err();
+        disk.fail_after_operations(None);
+
+        let (log, _) = reopen_log(&disk, false, end).unwrap();
+        assert_eq!(
+            log.producers().iter().count(),
+            1,
+            "after {operations} operations"
+        );
+        if !was_interrupted {
+            break;
+        }
+    }
+}
+
 /// Regression test: retention saw only the old timestamps at the end of the segment.
 #[test]
 fn emptied_time_index_is_rebuilt() {
