@@ -100,7 +100,7 @@ impl Log {
         options: LogOptions,
         watch: &dyn RecoveryListener,
     ) -> Result<(Log, RecoveryStats), LogError> {
-        let files = clean_up_and_list_files(disk.as_ref(), &options.partition_dir.path())?;
+        let mut files = clean_up_and_list_files(disk.as_ref(), &options.partition_dir.path())?;
         let checkpointed = [
             options.recovery_point,
             options.log_start,
@@ -110,7 +110,12 @@ impl Log {
             return Ok((Log::never_written(disk, options), RecoveryStats::default()));
         }
 
-        let list = SegmentList::load(disk.as_ref(), &options.partition_dir.path(), &files)?;
+        let dir = options.partition_dir.path();
+        let list = SegmentList::load(disk.as_ref(), &dir, &files)?;
+        if options.config.is_compacted {
+            list.remove_emptied_segments(disk.as_ref(), &dir, &mut files)?;
+        }
+
         let mut segments = files.segments();
         if !options.config.disabled_checks.skip_segment_list.is_active() {
             list.add_placeholders(&mut segments);

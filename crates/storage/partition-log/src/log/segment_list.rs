@@ -14,6 +14,7 @@ use super::Log;
 use super::files::SegmentFileListing;
 use crate::disk::{Disk, OpenMode};
 use crate::error::DiskError;
+use crate::file_names::segment_file_path;
 use crate::removal::{RemovalReason, log_removal};
 use crate::segment::Segment;
 use std::ops::Range;
@@ -154,6 +155,37 @@ impl SegmentList {
             bases,
             is_well_formed,
         })
+    }
+
+    /// Removes the empty file of each listed segment whose time index shows that it had records, so that the segment
+    /// counts as missing. Otherwise it would pass for a segment that compaction has emptied, whose indexes are empty.
+    pub(super) fn remove_emptied_segments(
+        &self,
+        disk: &dyn Disk,
+        dir: &Path,
+        files: &mut SegmentFileListing,
+    ) -> Result<(), DiskError> {
+        let Some((&last, _)) = files.logs.last_key_value() else {
+            return Ok(());
+        };
+
+        for base in self.bases.iter().take_while(|base| **base < last) {
+            if files.logs.get(base) != Some(&0) {
+                continue;
+            }
+
+            let time_index = files.other_file_sizes.get(&(*base, "timeindex".to_owned()));
+            let had_records = time_index.is_some_and(|bytes| *bytes > 0);
+            if !had_records {
+                continue;
+            }
+
+            let path = segment_file_path(dir, *base, "log");
+            disk.remove_file(&path)
+                .map_err(DiskError::context("remove", &path))?;
+            files.logs.remove(base);
+        }
+        Ok(())
     }
 
     /// Adds a placeholder to `segments` for each listed segment that has no file, so that the log start offset does

@@ -59,6 +59,26 @@ fn removed_segment_is_missing_and_neither_moves_the_log_start_nor_truncates_the_
     }
 }
 
+/// Regression test: a group coordinator loaded such a log as if compaction had removed its committed offsets.
+#[test]
+fn emptied_segment_of_a_compacted_log_is_missing() {
+    for is_clean in [true, false] {
+        let disk = FaultyMemDisk::new(1);
+        let (mut log, bases) = filled_log(&disk);
+        log.close().unwrap();
+        disk.overwrite(&segment_path(bases[1]), &[]);
+
+        // The second start shows that the loss is remembered.
+        for _ in 0..2 {
+            let mut options = log_options(is_clean);
+            Arc::make_mut(&mut options.config).is_compacted = true;
+
+            let (log, _) = Log::open(Arc::new(disk.clone()), options).unwrap();
+            assert_eq!(missing_bases(&log), [bases[1]]);
+        }
+    }
+}
+
 #[test]
 fn log_that_kafka_has_opened_starts_a_new_list() {
     let disk = FaultyMemDisk::new(1);
