@@ -592,10 +592,7 @@ impl Log {
         // No batch is left from which recovery could rebuild this snapshot.
         let is_irreplaceable = offset == self.segments[0].base && !self.producers.is_empty();
         if is_irreplaceable {
-            return self
-                .disk
-                .replace_atomically(&file_path, &self.producers.to_snapshot())
-                .map_err(DiskError::context("write", &file_path));
+            return self.replace_producer_snapshot(offset);
         }
 
         let file = self
@@ -606,6 +603,26 @@ impl Log {
             .map_err(DiskError::context("write", &file_path))?;
         self.schedule_sync(offset, SNAPSHOT);
         Ok(())
+    }
+
+    /// Writes the producer snapshot at `offset` so that a crash leaves either its old or its new contents.
+    fn replace_producer_snapshot(&mut self, offset: Offset) -> Result<(), DiskError> {
+        let path = self.partition_dir.segment_file_path(offset, SNAPSHOT);
+        let snapshot = self.producers.to_snapshot();
+        let stored = self
+            .disk
+            .read(&path)
+            .map_err(DiskError::context("read", &path))?;
+
+        // This is the usual case. It needs no syncs of its own, which would slow down a shutdown with many logs.
+        if stored.as_ref() == Some(&snapshot) {
+            self.schedule_sync(offset, SNAPSHOT);
+            return Ok(());
+        }
+
+        self.disk
+            .replace_atomically(&path, &snapshot)
+            .map_err(DiskError::context("write", &path))
     }
 
     /// Stops tracking completed transactions whose marker is below the new high watermark, and records that the log
