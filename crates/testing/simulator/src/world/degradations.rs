@@ -134,32 +134,14 @@ impl Simulation {
         }
         self.trace.record("episode ends", [0; 4]);
         if self.episodes.is_isolated {
-            self.expect_recovery(at, &format!("after {kind:?} on node {}", at + 1))
-                .await;
+            self.expect(
+                |world| world.recovery_problem(at),
+                &format!("after {kind:?} on node {}", at + 1),
+            )
+            .await;
             self.model.event_counts.checked_recoveries += 1;
         }
         (self.options.faults, self.episodes.is_isolated) = (faults, false);
-    }
-
-    /// Records a violation unless node `at` recovers within the liveness limit, counted from the end of all faults.
-    async fn expect_recovery(&mut self, at: usize, when: &str) {
-        let problem = |world: &mut Simulation| world.recovery_problem(at);
-        if self.store.is_none() {
-            self.expect(problem, when).await;
-            return;
-        }
-
-        // The object store still fails, and a replica may need it to catch up. Most replicas succeed regardless.
-        let has_recovered = self
-            .run_until(LIVENESS_LIMIT_MS, |world| problem(world).is_none())
-            .await;
-        if has_recovered {
-            return;
-        }
-
-        self.stop_store_faults();
-        self.expect(problem, when).await;
-        self.start_store_faults();
     }
 
     /// Returns false if [`Simulation::is_blocked`] is false for every action.
