@@ -308,8 +308,8 @@ pub fn checkpoint_losses_found_at_startup(registry: &PartitionRegistry) {
     }
 }
 
-/// Adds all losses to the high watermark checkpoint of a log directory. A missing partition directory belongs to no log
-/// directory, so each of them lists all losses.
+/// Adds all losses to the high watermark checkpoint of a log directory. A missing partition directory belongs to no
+/// log directory, so each of them lists all losses.
 fn add_unreported_losses(
     checkpoint: &mut OffsetCheckpoint,
     handle: &LogDirHandle,

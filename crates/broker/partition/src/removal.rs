@@ -126,8 +126,8 @@ impl PartitionRegistry {
     /// Call this before renaming the directories of a deleted topic. The files have no topic IDs, so after a crash, an
     /// entry without a directory would make a new topic with the same name seem to have lost records.
     ///
-    /// A lack of space is tolerated, because deleting a topic is the remedy for it. Any other disk error takes the log
-    /// directory offline.
+    /// A lack of space is only logged, because deleting a topic is the remedy for it. So is a malformed file. Any other
+    /// disk error takes the log directory offline.
     pub(super) fn drop_checkpoint_entries<'t>(
         &self,
         partitions: impl IntoIterator<Item = (&'t TopicPartition, usize)>,
