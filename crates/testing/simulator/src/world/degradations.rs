@@ -228,10 +228,9 @@ impl Simulation {
         if let Some(reason) = self.service_problem(at) {
             return Some(reason);
         }
-        let (image, stranded) = (
-            self.machines[at].node.as_ref()?.metadata(),
-            self.leaderless_partitions(),
-        );
+
+        let image = self.machines[at].node.as_ref()?.metadata();
+        let stranded = self.with_dependent_partitions(self.leaderless_partitions());
         for topic in image.topics().iter() {
             for (index, partition) in topic.partitions_from(0) {
                 let must_be_in_sync = partition.replicas.contains(&node_id(at))

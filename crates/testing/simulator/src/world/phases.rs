@@ -305,7 +305,7 @@ impl Simulation {
     }
 
     /// Adds the tiered partitions to `stranded` if it has a part of their remote log metadata.
-    fn with_dependent_partitions(
+    pub(super) fn with_dependent_partitions(
         &self,
         mut stranded: BTreeSet<PartitionKey>,
     ) -> BTreeSet<PartitionKey> {
