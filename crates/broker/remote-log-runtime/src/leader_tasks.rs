@@ -33,6 +33,8 @@ use types::Uuid;
 
 /// The backoff between attempts to connect to the node's own cluster.
 const CONNECT_RETRY_BACKOFF: Duration = Duration::from_millis(250);
+/// The number of task slots that uploads cannot take, for leaders that must find the end of their remote logs.
+const RESUME_SLOTS: usize = 4;
 /// The timeout for the node's requests to its own cluster.
 const API_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -166,6 +168,9 @@ impl TieringWorker {
     /// Queues the partitions that are due once per `interval`, and processes up to
     /// `remote.log.manager.copier.thread.pool.size` of them concurrently. A partition with more work returns to the end
     /// of the queue, so a slow upload delays no other partition.
+    ///
+    /// A leader that has yet to find the end of its remote log does not serve. It goes first, and may use
+    /// [`RESUME_SLOTS`] more slots.
     async fn run_partition_tasks(self: Rc<Self>, interval: Duration) {
         let (mut queue, mut running) = (
             VecDeque::<PartitionKey>::new(),
@@ -183,11 +188,22 @@ impl TieringWorker {
             let context = &self.replica_manager.context;
             let max_running =
                 DynamicConfig::new(&context.config, &context.image()).remote_copier_threads();
-            while running.len() < max_running {
-                let Some(key) = queue.pop_front() else { break };
+            while let Some(&key) = queue.front() {
                 let Some(partition) = self.led_partition(key) else {
+                    queue.pop_front();
                     continue;
                 };
+
+                let slots = if partition.is_awaiting_remote_state() {
+                    max_running + RESUME_SLOTS
+                } else {
+                    max_running
+                };
+                if running.len() >= slots {
+                    break;
+                }
+
+                queue.pop_front();
                 let work = Rc::clone(&self);
                 let task = tasks.spawn_local(async move {
                     (key, work.step_with_backoff(key, &partition).await)
@@ -230,7 +246,14 @@ impl TieringWorker {
         let known: BTreeSet<PartitionKey> = queue.iter().chain(running.keys()).copied().collect();
         let (now, backoffs) = (Instant::now(), self.upload_backoffs.borrow());
         for (key, partition) in self.replica_manager.partitions.tiered_with_keys() {
-            if has_leader_tasks(&partition) && backoffs.is_due(key, now) && !known.contains(&key) {
+            let is_due = has_leader_tasks(&partition) && backoffs.is_due(key, now);
+            if !is_due || known.contains(&key) {
+                continue;
+            }
+
+            if partition.is_awaiting_remote_state() {
+                queue.push_front(key);
+            } else {
                 queue.push_back(key);
             }
         }

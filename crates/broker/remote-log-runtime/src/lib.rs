@@ -46,6 +46,7 @@ pub use leader_tasks::{LocalClusterAccess, run};
 pub use reads::{
     RemoteReadRequest, TieredRecords, delay_error_response, start_read, to_file_range, wait_max,
 };
+pub use remote_storage::RemoteSegmentRef;
 pub use state::RemoteLogAuxState;
 
 /// A partition, identified by topic ID and index.
@@ -62,6 +63,8 @@ pub struct RemoteLogManager {
     read_runtime: OnceLock<Handle>,
     /// `remote.log.reader.max.pending.tasks`.
     read_permits: Arc<Semaphore>,
+    /// Limits the downloads of followers, so that they leave most of `read_permits` to consumers.
+    state_download_permits: Arc<Semaphore>,
     /// Limits the number of threads that concurrently send remote records to clients. There is one permit per CPU core.
     send_permits: Arc<Semaphore>,
     /// The token bucket that enforces `remote.log.manager.fetch.max.bytes.per.second`.
@@ -146,6 +149,7 @@ impl RemoteLogManager {
             consumed_offsets: Watched::default(),
             read_runtime: OnceLock::new(),
             read_permits: Arc::new(Semaphore::new(reads_max)),
+            state_download_permits: Arc::new(Semaphore::new(reads_max.div_ceil(10))),
             send_permits: Arc::new(Semaphore::new(
                 std::thread::available_parallelism().map_or(1, usize::from),
             )),

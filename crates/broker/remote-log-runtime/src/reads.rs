@@ -30,11 +30,14 @@ pub struct RemoteReadRequest {
     pub partition: Arc<Partition>,
     /// The first offset to read.
     pub offset: Offset,
+    /// The offset at which the consumer's view of the log ends. A remote segment can extend past it, because a new
+    /// leader's high watermark may be lower than that of the leader that uploaded the segment.
+    pub visible_end: Offset,
     /// The maximum number of bytes to return.
     pub bytes_max: usize,
     /// Whether the first batch is returned in full even if it exceeds the limit (KIP-74).
     pub min_one_batch: bool,
-    /// Selects the upper bound of the read: the log end offset, the high watermark or the last stable offset.
+    /// Determines whether the aborted transactions are returned too.
     pub isolation: Isolation,
 }
 
@@ -255,6 +258,7 @@ impl RemoteLogManager {
         let RemoteReadRequest {
             partition,
             offset,
+            visible_end,
             bytes_max,
             min_one_batch,
             isolation,
@@ -267,7 +271,12 @@ impl RemoteLogManager {
             .reader
             .read(&source, offset, bytes_max, min_one_batch)
             .await;
-        let records = self.observe_read(&source, records)?;
+        let mut records = self.observe_read(&source, records)?;
+
+        if visible_end < source.segment.end_offset() {
+            records.truncate_to_offset(visible_end);
+        }
+
         let aborted = match isolation {
             Isolation::ReadCommitted => Some(
                 self.read_aborted_transactions(

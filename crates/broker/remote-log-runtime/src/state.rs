@@ -59,7 +59,8 @@ impl RemoteLogManager {
             .map(|segment| segment.state)
     }
 
-    /// Returns the fully uploaded segments that contain `offset`, from any leader, latest epoch first.
+    /// Returns the fully uploaded segments that contain `offset`, from any leader, each with the epoch of its last
+    /// record. The latest epoch comes first.
     pub fn segments_containing(
         &self,
         key: PartitionKey,
@@ -70,7 +71,8 @@ impl RemoteLogManager {
             return Vec::new();
         };
         let holding = log.segments_containing(offset).filter_map(|segment| {
-            let epoch = LeaderEpochHistory::new(segment.epochs.clone()).epoch_for_offset(offset)?;
+            let epochs = LeaderEpochHistory::new(segment.epochs.clone());
+            let epoch = epochs.epoch_for_offset(segment.last_offset)?;
             Some((
                 RemoteSegmentRef {
                     topic_partition: Arc::clone(tp),
@@ -86,14 +88,21 @@ impl RemoteLogManager {
     }
 
     /// Reads the leader epochs and producer state as of the end of a remote segment. The read runs on the tiered
-    /// storage read thread.
+    /// storage read thread, and waits while too many others are in progress.
     pub async fn fetch_state(
         self: &Arc<Self>,
         copied: RemoteSegmentRef,
     ) -> Result<RemoteLogAuxState, ApiError> {
+        let permit = Arc::clone(&self.state_download_permits)
+            .acquire_owned()
+            .await;
+        let permit = permit.expect("the semaphore is never closed");
+
         let remote_logs = Arc::clone(self);
         self.run_on_read_thread(async move {
             let state = remote_logs.read_state_at_segment_end(&copied).await;
+            // The read holds the permit, because it continues if the caller stops waiting.
+            drop(permit);
             state.map_err(|error| ApiError::new(ErrorCode::KafkaStorageError, error.to_string()))
         })
         .await

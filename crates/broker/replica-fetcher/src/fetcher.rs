@@ -21,6 +21,7 @@
 
 mod log_starts;
 mod problems;
+mod remote_restart;
 mod requests;
 mod truncate;
 
@@ -36,6 +37,7 @@ use protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use protocol::replica_status::ReplicaCondition;
 use protocol::wire::Records;
 use record::BatchHeader;
+use remote_restart::PendingRestart;
 use replication::{FetchPurpose, ResponseLimit};
 use requests::send_and_forget;
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,6 +88,8 @@ struct PartitionFetchState {
     backoff: Duration,
     /// The offset of the last corrupt batch that was logged.
     corrupt_offset: Option<Offset>,
+    /// Set while the state that precedes the leader's local log is being downloaded. The partition is not fetched then.
+    pending_restart: Option<PendingRestart>,
 }
 
 /// A partition's result in a fetch response that requires follow-up.
@@ -210,6 +214,7 @@ impl Fetcher {
         while !self.mailbox.is_stopping() {
             self.apply_changes();
             self.apply_checkpoints();
+            self.finish_remote_restarts();
             let purpose = self.next_purpose();
             if purpose == FetchPurpose::Standard {
                 self.changed_partitions.extend(&self.pipelined_partitions);
@@ -289,6 +294,7 @@ impl Fetcher {
                             paused_until: None,
                             backoff: INITIAL_BACKOFF,
                             corrupt_offset: None,
+                            pending_restart: None,
                         },
                     );
                     self.changed_partitions.insert(key);
@@ -375,6 +381,9 @@ impl Fetcher {
             let Some(one) = followed.get_mut(key) else {
                 return false;
             };
+            if one.pending_restart.is_some() {
+                return false;
+            }
             if one.paused_until.is_some_and(|until| until <= now) {
                 one.paused_until = throttle_delay(deps, &one.partition).map(|wait| now + wait);
             }
@@ -689,12 +698,15 @@ impl Fetcher {
                 FetchOutcome::Tiered
                     if partition.is_empty() && !partition.claim_replication_space(0) =>
                 {
-                    Err(None)
+                    self.report_problem(&partition, "the disk is nearly full");
+                    self.back_off(key);
+                    continue;
                 }
-                FetchOutcome::Tiered => self
-                    .start_after_remote_log(key, &partition, leader_epoch)
-                    .await
-                    .map(|()| None),
+                FetchOutcome::Tiered => {
+                    self.begin_remote_restart(key, &partition, leader_epoch)
+                        .await;
+                    continue;
+                }
                 FetchOutcome::Corrupt(error) => {
                     self.back_off_after_corruption(key, &error);
                     continue;

@@ -18,6 +18,8 @@ pub(crate) struct FetcherMailbox {
     changes: Mutex<PartitionChanges>,
     /// The partitions whose log start offset has been checkpointed.
     checkpointed: Mutex<Vec<PartitionKey>>,
+    /// The partitions for which a download from tiered storage has ended.
+    downloaded: Mutex<Vec<PartitionKey>>,
     is_stopping: AtomicBool,
     change_notify: Notify,
 }
@@ -41,6 +43,15 @@ impl FetcherMailbox {
         std::mem::take(&mut *self.checkpointed.lock())
     }
 
+    pub(crate) fn report_downloaded(&self, key: PartitionKey) {
+        self.downloaded.lock().push(key);
+        self.change_notify.notify_one();
+    }
+
+    pub(crate) fn take_downloaded(&self) -> Vec<PartitionKey> {
+        std::mem::take(&mut *self.downloaded.lock())
+    }
+
     /// Asks the fetcher to return its partitions and exit once it has no response to process.
     pub(crate) fn stop(&self) {
         self.is_stopping.store(true, Ordering::Release);
@@ -51,12 +62,13 @@ impl FetcherMailbox {
         self.is_stopping.load(Ordering::Acquire)
     }
 
-    /// Waits until a partition is added, removed or checkpointed, the fetcher must stop, or the deadline `until`
-    /// passes.
+    /// Waits until a partition is added, removed or checkpointed, a download ends, the fetcher must stop, or the
+    /// deadline `until` passes.
     pub(crate) async fn wait(&self, until: Option<Instant>) {
         let changed = async {
             while self.changes.lock().is_empty()
                 && self.checkpointed.lock().is_empty()
+                && self.downloaded.lock().is_empty()
                 && !self.is_stopping()
             {
                 self.change_notify.notified().await;

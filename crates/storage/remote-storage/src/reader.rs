@@ -91,6 +91,28 @@ impl RemoteRecords {
         }
         filled
     }
+
+    /// Keeps the batches whose records all precede the offset `end`.
+    pub fn truncate_to_offset(&mut self, end: Offset) {
+        let mut kept_bytes = 0;
+        while let Some(header) = self.header_at(kept_bytes)
+            && header.last_offset() < end
+        {
+            kept_bytes += header.size;
+        }
+
+        for slice in &mut self.0 {
+            slice.truncate(kept_bytes);
+            kept_bytes -= slice.len();
+        }
+        self.0.retain(|slice| !slice.is_empty());
+    }
+
+    fn header_at(&self, position: usize) -> Option<BatchHeader> {
+        let mut raw = [0; BATCH_OVERHEAD];
+        let len = self.read_at(position, &mut raw);
+        BatchHeader::parse(&raw[..len]).ok()
+    }
 }
 
 /// The result of a timestamp lookup.

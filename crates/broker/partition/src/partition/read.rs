@@ -251,8 +251,11 @@ impl super::PartitionGuard<'_> {
                 );
                 return Err(ApiError::new(ErrorCode::OffsetMovedToTieredStorage, reason));
             }
-            outcome.is_tiered = true;
-            return Ok(());
+
+            outcome.is_tiered = request.offset < self.visible_end_offset(request.isolation);
+            if outcome.is_tiered {
+                return Ok(());
+            }
         }
         // Only the leader knows whether such an offset exists. OFFSET_OUT_OF_RANGE would make a consumer with stale
         // metadata reset its position.
@@ -623,6 +626,11 @@ impl Partition {
         self.lock().check_can_serve(epoch)
     }
 
+    /// Returns the offset before which a reader with the given isolation level may read.
+    pub fn visible_end_offset(&self, isolation: Isolation) -> Offset {
+        self.lock().visible_end_offset(isolation)
+    }
+
     /// Returns the latest offset for the given isolation level.
     pub fn latest_offset(
         &self,
@@ -692,6 +700,23 @@ impl Partition {
             .offset_for_timestamp(time)
             .map_err(|error| log_and_map_read_error(self, error))?;
         filter_visible(&state, isolation, found)
+    }
+
+    /// Works like [`Partition::offset_for_timestamp`], for a record that has been `found` in tiered storage.
+    pub fn filter_remote_offset(
+        &self,
+        found: FoundOffset,
+        epoch: LeaderEpoch,
+        isolation: Isolation,
+    ) -> Result<Option<FoundOffset>, ApiError> {
+        let state = self.lock();
+        state.check_can_serve(epoch)?;
+
+        if Offset(found.offset) < state.visible_end_offset(isolation) {
+            return Ok(Some(found));
+        }
+
+        state.check_offset_available(isolation).map(|()| None)
     }
 
     /// Returns the largest epoch that is at most `requested_epoch`, and its end offset.

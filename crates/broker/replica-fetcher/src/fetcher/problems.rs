@@ -9,7 +9,7 @@ use types::{ApiError, ErrorCode};
 
 impl Fetcher {
     /// Records a problem of one partition. The next successful fetch of the partition clears it.
-    fn report_problem(&self, partition: &Partition, detail: &str) {
+    pub(super) fn report_problem(&self, partition: &Partition, detail: &str) {
         let (now, leader) = (self.deps.context.clock.monotonic(), self.leader);
         if partition.on_fetch_problem(now, leader, ReplicaCondition::FetchFailed, detail.into()) {
             tracing::warn!(partition = %partition.tp, %leader, error = %detail, "cannot replicate the partition");
@@ -25,7 +25,7 @@ impl Fetcher {
     /// Records a failure to append to or truncate a log. `None` means that the offset at which to resume is unknown.
     pub(super) fn report_local_error(&self, partition: &Partition, error: Option<&ApiError>) {
         let Some(error) = error else {
-            let detail = "failed to look up the offset at which to resume, on the leader or in tiered storage";
+            let detail = "failed to ask the leader for the offset at which to resume";
             return self.report_problem(partition, detail);
         };
         // A response that arrives after a leader change or topic deletion is not an error.

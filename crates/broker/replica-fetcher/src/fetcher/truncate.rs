@@ -1,14 +1,11 @@
 //! Finds the offset at which a follower resumes fetching when the leader cannot serve the follower's log end offset.
-//! This happens if the logs have diverged, or if the leader has deleted those records or moved them to tiered storage.
-//! In this module, `Err(None)` means that the leader did not respond. The fetcher then retries after a backoff.
+//! This happens if the logs have diverged, or if the leader has deleted those records.
+//! In this module, `None` and `Err(None)` mean that the leader did not respond. The fetcher then backs off.
 
 use super::{FetchOutcome, Fetcher};
 use crate::PartitionKey;
-use node_context::DynamicConfig;
 use partition::partition::{FetchPosition, Partition};
-use partition::truncation::{
-    Truncation, TruncationTarget, checkpoint_log_start, prepare_restart, truncate_all,
-};
+use partition::truncation::{Truncation, TruncationTarget, truncate_all};
 use protocol::custom_tagged_fields::LEADER_COMPACTION_TAG;
 use protocol::messages::fetch_response::PartitionData;
 use protocol::messages::list_offsets_request::{
@@ -17,19 +14,14 @@ use protocol::messages::list_offsets_request::{
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use remote_log_runtime::RemoteLogAuxState;
 use replication::LeaderCompactionState;
 use std::borrow::Cow;
 use types::{ApiError, ErrorCode, LeaderEpoch, Offset};
 
 const LIST_OFFSETS_VERSION: i16 = 11;
 const EPOCHS_VERSION: i16 = 4;
-const EARLIEST_TIMESTAMP: i64 = -2;
+pub(super) const EARLIEST_TIMESTAMP: i64 = -2;
 const LATEST_TIMESTAMP: i64 = -1;
-/// The ListOffsets timestamps for the leader's first local offset and for the first offset not yet in tiered storage
-/// (KIP-1023).
-const EARLIEST_LOCAL_TIMESTAMP: i64 = -4;
-const EARLIEST_PENDING_UPLOAD_TIMESTAMP: i64 = -6;
 
 impl Fetcher {
     /// Truncates logs with shared checkpoints, and pauses the partitions for which that fails.
@@ -50,11 +42,15 @@ impl Fetcher {
         &self,
         partition: &Partition,
     ) -> Result<Option<TruncationTarget>, Option<ApiError>> {
-        let (start, end) = (
-            self.list_leader_offset(partition, EARLIEST_TIMESTAMP)
-                .await?,
-            self.list_leader_offset(partition, LATEST_TIMESTAMP).await?,
-        );
+        let start = self
+            .list_leader_offset(partition, EARLIEST_TIMESTAMP)
+            .await
+            .ok_or(None)?;
+        let end = self
+            .list_leader_offset(partition, LATEST_TIMESTAMP)
+            .await
+            .ok_or(None)?;
+
         let Some(copied) = partition.fetch_position() else {
             return Ok(None);
         };
@@ -144,61 +140,13 @@ impl Fetcher {
         }
     }
 
-    /// Restarts the local log after the records that are in tiered storage. The new log starts at the leader's local
-    /// log start offset, or at the end of the remote log if `follower.fetch.last.tiered.offset.enable` is set.
-    /// The leader epochs and producer state for that offset are read from a remote segment that matches the leader's
-    /// log. A segment matches if, in the leader's log, the epoch of the segment's last record extends at least to the
-    /// end of the segment.
-    pub(super) async fn start_after_remote_log(
-        &self,
-        key: PartitionKey,
-        partition: &Partition,
-        epoch: LeaderEpoch,
-    ) -> Result<(), Option<ApiError>> {
-        let remote_logs = self.deps.remote_logs.as_ref().ok_or_else(|| {
-            let reason =
-                "the leader moved its records to tiered storage, which is disabled on this node";
-            ApiError::new(ErrorCode::KafkaStorageError, reason)
-        })?;
-        let is_late = DynamicConfig::new(
-            &self.deps.context.config,
-            &self.deps.context.quorum.borrow_image(),
-        )
-        .follower_starts_at_last_tiered_offset();
-        let timestamp = if is_late {
-            EARLIEST_PENDING_UPLOAD_TIMESTAMP
-        } else {
-            EARLIEST_LOCAL_TIMESTAMP
-        };
-        let (log_start, timestamp) = (
-            self.list_leader_offset(partition, EARLIEST_TIMESTAMP)
-                .await?,
-            self.list_leader_offset(partition, timestamp).await?,
-        );
-        let before = Offset(timestamp.0 - 1);
-        for (copied, of_last) in remote_logs.segments_containing(key, before) {
-            if self.epoch_end(partition, of_last).await? < timestamp {
-                continue;
-            }
-            let end = copied.segment.end_offset();
-            let RemoteLogAuxState { epochs, producers } = remote_logs.fetch_state(copied).await?;
-            prepare_restart(&self.deps.replica_manager, partition, epoch)?;
-            partition.truncate_to_remote_log_end(epoch, (end, log_start), &epochs, &producers)?;
-            checkpoint_log_start(&self.deps.replica_manager, partition)?;
-            tracing::info!(partition = %partition.tp, %log_start, from = %end, "restarted the replica's local log after the records that are in tiered storage");
-            return Ok(());
-        }
-        // This node may not have read the remote log metadata yet.
-        Err(None)
-    }
-
     /// Returns the end offset of an epoch in the leader's log, or -1 if the leader does not have it.
-    async fn epoch_end(
+    pub(super) async fn epoch_end(
         &self,
         partition: &Partition,
         epoch: LeaderEpoch,
-    ) -> Result<Offset, Option<ApiError>> {
-        let address = self.deps.context.broker_address(self.leader).ok_or(None)?;
+    ) -> Option<Offset> {
+        let address = self.deps.context.broker_address(self.leader)?;
         let requested = OffsetForLeaderPartition {
             partition: partition.tp.partition.0,
             current_leader_epoch: -1,
@@ -228,16 +176,16 @@ impl Fetcher {
                 Some(Offset(if is_same { one.end_offset } else { -1 }))
             },
         );
-        end.await.ok().flatten().ok_or(None)
+        end.await.ok().flatten()
     }
 
     /// Looks up an offset in the leader's log with ListOffsets.
-    async fn list_leader_offset(
+    pub(super) async fn list_leader_offset(
         &self,
         partition: &Partition,
         timestamp: i64,
-    ) -> Result<Offset, Option<ApiError>> {
-        let address = self.deps.context.broker_address(self.leader).ok_or(None)?;
+    ) -> Option<Offset> {
+        let address = self.deps.context.broker_address(self.leader)?;
         let requested = ListOffsetsPartition {
             partition_index: partition.tp.partition.0,
             current_leader_epoch: -1,
@@ -266,6 +214,6 @@ impl Fetcher {
                     .then_some(Offset(one.offset))
             },
         );
-        offset.await.ok().flatten().ok_or(None)
+        offset.await.ok().flatten()
     }
 }

@@ -160,6 +160,20 @@ fn remote_segments_are_read_by_offset_and_timestamp() {
                     "{offset}"
                 );
             }
+
+            // Each batch has two records, and the read ends within the fourth batch.
+            for (end, kept_bytes) in [
+                (100, 0),
+                (103, batch),
+                (104, 2 * batch),
+                (140, 4 * batch - 1),
+            ] {
+                let read = reader.read(&copied, Offset(100), 4 * batch - 1, true).await;
+                let mut records = read.unwrap();
+                records.truncate_to_offset(Offset(end));
+                assert_eq!(records.len(), kept_bytes, "{end}");
+            }
+
             // KIP-74: if the first batch exceeds the size limit, it is returned only when `at_least_one` is true, and
             // then without any other batch.
             assert_eq!(

@@ -18,7 +18,7 @@ use protocol::wire::UnknownTags;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use types::{ApiError, ErrorCode, LeaderEpoch, Timestamp};
+use types::{ApiError, ErrorCode, LeaderEpoch, MonotonicTime, Timestamp};
 
 /// The special timestamps that denote a log position rather than a time.
 mod special_timestamp {
@@ -141,11 +141,19 @@ async fn handle_with_yielding<'a>(
         OffsetLookup::new(request, commits),
         YieldBudget::new(&broker.context.clock),
     );
+
+    // The timeout applies to the whole request, so that a slow store does not multiply it.
+    let context = &broker.context;
+    let timeout = DynamicConfig::new(&context.config, &context.quorum.borrow_image())
+        .remote_list_offsets_timeout();
+    let remote_deadline = context.clock.monotonic().plus(timeout);
+
     let mut topics = Vec::new();
     for topic in &request.topics {
         let mut partitions = Vec::new();
         for one in &topic.partitions {
-            lookup.remote_result = find_remote_offset(broker, caller, &topic.name, one).await;
+            lookup.remote_result =
+                find_remote_offset(broker, caller, &topic.name, one, remote_deadline).await;
             partitions.extend(lookup.partition_result(broker, caller, &topic.name, one));
             budget.yield_if_needed().await;
         }
@@ -177,6 +185,7 @@ async fn find_remote_offset(
     caller: &Caller,
     topic: &str,
     one: &ListOffsetsPartition,
+    deadline: MonotonicTime,
 ) -> Result<Option<FoundOffset>, ApiError> {
     let Some(remote) = broker
         .remote_log_manager
@@ -198,26 +207,30 @@ async fn find_remote_offset(
     else {
         return Ok(None);
     };
+
+    let timed_out = || {
+        ApiError::new(
+            ErrorCode::RequestTimedOut,
+            "tiered storage offset lookup timed out",
+        )
+    };
+    let wait = deadline.since(broker.context.clock.monotonic());
+    if wait.is_zero() {
+        return Err(timed_out());
+    }
+
     let search = remote.start_timestamp_lookup(
         broker.context.topic_id_and_index(&partition.tp)?,
         partition,
         Timestamp(one.timestamp),
     )?;
-    let wait = DynamicConfig::new(
-        &broker.context.config,
-        &broker.context.quorum.borrow_image(),
-    )
-    .remote_list_offsets_timeout();
     match caller.timers().timeout(wait, search).await {
         Some(Ok(found)) => found,
         Some(Err(_)) => Err(ApiError::new(
             ErrorCode::UnknownServerError,
             "internal error: the tiered storage offset lookup task panicked or was canceled",
         )),
-        None => Err(ApiError::new(
-            ErrorCode::RequestTimedOut,
-            "tiered storage offset lookup timed out",
-        )),
+        None => Err(timed_out()),
     }
 }
 
@@ -296,7 +309,7 @@ impl<'a> OffsetLookup<'a> {
         self.awaited_commits.check_committed(&partition)?;
         let epoch = LeaderEpoch(requested.current_leader_epoch);
         if let Some(found) = self.remote_result.clone()? {
-            return partition.check_epoch(epoch).map(|()| Some(found));
+            return partition.filter_remote_offset(found, epoch, self.isolation);
         }
         find_offset(&partition, requested.timestamp, epoch, self.isolation)
     }

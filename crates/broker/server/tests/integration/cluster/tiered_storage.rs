@@ -19,6 +19,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use test_util::TempDir;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
 
 /// Special ListOffsets timestamps.
 const EARLIEST_TIMESTAMP: i64 = -2;
@@ -327,6 +329,79 @@ async fn new_replica_does_not_fetch_records_that_are_only_in_tiered_storage() {
         offset_for_timestamp(&second, LATEST_TIERED_TIMESTAMP).await > 7_000
     })
     .await;
+}
+
+/// Acts as an S3 endpoint that never responds. Returns the connection of the first request for a segment's manifest.
+async fn await_manifest_request(listener: &TcpListener) -> TcpStream {
+    loop {
+        let (connection, _) = listener.accept().await.expect("a node should connect");
+        let mut connection = BufReader::new(connection);
+
+        let mut request_line = String::new();
+        let read = connection.read_line(&mut request_line).await;
+        read.expect("the node should send a request");
+        if request_line.contains(".rsm-manifest") {
+            return connection.into_inner();
+        }
+    }
+}
+
+/// Regression test, found by the simulator: the fetcher waited for the download, and replicated nothing meanwhile.
+#[tokio::test]
+async fn unresponsive_store_does_not_delay_the_replication_of_other_partitions() {
+    let store = TempDir::new("tiers-unresponsive");
+    let configs = tiered_storage_configs(&store);
+    let mut cluster = Cluster::start_with("tiered-unresponsive", 2, 1, &configs);
+    cluster.wait_ready().await;
+    let admin = Admin::new(connect_client(&cluster).await);
+
+    create_tiered_topic(admin.client(), BTreeMap::from([(0, vec![1])]), &[]).await;
+    produce_range(admin.client(), 0..1_500).await;
+    wait_until("a segment is deleted locally", async || {
+        offset_for_timestamp(admin.client(), EARLIEST_LOCAL_TIMESTAMP).await > 0
+    })
+    .await;
+
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    cluster.stop(2).await;
+    cluster.remove_configs("rsm.config.storage.");
+    cluster.add_configs(&[
+        ("rsm.config.storage.backend.class", "S3Storage"),
+        ("rsm.config.storage.s3.bucket.name", "bucket"),
+        ("rsm.config.storage.s3.region", "us-east-1"),
+        ("rsm.config.storage.s3.endpoint.url", endpoint.leak()),
+        ("rsm.config.storage.s3.path.style.access.enabled", "true"),
+        ("rsm.config.storage.aws.access.key.id", "id"),
+        ("rsm.config.storage.aws.secret.access.key", "secret"),
+    ]);
+    cluster.start_node(2);
+    cluster.wait_ready().await;
+
+    let refused = admin
+        .reassign(&[("t".to_owned(), 0, Some(vec![1, 2]))])
+        .await;
+    assert!(refused.unwrap().is_empty());
+    let download = tokio::time::timeout(WAIT_TIMEOUT, await_manifest_request(&listener)).await;
+    let mut download = download.expect("the new follower should start a download");
+
+    let other = NewTopic {
+        name: "other".to_owned(),
+        assignments: BTreeMap::from([(0, vec![1])]),
+        ..NewTopic::default()
+    };
+    admin.create_topic(&other, false).await.unwrap();
+    let refused = admin
+        .reassign(&[("other".to_owned(), 0, Some(vec![1, 2]))])
+        .await;
+    assert!(refused.unwrap().is_empty());
+
+    let mut rest_of_request = Vec::new();
+    tokio::select! {
+        biased;
+        _ = download.read_to_end(&mut rest_of_request) => panic!("replication waited until the download timed out"),
+        () = cluster.wait_in_sync("other", 2) => {}
+    }
 }
 
 /// Checks that aborted records are skipped even if the abort marker is two segments after the transaction's first

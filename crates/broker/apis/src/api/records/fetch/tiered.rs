@@ -7,11 +7,12 @@ use super::FetchAttempt;
 use super::plan::FetchPlan;
 use crate::Broker;
 use network::TimerPool;
+use partition::partition::Isolation;
 use remote_log_runtime as tiers;
 use remote_log_runtime::{RemoteReadRequest, TieredRecords, wait_max};
 use std::sync::Arc;
 use tokio::task::JoinHandle;
-use types::{ApiError, ErrorCode, MonotonicTime};
+use types::{ApiError, ErrorCode, MonotonicTime, Offset};
 
 type PendingRemoteFetch = Result<JoinHandle<Result<TieredRecords, ApiError>>, ApiError>;
 
@@ -30,12 +31,20 @@ pub(super) async fn fetch_remote(
     let mut left = plan.bytes_max.saturating_sub(attempt.bytes);
     let mut readings: Vec<(usize, PendingRemoteFetch)> = Vec::new();
     for (at, target) in plan.targets.iter().enumerate() {
-        if !attempt.outcomes[at]
+        let Some(outcome) = attempt.outcomes[at]
             .as_ref()
-            .is_ok_and(|read| read.is_tiered)
-        {
+            .ok()
+            .filter(|read| read.is_tiered)
+        else {
             continue;
-        }
+        };
+
+        // The records must agree with the offsets that the response reports.
+        let visible_end = match plan.isolation {
+            Isolation::ReadCommitted => outcome.last_stable_offset,
+            Isolation::ReadUncommitted | Isolation::LogEnd => outcome.high_watermark,
+        };
+
         let bytes_max = left.min(target.bytes_max);
         // Allow the first partition with data to return its first batch even if that exceeds the size limits, so that
         // the consumer always makes progress.
@@ -43,7 +52,7 @@ pub(super) async fn fetch_remote(
         if bytes_max > 0 || at_least_one {
             readings.push((
                 at,
-                start_remote_fetch(broker, plan, at, bytes_max, at_least_one),
+                start_remote_fetch(broker, plan, at, visible_end, bytes_max, at_least_one),
             ));
             left -= bytes_max;
         }
@@ -105,6 +114,7 @@ fn start_remote_fetch(
     broker: &Broker,
     plan: &FetchPlan,
     at: usize,
+    visible_end: Offset,
     bytes_max: usize,
     min_one_batch: bool,
 ) -> PendingRemoteFetch {
@@ -117,6 +127,7 @@ fn start_remote_fetch(
         RemoteReadRequest {
             partition,
             offset,
+            visible_end,
             bytes_max,
             min_one_batch,
             isolation,

@@ -81,12 +81,14 @@ fn start_remote_fetch(
     );
     let (offset, bytes_max) = (Offset(from), plan.bytes_max.min(BYTES_MAX));
     let isolation = plan.settings.isolation;
+    let visible_end = partition.visible_end_offset(isolation);
     tiers::start_read(
         &broker.replica_manager,
         broker.remote_log_manager.as_ref(),
         RemoteReadRequest {
             partition,
             offset,
+            visible_end,
             bytes_max,
             min_one_batch: true,
             isolation,
