@@ -11,6 +11,8 @@
 //! - Nothing above the last stable offset is modified.
 //! - An aborted record never supersedes another record.
 //! - A transaction marker is retained as long as any batch of its transaction is.
+//! - The last batch of the rewritten range is retained, if only as an empty header. Otherwise a truncation to the end of
+//!   that range would move the log end offset below the high watermark (KAFKA-17076).
 //! - The last batch of a producer that the broker still tracks is retained, if only as an empty header. For a producer
 //!   without transactions, so are all five batches that it may retry.
 //! - A tombstone or transaction marker expires only below the bound that the caller derives from the other replicas,
@@ -160,6 +162,8 @@ pub struct CompactionRun<'a> {
     producers_with_mapped_keys: BTreeSet<ProducerId>,
     /// Indexes of the input segments that remain to be rewritten.
     remaining_segments: Range<usize>,
+    /// The end offset of the last input segment that is rewritten.
+    rewritten_end: Offset,
     /// Input segments are merged only up to this combined size in bytes, because disk space is limited.
     merged_bytes_max: u64,
     scratch_buffers: CompressionScratch,
@@ -195,6 +199,7 @@ impl<'a> CompactionRun<'a> {
             transactions: CleanerTxnState::new(dirty),
             producers_with_mapped_keys: BTreeSet::new(),
             remaining_segments: 0..0,
+            rewritten_end: plan.first_dirty_offset,
             merged_bytes_max: u64::MAX,
             scratch_buffers: CompressionScratch::default(),
             stats: CleaningStats::default(),
@@ -211,6 +216,9 @@ impl<'a> CompactionRun<'a> {
             .source_segments
             .partition_point(|source| source.base < cleaning.key_map_end);
         cleaning.remaining_segments = 0..known;
+        if let Some(last) = cleaning.plan.source_segments[..known].last() {
+            cleaning.rewritten_end = last.end;
+        }
         cleaning.transactions = CleanerTxnState::new(cleaning.plan.aborted.clone());
         Ok(cleaning)
     }
@@ -437,7 +445,10 @@ impl<'a> CompactionRun<'a> {
         let left = batch.filter_into(scratch, bytes_max, horizon, &mut newest, &mut out)?;
         let is_deletion = newest.has_tombstone || is_idle_marker;
         self.stats.blocked_batches += u64::from(is_deletion && is_expired && !is_removable);
-        if left == FilterResult::Empty && is_needed_for_producer_state(&self.plan, header) {
+
+        let ends_range = header.next_offset() == self.rewritten_end;
+        let needs_header = ends_range || is_needed_for_producer_state(&self.plan, header);
+        if left == FilterResult::Empty && needs_header {
             batch.write_empty_batch(&mut out);
         }
         new.add_batch(|buffer| buffer.extend_from_slice(&out))?;

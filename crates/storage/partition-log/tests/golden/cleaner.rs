@@ -456,6 +456,27 @@ fn latest_committed_values(log: &mut Log) -> BTreeMap<Vec<u8>, Vec<u8>> {
     found
 }
 
+/// Regression test, found by the simulator: an in-sync follower's log ended below the high watermark.
+#[test]
+fn truncation_to_the_end_of_the_compacted_range_keeps_the_log_end_offset() {
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    builder.append(&NewRecord::default());
+    let keyless = builder.build();
+
+    // Compaction removes the record that ends the range, because it has no key.
+    let (disk, mut log, _) = sample_log(1);
+    append(&mut log, &keyless);
+    log.roll().unwrap();
+    log.flush().unwrap();
+    let committed_end = log.log_end();
+    append(&mut log, &keyless);
+    assert!(run_cleaner(&disk, &mut log, Timestamp(100)));
+
+    log.truncate_to(committed_end).unwrap();
+
+    assert_eq!(log.log_end(), committed_end);
+}
+
 /// As in Kafka 4.4.0, only dirty records trigger a compaction. If nothing is appended after a tombstone has been
 /// compacted once, the tombstone is never removed.
 #[test]
