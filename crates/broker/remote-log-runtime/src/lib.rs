@@ -71,6 +71,8 @@ pub struct RemoteLogManager {
     read_quota: Mutex<TokenBucket>,
     /// Whether this node's store check has shown that it can read from the store. Local retention requires it.
     is_store_readable: AtomicBool,
+    /// See [`RemoteLogManager::is_metadata_outdated`].
+    is_metadata_outdated: AtomicBool,
     store_problems: Mutex<StoreProblems>,
     read_failures: Mutex<BTreeMap<PartitionKey, ReadFailure>>,
     /// Requests a store check ahead of its schedule.
@@ -155,6 +157,7 @@ impl RemoteLogManager {
             )),
             read_quota: Mutex::new(TokenBucket::new_full(MonotonicTime(0), Duration::ZERO, 0.0)),
             is_store_readable: AtomicBool::new(false),
+            is_metadata_outdated: AtomicBool::new(false),
             store_problems: Mutex::default(),
             read_failures: Mutex::default(),
             check_requested: Notify::new(),
@@ -176,6 +179,24 @@ impl RemoteLogManager {
         log.map_or(0, |log| {
             log.segments().map(|segment| u64::from(segment.bytes)).sum()
         })
+    }
+
+    /// Returns whether the metadata topic has lost records that this node has read, as in an unclean election. The node
+    /// then misses the records that take their offsets, until it is restarted.
+    ///
+    /// It does not reload the metadata by itself, because it may be the last one that can find the forgotten segments.
+    pub fn is_metadata_outdated(&self) -> bool {
+        self.is_metadata_outdated.load(Ordering::Relaxed)
+    }
+
+    fn mark_metadata_outdated(&self) {
+        let was_outdated = self.is_metadata_outdated.swap(true, Ordering::Relaxed);
+        if !was_outdated {
+            tracing::error!(
+                "{} has lost records that this node has read; it uploads and deletes no segments until it is restarted",
+                remote_log::METADATA_TOPIC
+            );
+        }
     }
 
     fn apply_event(&self, tp: TopicIdPartition, event: RemoteLogMetadataEvent) {
@@ -224,11 +245,10 @@ impl RemoteLogManager {
                 .copied()
                 .unwrap_or_default();
             let log = known.logs.get(&key).map_or(&none, |(_, log)| log);
-            partition.on_remote_log_update(
-                log,
-                deleted_end,
-                self.is_store_readable.load(Ordering::Relaxed),
-            );
+
+            let is_store_readable = self.is_store_readable.load(Ordering::Relaxed);
+            let may_delete_local = is_store_readable && !self.is_metadata_outdated();
+            partition.on_remote_log_update(log, deleted_end, may_delete_local);
         }
     }
 

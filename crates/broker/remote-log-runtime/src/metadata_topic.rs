@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use types::{NodeId, Offset};
+use types::{ErrorCode, NodeId, Offset};
 
 /// How often the reader checks whether more metadata partitions are needed.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -83,6 +83,10 @@ impl MetadataTopic {
         definition: Option<&str>,
         now_ms: i64,
     ) -> Result<(), TieringError> {
+        if remote_logs.is_metadata_outdated() {
+            return Err(outdated_metadata_error());
+        }
+
         let partition = remote_log::metadata_partition(tp.topic_id, tp.partition, self.partitions);
         let header = definition.map(|text| Header {
             key: TopicDefinition::HEADER_KEY,
@@ -119,7 +123,8 @@ impl MetadataTopic {
 
         // The reader would never see these events, and the caller would take their absence for a deletion.
         if !events.is_empty() && read_before.is_some_and(|offset| offset.0 >= end) {
-            return Err(format!("{METADATA_TOPIC}-{partition} has lost records that this node has read; restart the node").into());
+            remote_logs.mark_metadata_outdated();
+            return Err(outdated_metadata_error());
         }
 
         await_read(remote_logs, partition, end).await
@@ -144,6 +149,10 @@ impl MetadataTopic {
 
         await_read(remote_logs, partition, end).await
     }
+}
+
+fn outdated_metadata_error() -> TieringError {
+    format!("{METADATA_TOPIC} has lost records that this node has read; restart the node").into()
 }
 
 /// Waits until the reader has applied the records of a metadata partition before the offset `end`.
@@ -202,6 +211,10 @@ pub(super) async fn consume_metadata(
             Err(_nothing_new) => Ok(()),
         };
         if let Err(error) = applied {
+            if error.code() == Some(ErrorCode::OffsetOutOfRange) {
+                remote_logs.mark_metadata_outdated();
+            }
+
             tracing::warn!(%error, "failed to read {METADATA_TOPIC}; retrying");
             tokio::time::sleep(RETRY_BACKOFF).await;
         }

@@ -84,6 +84,10 @@ impl RemoteLogManager {
     }
 
     fn leader_status(&self, key: PartitionKey, partition: &Partition) -> Option<ReplicaStatus> {
+        if self.is_metadata_outdated() {
+            return Some(ReplicaStatus::new(ReplicaCondition::OutdatedRemoteMetadata));
+        }
+
         if partition.is_awaiting_remote_state() {
             return Some(ReplicaStatus {
                 detail: self.store_error().unwrap_or_default(),

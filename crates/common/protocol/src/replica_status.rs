@@ -52,11 +52,13 @@ pub enum ReplicaCondition {
     CoordinatorLoading = 17,
     /// The leader of an internal topic's partition cannot run the coordinator, and does not try again.
     CoordinatorFailed = 18,
+    /// `__remote_log_metadata` has lost records that the leader has read. It uploads nothing until it is restarted.
+    OutdatedRemoteMetadata = 19,
 }
 
 impl ReplicaCondition {
     /// All states, in the order of their codes.
-    pub const ALL: [ReplicaCondition; 19] = [
+    pub const ALL: [ReplicaCondition; 20] = [
         Self::CaughtUp,
         Self::CatchingUp,
         Self::Throttled,
@@ -76,6 +78,7 @@ impl ReplicaCondition {
         Self::Restoring,
         Self::CoordinatorLoading,
         Self::CoordinatorFailed,
+        Self::OutdatedRemoteMetadata,
     ];
 
     /// Returns the state's name in metric labels and logs.
@@ -101,6 +104,7 @@ impl ReplicaCondition {
             Self::Restoring => "restoring",
             Self::CoordinatorLoading => "coordinator_loading",
             Self::CoordinatorFailed => "coordinator_failed",
+            Self::OutdatedRemoteMetadata => "outdated_remote_metadata",
         }
     }
 
@@ -132,6 +136,7 @@ impl ReplicaCondition {
                 | Self::Restoring
                 | Self::CoordinatorLoading
                 | Self::CoordinatorFailed
+                | Self::OutdatedRemoteMetadata
         )
     }
 

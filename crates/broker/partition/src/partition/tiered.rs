@@ -106,7 +106,7 @@ impl Partition {
     }
 
     /// Tells the log which offsets are stored in remote segments. Local retention may delete only records that are
-    /// stored there, and only if `is_store_readable`.
+    /// stored there, and only if `may_delete_local`.
     ///
     /// The log start offset advances past every remote segment that the metadata records as deleted, even if a former
     /// leader deleted it. It does not advance past records whose remote metadata is merely missing. Reading such
@@ -115,7 +115,7 @@ impl Partition {
         &self,
         remote: &RemoteLog,
         deleted_end: Offset,
-        is_store_readable: bool,
+        may_delete_local: bool,
     ) {
         let mut state = self.lock();
         let (start, local, epochs) = (
@@ -138,7 +138,7 @@ impl Partition {
         }
         let to = remote.contiguous_end_offset(local, &epochs);
         state.log.set_tiered(from, to);
-        state.log.keep_uploaded_segments(!is_store_readable);
+        state.log.keep_uploaded_segments(!may_delete_local);
         state.are_remote_segments_known = true;
 
         let new_start = state.log.log_start();

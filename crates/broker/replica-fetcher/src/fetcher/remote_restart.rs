@@ -43,6 +43,7 @@ enum LookupError {
     TieringDisabled,
     LeaderDidNotRespond,
     SegmentNotListed,
+    OutdatedMetadata,
 }
 
 impl LookupError {
@@ -52,6 +53,7 @@ impl LookupError {
                 "the leader moved its records to tiered storage, which is disabled on this node"
             }
             Self::LeaderDidNotRespond => "failed to ask the leader where its local log starts",
+            Self::OutdatedMetadata => "this node has outdated remote log metadata; restart it",
             Self::SegmentNotListed => {
                 "this node has not found the segment that precedes the leader's local log in __remote_log_metadata"
             }
@@ -116,6 +118,9 @@ impl Fetcher {
     ) -> Result<PendingRestart, LookupError> {
         let remote_logs = self.deps.remote_logs.clone();
         let remote_logs = remote_logs.ok_or(LookupError::TieringDisabled)?;
+        if remote_logs.is_metadata_outdated() {
+            return Err(LookupError::OutdatedMetadata);
+        }
 
         let point = RestartPoint {
             leader_epoch,

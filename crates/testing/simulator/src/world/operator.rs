@@ -22,6 +22,8 @@ const OPERATOR_LIMIT_MS: i64 = 30_000;
 const STORE_CHECK_BACKOFF_MS: i64 = 60_000;
 /// How long an empty leader may look for the end of its remote log before the operator intervenes, in milliseconds.
 const RESUME_LIMIT_MS: i64 = 10_000;
+/// The number of remedies for lost remote log metadata: a restart, disabling tiered storage, and trimming.
+const REMEDY_COUNT: usize = 3;
 /// The ListOffsets timestamp that asks for the first offset on the leader's disk (KIP-405).
 const EARLIEST_LOCAL_TIMESTAMP: i64 = -4;
 /// The number of steps between two polls of a command.
@@ -109,7 +111,7 @@ impl Simulation {
         };
 
         if self.episodes.has_lost_remote_metadata {
-            self.unblock_empty_leaders().await;
+            self.unblock_tiered_replicas().await;
         }
 
         let when = format!("after an unclean election with failures {failures:?}");
@@ -128,18 +130,45 @@ impl Simulation {
         }
     }
 
-    /// Gives up the remote records of the topics whose empty leaders do not find their last segment.
-    async fn unblock_empty_leaders(&mut self) {
-        let deadline = self.clock.monotonic().plus_millis(RESUME_LIMIT_MS);
-        while self.clock.monotonic() < deadline {
-            if self.unconverged_reason().is_none() {
-                return;
+    /// Follows the health check's advice for the replicas that cannot recover because remote log metadata is lost.
+    async fn unblock_tiered_replicas(&mut self) {
+        // Each remedy can reveal the need for the next one.
+        for _ in 0..REMEDY_COUNT {
+            let deadline = self.clock.monotonic().plus_millis(RESUME_LIMIT_MS);
+            while self.clock.monotonic() < deadline {
+                if self.unconverged_reason().is_none() {
+                    return;
+                }
+                self.run_background_once().await;
             }
-            self.run_background_once().await;
-        }
 
-        let problems = self.check_health().await.unwrap_or_default();
-        for (topic, _) in partitions_with(&problems, "is finding out where the remote log ends") {
+            let problems = self.check_health().await.unwrap_or_default();
+            if has_outdated_metadata(&problems) {
+                self.restart_brokers().await;
+            } else {
+                self.unblock_empty_leaders(&problems).await;
+                self.trim_unreadable_records(&problems).await;
+            }
+        }
+    }
+
+    /// Restarts the running brokers one at a time.
+    async fn restart_brokers(&mut self) {
+        for at in self.options.broker_indexes() {
+            if self.machines[at].node.is_none() {
+                continue;
+            }
+
+            self.stop_node(at);
+            self.start_node(at);
+            self.expect_without_clients("after a restart", |world| world.service_problem(at))
+                .await;
+        }
+    }
+
+    /// Gives up the remote records of the topics whose empty leaders do not find their last segment.
+    async fn unblock_empty_leaders(&mut self, problems: &[HealthProblem]) {
+        for (topic, _) in partitions_with(problems, "is finding out where the remote log ends") {
             let resource = ConfigResource::Topic(topic);
             let changes = [
                 ("remote.storage.enable", "false"),
@@ -205,6 +234,11 @@ impl Simulation {
             }
 
             if self.episodes.has_lost_remote_metadata {
+                if has_outdated_metadata(&problems) {
+                    self.restart_brokers().await;
+                    continue;
+                }
+
                 self.trim_unreadable_records(&problems).await;
             }
 
@@ -362,6 +396,11 @@ fn partitions_with(problems: &[HealthProblem], reason: &str) -> Vec<(String, i32
         ));
     }
     partitions
+}
+
+fn has_outdated_metadata(problems: &[HealthProblem]) -> bool {
+    let mut reasons = problems.iter().map(|problem| &problem.reason);
+    reasons.any(|reason| reason.contains("has outdated remote log metadata"))
 }
 
 fn suggests_election(problem: &HealthProblem, subject: &str) -> bool {

@@ -395,6 +395,11 @@ fn explain_state(state: ReplicaCondition, broker: i32, leader: i32) -> (String, 
                  which the log of broker {broker} names"
             ),
         ),
+        ReplicaCondition::OutdatedRemoteMetadata => (
+            "has outdated remote log metadata".into(),
+            "restart the brokers one at a time, because __remote_log_metadata has lost records"
+                .into(),
+        ),
         ReplicaCondition::StoreFailing => (
             "fails its object store check".into(),
             "check the object store, its permissions and the rsm.config.* settings".into(),
