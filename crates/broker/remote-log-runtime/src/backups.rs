@@ -92,7 +92,10 @@ impl RemoteLogManager {
     }
 
     /// Fails if another cluster may be using this cluster's remote segments, or if the store cannot rule that out.
+    /// Also fails if this node's remote log metadata is outdated.
     pub(super) async fn check_may_delete(&self, context: &NodeContext) -> Result<(), TieringError> {
+        self.check_metadata_is_current()?;
+
         let instance =
             instance_id(context).ok_or("the remote log metadata topic is not known yet")?;
         let status = self

@@ -52,6 +52,9 @@ pub use state::RemoteLogAuxState;
 /// A partition, identified by topic ID and index.
 type PartitionKey = (Uuid, i32);
 
+/// Describes the state of [`RemoteLogManager::is_metadata_outdated`] to an operator.
+pub const OUTDATED_METADATA: &str = "this node has outdated remote log metadata; restart it";
+
 /// Tiered storage of a node.
 pub struct RemoteLogManager {
     store: Arc<RemoteSegmentStore>,
@@ -189,6 +192,14 @@ impl RemoteLogManager {
         self.is_metadata_outdated.load(Ordering::Relaxed)
     }
 
+    fn check_metadata_is_current(&self) -> Result<(), error::TieringError> {
+        if self.is_metadata_outdated() {
+            return Err(OUTDATED_METADATA.into());
+        }
+
+        Ok(())
+    }
+
     fn mark_metadata_outdated(&self) {
         let was_outdated = self.is_metadata_outdated.swap(true, Ordering::Relaxed);
         if !was_outdated {
@@ -249,6 +260,12 @@ impl RemoteLogManager {
             let is_store_readable = self.is_store_readable.load(Ordering::Relaxed);
             let may_delete_local = is_store_readable && !self.is_metadata_outdated();
             partition.on_remote_log_update(log, deleted_end, may_delete_local);
+        }
+    }
+
+    fn update_all_partitions(&self, manager: &ReplicaManager) {
+        for (key, partition) in manager.partitions.tiered_with_keys() {
+            self.update_partition(key, &partition);
         }
     }
 

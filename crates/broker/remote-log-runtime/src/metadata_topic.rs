@@ -1,6 +1,6 @@
 //! Reads and writes `__remote_log_metadata` as an ordinary client, over dedicated connections.
 
-use super::{PartitionKey, RemoteLogManager};
+use super::{OUTDATED_METADATA, PartitionKey, RemoteLogManager};
 use crate::error::TieringError;
 use crate::metadata_entries::{MetadataEntry, ReadError, decode_entries};
 use backup_runtime::create_metadata_topic;
@@ -83,9 +83,7 @@ impl MetadataTopic {
         definition: Option<&str>,
         now_ms: i64,
     ) -> Result<(), TieringError> {
-        if remote_logs.is_metadata_outdated() {
-            return Err(outdated_metadata_error());
-        }
+        remote_logs.check_metadata_is_current()?;
 
         let partition = remote_log::metadata_partition(tp.topic_id, tp.partition, self.partitions);
         let header = definition.map(|text| Header {
@@ -124,7 +122,7 @@ impl MetadataTopic {
         // The reader would never see these events, and the caller would take their absence for a deletion.
         if !events.is_empty() && read_before.is_some_and(|offset| offset.0 >= end) {
             remote_logs.mark_metadata_outdated();
-            return Err(outdated_metadata_error());
+            return Err(OUTDATED_METADATA.into());
         }
 
         await_read(remote_logs, partition, end).await
@@ -147,12 +145,9 @@ impl MetadataTopic {
                 format!("failed to find the end of {METADATA_TOPIC}-{partition}: {error}")
             })?;
 
-        await_read(remote_logs, partition, end).await
+        await_read(remote_logs, partition, end).await?;
+        remote_logs.check_metadata_is_current()
     }
-}
-
-fn outdated_metadata_error() -> TieringError {
-    format!("{METADATA_TOPIC} has lost records that this node has read; restart the node").into()
 }
 
 /// Waits until the reader has applied the records of a metadata partition before the offset `end`.
@@ -186,7 +181,14 @@ pub(super) async fn consume_metadata(
     // The end offset that each metadata partition had when reading started. An entry is removed once that offset has
     // been reached.
     let mut ends: BTreeMap<i32, i64> = BTreeMap::new();
+    let mut was_outdated = false;
     loop {
+        // Followers get no further events that would tell them to keep their local segments.
+        if remote_logs.is_metadata_outdated() && !was_outdated {
+            remote_logs.update_all_partitions(&manager);
+            was_outdated = true;
+        }
+
         if let Err(error) = assign_metadata_partitions(
             &manager,
             &remote_logs,

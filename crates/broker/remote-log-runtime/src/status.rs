@@ -1,6 +1,6 @@
 //! Determines which leaders on this node cannot serve their tiered records, for `thalweg cluster health`.
 
-use super::{PartitionKey, RemoteLogManager};
+use super::{OUTDATED_METADATA, PartitionKey, RemoteLogManager};
 use partition::ReplicaManager;
 use partition::partition::Partition;
 use protocol::replica_status::{ReplicaCondition, ReplicaStatus};
@@ -84,17 +84,27 @@ impl RemoteLogManager {
     }
 
     fn leader_status(&self, key: PartitionKey, partition: &Partition) -> Option<ReplicaStatus> {
-        if self.is_metadata_outdated() {
-            return Some(ReplicaStatus::new(ReplicaCondition::OutdatedRemoteMetadata));
-        }
+        let is_outdated = self.is_metadata_outdated();
 
         if partition.is_awaiting_remote_state() {
+            let detail = if is_outdated {
+                OUTDATED_METADATA.to_owned()
+            } else {
+                self.store_error().unwrap_or_default()
+            };
             return Some(ReplicaStatus {
-                detail: self.store_error().unwrap_or_default(),
+                detail,
                 ..ReplicaStatus::new(ReplicaCondition::AwaitingRemoteLog)
             });
         }
 
+        let outdated =
+            || is_outdated.then(|| ReplicaStatus::new(ReplicaCondition::OutdatedRemoteMetadata));
+        self.read_problem(key, partition).or_else(outdated)
+    }
+
+    /// Returns why a leader may be unable to read the records that it has only in tiered storage.
+    fn read_problem(&self, key: PartitionKey, partition: &Partition) -> Option<ReplicaStatus> {
         if !partition.is_tiered() || !partition.has_remote_only_records() {
             return None;
         }

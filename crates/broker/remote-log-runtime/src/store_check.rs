@@ -60,9 +60,7 @@ impl RemoteLogManager {
 
     fn set_store_readable(&self, manager: &ReplicaManager, is_readable: bool) {
         if self.is_store_readable.swap(is_readable, Ordering::Relaxed) != is_readable {
-            for (key, partition) in manager.partitions.tiered_with_keys() {
-                self.update_partition(key, &partition);
-            }
+            self.update_all_partitions(manager);
         }
     }
 }

@@ -9,7 +9,9 @@ use crate::PartitionKey;
 use node_context::DynamicConfig;
 use partition::partition::Partition;
 use partition::truncation::{checkpoint_log_start, prepare_restart};
-use remote_log_runtime::{RemoteLogAuxState, RemoteLogManager, RemoteSegmentRef};
+use remote_log_runtime::{
+    OUTDATED_METADATA, RemoteLogAuxState, RemoteLogManager, RemoteSegmentRef,
+};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -53,7 +55,7 @@ impl LookupError {
                 "the leader moved its records to tiered storage, which is disabled on this node"
             }
             Self::LeaderDidNotRespond => "failed to ask the leader where its local log starts",
-            Self::OutdatedMetadata => "this node has outdated remote log metadata; restart it",
+            Self::OutdatedMetadata => OUTDATED_METADATA,
             Self::SegmentNotListed => {
                 "this node has not found the segment that precedes the leader's local log in __remote_log_metadata"
             }

@@ -399,8 +399,12 @@ fn partitions_with(problems: &[HealthProblem], reason: &str) -> Vec<(String, i32
 }
 
 fn has_outdated_metadata(problems: &[HealthProblem]) -> bool {
-    let mut reasons = problems.iter().map(|problem| &problem.reason);
-    reasons.any(|reason| reason.contains("has outdated remote log metadata"))
+    let reasons = problems.iter().map(|problem| &problem.reason);
+    let details = problems.iter().flat_map(|problem| &problem.detail);
+
+    reasons
+        .chain(details)
+        .any(|text| text.contains("has outdated remote log metadata"))
 }
 
 fn suggests_election(problem: &HealthProblem, subject: &str) -> bool {

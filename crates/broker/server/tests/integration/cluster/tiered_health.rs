@@ -3,8 +3,8 @@
 use super::health::await_problem;
 use super::nodes::{Cluster, wait_until};
 use super::tiered_storage::{
-    EARLIEST_LOCAL_TIMESTAMP, create_tiered_topic, list_objects, offset_for_timestamp,
-    produce_range, tiered_storage_configs,
+    EARLIEST_LOCAL_TIMESTAMP, LATEST_TIERED_TIMESTAMP, create_tiered_topic, list_objects,
+    offset_for_timestamp, produce_range, tiered_storage_configs,
 };
 use crate::cluster::{connect_client, consume_values};
 use client::{Admin, HealthSeverity};
@@ -172,4 +172,58 @@ async fn missing_remote_log_metadata_is_reported() {
         "lacks the remote log metadata of some records",
     )
     .await;
+}
+
+/// Regression test, found by the simulator: the health check did not ask for the restart that the broker needed.
+#[tokio::test]
+async fn broker_that_has_read_lost_remote_log_metadata_is_reported_until_it_restarts() {
+    let store = TempDir::new("tiers-health-outdated");
+    let mut configs = tiered_storage_configs(&store);
+    configs.retain(|(name, _)| !name.ends_with("num.partitions"));
+    configs.push(("rlmm.config.remote.log.metadata.topic.num.partitions", "1"));
+    let mut cluster = Cluster::start_with("tiered-health-outdated", 2, 1, &configs);
+    cluster.wait_ready().await;
+    let admin = Admin::new(connect_client(&cluster).await);
+
+    let keeps_local_segments = [("local.retention.bytes", "-2")];
+    create_tiered_topic(
+        admin.client(),
+        BTreeMap::from([(0, vec![1])]),
+        &keeps_local_segments,
+    )
+    .await;
+    produce_range(admin.client(), 0..1_500).await;
+    let is_uploaded =
+        async || offset_for_timestamp(admin.client(), LATEST_TIERED_TIMESTAMP).await > 0;
+    wait_until("a segment is uploaded", is_uploaded).await;
+
+    let metadata = remote_log::METADATA_TOPIC.to_owned();
+    let refused = admin
+        .reassign(&[(metadata.clone(), 0, Some(vec![2]))])
+        .await;
+    assert!(refused.unwrap().is_empty());
+    wait_until("only broker 2 has the metadata", async || {
+        let topic = admin.describe_topic(&metadata).await;
+        topic.is_ok_and(|topic| topic.partitions[0].replicas == [2])
+    })
+    .await;
+
+    cluster.stop(2).await;
+    cluster.replace_disk(2);
+    cluster.start_node(2);
+    wait_until("the empty replica is elected", async || {
+        let failures = admin
+            .elect_leaders(Some(&[(metadata.clone(), 0)]), true)
+            .await;
+        failures.is_ok_and(|failures| failures.is_empty())
+    })
+    .await;
+
+    let problem = await_problem(&admin, "t-0", "has outdated remote log metadata").await;
+    assert!(problem.fix.contains("restart the brokers"), "{problem:?}");
+
+    cluster.stop(1).await;
+    cluster.start_node(1);
+    await_healthy(&admin).await;
+    wait_until("the segment is uploaded again", is_uploaded).await;
 }

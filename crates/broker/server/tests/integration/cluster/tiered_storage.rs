@@ -25,7 +25,7 @@ use tokio::net::{TcpListener, TcpStream};
 /// Special ListOffsets timestamps.
 const EARLIEST_TIMESTAMP: i64 = -2;
 pub(super) const EARLIEST_LOCAL_TIMESTAMP: i64 = -4;
-const LATEST_TIERED_TIMESTAMP: i64 = -5;
+pub(super) const LATEST_TIERED_TIMESTAMP: i64 = -5;
 /// Record value size: 1 KB, in segments of 1 MiB.
 const VALUE_BYTES: usize = 1_000;
 /// The first record timestamp, recent enough that retention never deletes the records.

@@ -170,6 +170,9 @@ impl ClusterFacts {
                 HealthSeverity::Degraded,
                 "has tiered records that may be unreadable",
             ),
+            ReplicaCondition::OutdatedRemoteMetadata => {
+                (HealthSeverity::Degraded, "uploads no segments")
+            }
             _ => (HealthSeverity::Outage, "is failing requests"),
         };
 
