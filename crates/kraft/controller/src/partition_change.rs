@@ -120,13 +120,14 @@ pub(crate) fn compute_partition_change(
         (next.adding, next.removing) = (replicas.adding, replicas.removing);
     }
     // An offline replica stays in the ISR until the sweep reaches this partition. It must not count as in sync here,
-    // because completing the reassignment would drop the online replicas.
-    if !(next.adding.is_empty() && next.removing.is_empty())
-        && next.isr.iter().any(|node| can_lead(*node))
-    {
+    // because completing the reassignment would drop the online replicas, or the first that will return.
+    let is_reassigning = !(next.adding.is_empty() && next.removing.is_empty());
+    let may_end = is_reassigning && next.isr.iter().any(|node| can_lead(*node));
+    if may_end {
         next.isr.retain(|node| can_lead(*node));
     }
-    let ends = end_reassignment(&mut next);
+    let ends = may_end && end_reassignment(&mut next);
+
     update_elr(
         partition,
         &mut next,
@@ -167,7 +168,8 @@ pub(crate) fn compute_partition_change(
         next.last_known_elr = vec![partition.leader];
     }
     next.last_known_elr
-        .retain(|node| Some(*node) != spec.damaged);
+        .retain(|node| Some(*node) != spec.damaged && next.replicas.contains(node));
+
     let drops = partition
         .replicas
         .iter()
@@ -218,7 +220,7 @@ fn end_reassignment(next: &mut PartitionRegistration) -> bool {
         .iter()
         .all(|node| next.isr.contains(node) || !next.reassignment_awaits(*node))
         && next.isr.iter().any(|node| stays(node, &next.removing));
-    if (next.adding.is_empty() && next.removing.is_empty()) || !is_over {
+    if !is_over {
         return false;
     }
     let removing = std::mem::take(&mut next.removing);
@@ -590,6 +592,29 @@ mod tests {
             compute_partition_change(&before, spec(), |node| node != NodeId(3)),
             None
         );
+    }
+
+    /// Regression test, found by the simulator: the brokers were fenced, but had not left the ISR yet.
+    #[test]
+    fn reassignment_drops_no_replica_while_the_whole_isr_is_offline() {
+        let before = partition(&[1, 2, 3], &[1, 2, 3], 3);
+        let all_replicas = [1, 2, 3].map(|id| (NodeId(id), Uuid(id as u128))).to_vec();
+        let spec = PartitionChangeSpec {
+            replicas: Some(ReassignmentReplicas {
+                all_replicas,
+                adding: vec![],
+                removing: nodes(&[2, 3]),
+            }),
+            min_isr: Some(2),
+            ..PartitionChangeSpec::default()
+        };
+
+        let (offline, _) = compute_partition_change(&before, spec, |_| false).unwrap();
+        assert_eq!(offline.replicas, nodes(&[1, 2, 3]));
+
+        let spec = PartitionChangeSpec::default();
+        let (online, _) = compute_partition_change(&offline, spec, |_| true).unwrap();
+        assert_eq!(online.replicas, nodes(&[1]));
     }
 
     /// As observed in Kafka, the reassignment completes in the same change that brings all replicas into the ISR. The
