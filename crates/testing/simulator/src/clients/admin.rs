@@ -42,6 +42,8 @@ const CONFIG_OPERATION_SET: i8 = 0;
 /// The topic config that the client changes as a barrier: once that change succeeds, all earlier changes have finished.
 /// This config is ignored when actual and expected configs are compared.
 const BARRIER_CONFIG_NAME: &str = "file.delete.delay.ms";
+/// How often the client reads another value of the barrier config before it repeats the barrier.
+const BARRIER_READS_MAX: u32 = 20;
 
 enum SentRequest {
     Change(TopicChange),
@@ -72,6 +74,8 @@ pub(crate) struct Admin {
     /// changes. Only used in a cluster.
     is_barrier_applied_on_node: bool,
     barrier_count: u64,
+    /// How often the client has read the barrier config since it last changed it.
+    barrier_reads: u32,
     idle_until: MonotonicTime,
 }
 
@@ -117,6 +121,7 @@ impl Admin {
             is_barrier_change_acked: false,
             is_barrier_applied_on_node: false,
             barrier_count: 0,
+            barrier_reads: 0,
             idle_until: MonotonicTime(0),
         }
     }
@@ -322,6 +327,7 @@ impl Admin {
             return self.request_metadata(cx);
         }
         self.barrier_count += 1;
+        self.barrier_reads = 0;
         self.in_flight.send(
             cx,
             1,
@@ -353,6 +359,12 @@ impl Admin {
                     .and_then(|config| config.value.clone());
                 self.is_barrier_applied_on_node =
                     value.as_deref() == Some(&*self.barrier_config_value());
+
+                // A broker may have forwarded the barrier of an earlier connection so late that it overwrote this one.
+                self.barrier_reads += 1;
+                if !self.is_barrier_applied_on_node && self.barrier_reads >= BARRIER_READS_MAX {
+                    self.is_barrier_change_acked = false;
+                }
             }
             Err(reason) => cx.model.record_violation(reason),
         }
