@@ -29,6 +29,7 @@ use protocol::{ApiKey, frame};
 use server::{PartitionView, SteppedNode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 use types::{Clock, NodeId, Offset, Uuid};
 
@@ -298,10 +299,11 @@ impl Simulation {
         };
         let outbound = PeerRequest::new(&request, 0, Duration::from_secs(5))
             .expect("the request should encode in this version");
+        let in_flight = Arc::clone(&self.episodes.voter_removals);
         self.peer_network
             .peer_connections(at)
             .forwarded_requests
-            .send(leader, outbound, Box::new(drop));
+            .send(leader, outbound, Box::new(move |_| drop(in_flight)));
     }
 
     fn add_voter(&mut self, from: usize, added: usize, leader: &PeerAddress) {
@@ -328,8 +330,13 @@ impl Simulation {
             .send(leader, outbound, Box::new(drop));
     }
 
-    /// Returns whether every controller is a voter with its current directory ID, and that voter set is committed.
+    /// Returns whether every controller is a voter with its current directory ID, that voter set is committed, and no
+    /// request to remove a voter is in flight.
     pub(super) fn all_controllers_are_voters(&self) -> bool {
+        if Arc::strong_count(&self.episodes.voter_removals) > 1 {
+            return false;
+        }
+
         let disks = || {
             self.machines[self.options.controller_indexes()]
                 .iter()

@@ -20,6 +20,7 @@ use super::Simulation;
 use super::actions::Action;
 use crate::options::{Degradation, Options, RngSubsystem, subsystem_rng};
 use slow_disk::SlowDisk;
+use std::sync::Arc;
 use types::{Clock, NodeId, SeededRng};
 
 /// The time within which a cluster without faults must react to a fault or recover from it, in milliseconds. It spans
@@ -48,6 +49,8 @@ pub(super) struct Episodes {
     pub(super) absent: Vec<usize>,
     /// Whether the operator has elected a leader of `__remote_log_metadata` that may lack records.
     pub(super) has_lost_remote_metadata: bool,
+    /// Each RemoveRaftVoter request holds a clone until it ends.
+    pub(super) voter_removals: Arc<()>,
 }
 
 impl Episodes {
@@ -64,6 +67,7 @@ impl Episodes {
             full_disk_faults: 0,
             absent: Vec::new(),
             has_lost_remote_metadata: false,
+            voter_removals: Arc::default(),
         }
     }
 
