@@ -81,7 +81,7 @@ impl TieringWorker {
         };
 
         for (position, source) in segments.iter().enumerate() {
-            if let Some(state) = self.read_state_unless_deleted(source).await? {
+            if let Some(state) = self.read_state_unless_lost(source, partition).await? {
                 let end = source.segment.end_offset();
                 let log_start = self.remote_logs.remote_log_start(key, end, &state.epochs);
                 return Ok(Some(ResumePoint {
@@ -129,22 +129,31 @@ impl TieringWorker {
             .collect()
     }
 
-    /// Reads the state at the end of a segment. Returns `None` if the store has none of the segment's objects.
-    async fn read_state_unless_deleted(
+    /// Reads the state at the end of a segment. Returns `None` if the store has none of the segment's objects, or if
+    /// the segment is incomplete or corrupt and the operator has asked for the remote log's deletion.
+    async fn read_state_unless_lost(
         &self,
         source: &RemoteSegmentRef,
+        partition: &Partition,
     ) -> Result<Option<RemoteLogAuxState>, TieringError> {
         let error = match self.remote_logs.read_state_at_segment_end(source).await {
             Ok(state) => return Ok(Some(state)),
             Err(error) => error,
         };
 
-        let is_deleted = matches!(error, RemoteStorageError::NotFound(_))
-            && self
+        let is_given_up = partition.should_delete_remote();
+        let is_lost = match error {
+            RemoteStorageError::NotFound(_) | RemoteStorageError::Corrupt { .. } if is_given_up => {
+                true
+            }
+            RemoteStorageError::NotFound(_) => self
                 .list_keys(&self.segment_prefix(source))
                 .await?
-                .is_empty();
-        if is_deleted {
+                .is_empty(),
+            _ => false,
+        };
+
+        if is_lost {
             Ok(None)
         } else {
             Err(error.to_string().into())

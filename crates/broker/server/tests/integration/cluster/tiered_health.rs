@@ -7,7 +7,7 @@ use super::tiered_storage::{
     offset_for_timestamp, produce_range, tiered_storage_configs,
 };
 use crate::cluster::{connect_client, consume_values};
-use client::{Admin, HealthSeverity};
+use client::{Admin, ConfigResource, HealthSeverity};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use test_util::TempDir;
@@ -154,6 +154,31 @@ async fn empty_leader_resumes_after_segments_that_were_deleted_from_the_store() 
     assert_eq!(consume_values(admin.client(), "t", 1).await, [2_000]);
     assert!(offset_for_timestamp(admin.client(), EARLIEST_LOCAL_TIMESTAMP).await > 0);
     await_healthy(&admin).await;
+}
+
+/// Regression test, found by the simulator: the documented override did not work for a partly deleted segment.
+#[tokio::test]
+async fn empty_leader_gives_up_an_incomplete_segment_when_its_remote_log_is_deleted() {
+    let store = TempDir::new("tiers-health-partial");
+    let (mut cluster, _) = stopped_node_with_tiered_records("tiered-health-partial", &store).await;
+    let mut objects = remove_objects(&store);
+    objects.retain(|(path, _)| path.extension().is_some_and(|extension| extension == "log"));
+    restore_objects(&objects);
+    cluster.remove_partition_dir(1, "t-0");
+
+    let admin = start_node(&mut cluster).await;
+    await_problem(&admin, "t-0", "is finding out where the remote log ends").await;
+
+    let changes = [
+        ("remote.storage.enable", "false"),
+        ("remote.log.delete.on.disable", "true"),
+    ];
+    let changes = changes.map(|(name, value)| (name.to_owned(), Some(value.to_owned())));
+    let topic = ConfigResource::Topic("t".to_owned());
+    admin.alter_configs(&topic, &changes.into()).await.unwrap();
+
+    produce_range(admin.client(), 2_000..2_001).await;
+    assert_eq!(consume_values(admin.client(), "t", 1).await, [2_000]);
 }
 
 #[tokio::test]
