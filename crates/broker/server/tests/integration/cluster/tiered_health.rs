@@ -234,6 +234,13 @@ async fn broker_that_has_read_lost_remote_log_metadata_is_reported_until_it_rest
     .await;
 
     cluster.stop(2).await;
+    // Before this, an election would report success because it is not needed.
+    wait_until("the metadata has no leader", async || {
+        let topic = admin.describe_topic(&metadata).await;
+        topic.is_ok_and(|topic| topic.partitions[0].leader == -1)
+    })
+    .await;
+
     cluster.replace_disk(2);
     cluster.start_node(2);
     wait_until("the empty replica is elected", async || {
