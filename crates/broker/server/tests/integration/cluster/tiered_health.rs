@@ -243,6 +243,7 @@ async fn broker_that_has_read_lost_remote_log_metadata_is_reported_until_it_rest
 
     cluster.replace_disk(2);
     cluster.start_node(2);
+    cluster.wait_ready().await;
     wait_until("the empty replica is elected", async || {
         let failures = admin
             .elect_leaders(Some(&[(metadata.clone(), 0)]), true)
