@@ -11,8 +11,8 @@
 //! - Nothing above the last stable offset is modified.
 //! - An aborted record never supersedes another record.
 //! - A transaction marker is retained as long as any batch of its transaction is.
-//! - The last batch of the rewritten range is retained, if only as an empty header. Otherwise a truncation to the end of
-//!   that range would move the log end offset below the high watermark (KAFKA-17076).
+//! - The last batch of the rewritten range is retained, if only as an empty header. Otherwise a truncation to the end
+//!   of that range would move the log end offset below the high watermark (KAFKA-17076).
 //! - The last batch of a producer that the broker still tracks is retained, if only as an empty header. For a producer
 //!   without transactions, so are all five batches that it may retry.
 //! - A tombstone or transaction marker expires only below the bound that the caller derives from the other replicas,

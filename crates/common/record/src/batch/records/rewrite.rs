@@ -146,7 +146,7 @@ impl BatchView<'_> {
         }
     }
 
-    /// Appends the batch to `out` without any records, to preserve its producer's last sequence number.
+    /// Appends the batch to `out` without any records, to preserve its offsets and its producer's sequence number.
     pub fn write_empty_batch(&self, out: &mut Vec<u8>) {
         let attributes = self.header.attributes
             & !(attribute_bits::CODEC_MASK | attribute_bits::DELETE_HORIZON_FLAG);
