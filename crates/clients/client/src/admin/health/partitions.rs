@@ -400,7 +400,8 @@ fn explain_state(state: ReplicaCondition, broker: i32, leader: i32) -> (String, 
         ),
         ReplicaCondition::OutdatedRemoteMetadata => (
             "has outdated remote log metadata".into(),
-            "restart the brokers one at a time, because __remote_log_metadata has lost records"
+            "restart the brokers one at a time, because __remote_log_metadata has lost records. They then forget the \
+             segments that those records described, so first read any data that you still need from them"
                 .into(),
         ),
         ReplicaCondition::StoreFailing => (
