@@ -476,10 +476,13 @@ impl TieringWorker {
             .remote_logs
             .store
             .compute(move || verified.verify_segment(segment.first_offset));
-        verification
+        let verified_crc = verification
             .await
             .map_err(|error| error.to_string())?
             .map_err(|error| error.to_string())?;
+        let Some(verified_crc) = verified_crc else {
+            return Ok(false);
+        };
 
         let failed = |error: DiskError| error.to_string();
         let Some(files) = partition
@@ -524,7 +527,10 @@ impl TieringWorker {
         let rate_limit =
             DynamicConfig::new(&context.config, &context.image()).remote_copy_bytes_per_second();
         let rate_limit = rate_limit.min(store.settings().upload_bytes_per_second);
-        let file = LogFile(Arc::new(files.log));
+        let file = LogFile {
+            reader: Arc::new(files.log),
+            verified_crc,
+        };
         let put = store
             .upload_segment((tp, copy), &file, &indexes, &upload.data_key, rate_limit)
             .await;
@@ -663,14 +669,22 @@ impl TieringWorker {
 }
 
 /// The log file of a segment being uploaded.
-struct LogFile(Arc<SegmentReader>);
+#[derive(Clone)]
+struct LogFile {
+    reader: Arc<SegmentReader>,
+    verified_crc: u32,
+}
 
 impl UploadSource for LogFile {
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.read_at(buffer, position)
+        self.reader.read_at(buffer, position)
+    }
+
+    fn verified_crc(&self) -> u32 {
+        self.verified_crc
     }
 
     fn share(&self) -> Option<Arc<dyn UploadSource>> {
-        Some(Arc::new(LogFile(Arc::clone(&self.0))))
+        Some(Arc::new(self.clone()))
     }
 }

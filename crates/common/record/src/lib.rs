@@ -24,7 +24,7 @@ pub use compress::{
     Codec, CompressError, Compression, CompressionScratch, MAX_DECOMPRESSED_BATCH_BYTES, compress,
     decompress,
 };
-pub use crc::crc32c;
+pub use crc::{RunningCrc32c, crc32c};
 pub use header::{BATCH_OVERHEAD, BatchError, BatchHeader, LOG_OVERHEAD, TimestampType};
 pub use legacy::LegacyMessage;
 pub use validate::{BatchRejection, BatchValidationConfig, StampedHeader, ValidBatch, validate};

@@ -34,11 +34,7 @@ impl ScanBuffer {
         len: usize,
         left: usize,
     ) -> std::io::Result<&[u8]> {
-        let inside = |window: &Self| {
-            let skipped = usize::try_from(position.checked_sub(window.start)?).ok()?;
-            (skipped + len <= window.bytes.len()).then_some(skipped)
-        };
-        if let Some(skipped) = inside(self) {
+        if let Some(skipped) = self.index_of(position, len) {
             return Ok(&self.bytes[skipped..]);
         }
         self.bytes.resize(left.min(len.max(WINDOW_BYTES)), 0);
@@ -46,6 +42,18 @@ impl ScanBuffer {
         let read = file.read_at(&mut self.bytes, position);
         self.bytes.truncate(*read.as_ref().unwrap_or(&0));
         read.map(|_| &self.bytes[..])
+    }
+
+    /// Returns the `len` bytes at `position` if the last read of the file included them.
+    pub(crate) fn buffered(&self, position: u64, len: usize) -> Option<&[u8]> {
+        let start = self.index_of(position, len)?;
+        Some(&self.bytes[start..start + len])
+    }
+
+    /// Returns where the `len` bytes at `position` start in the buffer, if it holds all of them.
+    fn index_of(&self, position: u64, len: usize) -> Option<usize> {
+        let skipped = usize::try_from(position.checked_sub(self.start)?).ok()?;
+        (skipped + len <= self.bytes.len()).then_some(skipped)
     }
 
     /// Reads and validates the batch at `position` in a file of `size` bytes.

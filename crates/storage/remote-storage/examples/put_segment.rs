@@ -24,6 +24,10 @@ impl UploadSource for File {
         buffer[..len].copy_from_slice(&self.0[from..from + len]);
         Ok(len)
     }
+
+    fn verified_crc(&self) -> u32 {
+        record::crc32c(&self.0)
+    }
 }
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -2,13 +2,14 @@
 
 mod check;
 mod documents;
+mod log_object;
 mod read_back;
 
 pub use check::{CHECK_DIR_PREFIX, CheckStep, STORE_STATUS_CONFIG, StoreCheckError};
 
 use crate::backends::{self, BackendClient};
 use crate::buffers::BufferPool;
-use crate::cipher::{Cipher, ENCRYPTION_OVERHEAD_BYTES, KeyRing};
+use crate::cipher::{Cipher, KeyRing};
 use crate::direct_io;
 use crate::settings::{Backend, StoreSettings};
 use bytes::Bytes;
@@ -19,10 +20,7 @@ use object_store::{
     GetOptions, GetResult, GetResultPayload, ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload,
 };
 use parking_lot::Mutex;
-use record::BatchHeader;
-use remote_log::layout::{
-    self, ChunkIndex, Encryption, Indexes, Manifest, ObjectDecodeError, object_key,
-};
+use remote_log::layout::{self, Encryption, Indexes, Manifest, ObjectDecodeError, object_key};
 use remote_log::{RemoteSegment, TopicIdPartition};
 use std::io;
 use std::ops::Range;
@@ -106,6 +104,9 @@ pub trait UploadSource: Send + Sync {
     ///
     /// Fails on an I/O error or if the file was removed.
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize>;
+
+    /// Returns the CRC-32C that the file had when its batches were verified. An upload of other bytes fails.
+    fn verified_crc(&self) -> u32;
 
     /// Returns a handle with which other threads can read the file. With `None`, the uploading task reads it.
     fn share(&self) -> Option<Arc<dyn UploadSource>> {
@@ -238,7 +239,8 @@ impl RemoteSegmentStore {
     ///
     /// # Errors
     ///
-    /// Fails on an object store error, if the segment file cannot be read, or if the store returns different data.
+    /// Fails on an object store error, if the segment file cannot be read or has changed since it was verified, or if
+    /// the store returns different data.
     pub async fn upload_segment(
         &self,
         (tp, segment): (&TopicIdPartition, &RemoteSegment),
@@ -285,81 +287,6 @@ impl RemoteSegmentStore {
             .put(&parse_object_path(key)?, PutPayload::from(object))
             .await?;
         Ok(())
-    }
-
-    /// Uploads the segment file. A large file uses a multipart upload, so that at most one part is in memory.
-    async fn put_file(
-        &self,
-        key: &str,
-        len: u64,
-        file: &dyn UploadSource,
-        cipher: Option<&Arc<Cipher>>,
-        bytes_per_second: u64,
-    ) -> Result<ChunkIndex, RemoteStorageError> {
-        let chunk_bytes = self.settings.chunk_bytes;
-        let compresses = self.settings.compression_enabled
-            && !(self.settings.skip_if_compressed && is_compressed(file)?);
-        let format = Arc::new(ChunkFormat {
-            key: key.to_owned(),
-            compresses,
-            cipher: cipher.cloned(),
-        });
-        let (path, mut upload) = (parse_object_path(key)?, None);
-        let (mut part, mut sizes): (Vec<u8>, Vec<u32>) = (Vec::new(), Vec::new());
-        let mut position = 0;
-        while position < len {
-            let read_len = usize::try_from(chunk_bytes.min(len - position)).unwrap_or(usize::MAX);
-            let chunk = match file.share() {
-                Some(shared) => {
-                    let format = Arc::clone(&format);
-                    self.compute(move || format.read_chunk(&*shared, position, read_len))
-                        .await??
-                }
-                None => format.read_chunk(file, position, read_len)?,
-            };
-            position += read_len as u64;
-            sizes.push(u32::try_from(chunk.len()).unwrap_or(u32::MAX));
-            part.extend(chunk);
-            if part.len() as u64 >= self.settings.upload_part_bytes && position < len {
-                if upload.is_none() {
-                    upload = Some(self.backend.objects.put_multipart(&path).await?);
-                }
-                let full = std::mem::take(&mut part);
-                let sent = full.len() as u64;
-                if let Some(upload) = &mut upload
-                    && let Err(error) = upload.put_part(PutPayload::from(Bytes::from(full))).await
-                {
-                    return Err(self.warn_if_abort_failed(upload.abort().await, error.into()));
-                }
-                self.throttle(sent, bytes_per_second).await;
-            }
-        }
-        let sent = part.len() as u64;
-        match upload {
-            None => self.put_object(key, part.into()).await?,
-            Some(mut upload) => {
-                let mut done = upload.put_part(PutPayload::from(Bytes::from(part))).await;
-                if done.is_ok() {
-                    done = upload.complete().await.map(drop);
-                }
-                if let Err(error) = done {
-                    return Err(self.warn_if_abort_failed(upload.abort().await, error.into()));
-                }
-            }
-        }
-        self.throttle(sent, bytes_per_second).await;
-        Ok(match compresses {
-            true => ChunkIndex::variable_size(chunk_bytes, len, &sizes),
-            false => ChunkIndex::fixed_size(
-                chunk_bytes,
-                len,
-                if cipher.is_some() {
-                    ENCRYPTION_OVERHEAD_BYTES
-                } else {
-                    0
-                },
-            ),
-        })
     }
 
     /// Logs a warning if a multipart upload could not be aborted, and returns `err` unchanged. The operator needs to
@@ -655,37 +582,6 @@ async fn read_body(
     }
 }
 
-/// How the chunks of one segment are stored.
-struct ChunkFormat {
-    /// The object key, for error messages.
-    key: String,
-    compresses: bool,
-    cipher: Option<Arc<Cipher>>,
-}
-
-impl ChunkFormat {
-    /// Reads a chunk of the local segment and returns it in its stored form.
-    fn read_chunk(
-        &self,
-        file: &dyn UploadSource,
-        position: u64,
-        len: usize,
-    ) -> Result<Vec<u8>, RemoteStorageError> {
-        let mut chunk = read_exact_at(file, position, len)?;
-        if self.compresses {
-            chunk =
-                layout::compress_chunk(&chunk).map_err(|source| RemoteStorageError::Corrupt {
-                    key: self.key.clone(),
-                    source,
-                })?;
-        }
-        match &self.cipher {
-            Some(cipher) => cipher.encrypt(&chunk).map_err(RemoteStorageError::Disk),
-            None => Ok(chunk),
-        }
-    }
-}
-
 /// The rate limit that all uploads share. Holds the limit in bytes per second, and the time until which the bytes sent
 /// so far have used it up.
 #[derive(Debug, Default)]
@@ -736,15 +632,6 @@ fn read_exact_at(
         )));
     }
     Ok(bytes)
-}
-
-/// Returns whether the segment's first batch is compressed. Like Aiven's tiered storage plugin, the caller assumes that
-/// the result applies to the whole segment.
-fn is_compressed(file: &dyn UploadSource) -> Result<bool, RemoteStorageError> {
-    let head = read_exact_at(file, 0, record::BATCH_OVERHEAD)?;
-    let header =
-        BatchHeader::parse(&head).map_err(|error| RemoteStorageError::Disk(error.to_string()))?;
-    Ok(header.attributes & 7 != 0)
 }
 
 #[cfg(test)]

@@ -226,19 +226,21 @@ impl Partition {
 
     /// Reads and verifies the whole segment with base offset `base`. Holds no lock meanwhile.
     ///
+    /// Returns the CRC-32C of the verified bytes, or `None` if the log is closed or has no segment from `base` on.
+    ///
     /// # Errors
     /// Fails on a disk error or a corrupt batch. The scrubber then starts the repair.
-    pub fn verify_segment(self: &Arc<Self>, base: Offset) -> Result<(), ApiError> {
+    pub fn verify_segment(self: &Arc<Self>, base: Offset) -> Result<Option<u32>, ApiError> {
         let started = self
             .start_verification(base)
             .map_err(|error| super::offline_error(&error));
         let Some(mut scan) = started? else {
-            return Ok(());
+            return Ok(None);
         };
 
         loop {
             match scan.verify_next(VerificationExtent::NEAR_BYTES) {
-                Ok(0) => return Ok(()),
+                Ok(0) => return Ok(Some(scan.verified_crc())),
                 Ok(_) => {}
                 Err(Corruption { offset, reason, .. }) => {
                     self.request_verification(VerificationExtent::From(base));

@@ -10,7 +10,7 @@ use crate::batch_scan::{InvalidBatchReason, ScanBuffer};
 use crate::disk::{DiskFile, OpenMode};
 use crate::epochs::LeaderEpochs;
 use crate::error::{DiskError, LogError};
-use record::{BatchHeader, BatchView, Batches};
+use record::{BatchHeader, BatchView, Batches, RunningCrc32c};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -113,6 +113,7 @@ pub struct SegmentScan {
     /// For each open transaction, the first of its offsets that the scan has seen.
     open_txns: BTreeMap<ProducerId, Offset>,
     buffer: ScanBuffer,
+    verified_crc: RunningCrc32c,
     /// For each chunk of the file, whether it was in the page cache before the scan. This is determined in advance,
     /// because the kernel reads ahead of the scan.
     was_cached: Vec<bool>,
@@ -129,6 +130,12 @@ impl SegmentScan {
     #[must_use]
     pub fn next_offset(&self) -> Offset {
         self.next_offset
+    }
+
+    /// Returns the CRC-32C of the bytes that have been verified. A later read of the file can return other bytes.
+    #[must_use]
+    pub fn verified_crc(&self) -> u32 {
+        self.verified_crc.value()
     }
 
     /// Verifies about `bytes_max` more bytes. Returns the number of bytes verified, which is 0 once the whole segment
@@ -193,6 +200,11 @@ impl SegmentScan {
         })?;
         self.check_unprotected_fields(&header)?;
         self.check_txn_index(&header)?;
+
+        let bytes = self.buffer.buffered(self.position, header.size);
+        self.verified_crc
+            .update(bytes.expect("the batch that was just read should be in the buffer"));
+
         self.after_gap = (header.base_offset > self.next_offset).then_some(here);
         self.position += header.size as u64;
         self.next_offset = header.next_offset();
@@ -397,6 +409,7 @@ impl Log {
             aborted,
             open_txns: BTreeMap::new(),
             buffer: ScanBuffer::default(),
+            verified_crc: RunningCrc32c::default(),
             was_cached: Vec::new(),
         }))
     }

@@ -24,6 +24,10 @@ impl UploadSource for MemSegmentFile {
         buffer[..len].copy_from_slice(&rest[..len]);
         Ok(len)
     }
+
+    fn verified_crc(&self) -> u32 {
+        record::crc32c(&self.0)
+    }
 }
 
 /// Returns a segment of two-record batches whose timestamps are ten times their offsets, with an index entry for every
@@ -294,6 +298,10 @@ fn unreadable_segment_is_not_uploaded() {
         fn read_at(&self, _: u64, _: &mut [u8]) -> io::Result<usize> {
             Err(io::Error::other("the disk is gone"))
         }
+
+        fn verified_crc(&self) -> u32 {
+            0
+        }
     }
     block_on(async {
         let scratch = TempDir::new("stores");
@@ -302,6 +310,49 @@ fn unreadable_segment_is_not_uploaded() {
         let put = upload(&store, &copied, &UnreadableSource, &indexes).await;
         assert!(put.unwrap_err().to_string().contains("the disk is gone"));
         assert!(store.list_objects().await.unwrap().is_empty());
+    });
+}
+
+/// Regression test, found by the simulator: the corrupt upload became the only copy.
+#[test]
+fn segment_that_changes_after_its_verification_is_not_uploaded() {
+    struct ChangedFile {
+        file: MemSegmentFile,
+        verified_crc: u32,
+    }
+
+    impl UploadSource for ChangedFile {
+        fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
+            self.file.read_at(position, buffer)
+        }
+
+        fn verified_crc(&self) -> u32 {
+            self.verified_crc
+        }
+    }
+
+    let (copied, mut file, indexes) = build_segment(0, 10, b"v");
+    let verified_crc = file.verified_crc();
+    let middle = file.0.len() / 2;
+    file.0[middle] ^= 1;
+    let changed = ChangedFile { file, verified_crc };
+
+    block_on(async {
+        // One request, and a multipart upload.
+        for upload_part_bytes in [1 << 20, 250] {
+            let scratch = TempDir::new("stores");
+            let (store, _) = open_store_and_reader(StoreSettings {
+                chunk_bytes: 100,
+                upload_part_bytes,
+                ..StoreSettings::for_dir(&*scratch)
+            });
+
+            let put = upload(&store, &copied, &changed, &indexes).await;
+
+            let error = put.unwrap_err().to_string();
+            assert!(error.contains("changed since"), "{error}");
+            assert!(store.list_objects().await.unwrap().is_empty());
+        }
     });
 }
 
