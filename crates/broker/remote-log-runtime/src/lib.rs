@@ -53,7 +53,8 @@ pub use state::RemoteLogAuxState;
 type PartitionKey = (Uuid, i32);
 
 /// Describes the state of [`RemoteLogManager::is_metadata_outdated`] to an operator.
-pub const OUTDATED_METADATA: &str = "this node has outdated remote log metadata; restart it";
+pub const OUTDATED_METADATA: &str = "this node has outdated remote log metadata; restart it, after reading \
+    any data that you still need from the segments that only it knows";
 
 /// Tiered storage of a node.
 pub struct RemoteLogManager {
