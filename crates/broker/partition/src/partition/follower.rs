@@ -296,6 +296,29 @@ pub(super) fn split_at_implausible_batch(
     (&bytes[..confirmed_len], None)
 }
 
+/// Prepares `bytes`, which were read from a local log at `from`, for a reader that continues after their last batch. A
+/// corrupt base offset would make that reader skip records. See [`split_at_implausible_batch`].
+///
+/// # Errors
+/// Fails with `CORRUPT_MESSAGE` if the first batch is implausible.
+pub(super) fn truncate_to_plausible_batches(
+    bytes: &mut Vec<u8>,
+    from: Offset,
+) -> Result<(), ApiError> {
+    let (plausible, problem) = split_at_implausible_batch(bytes, from, LeaderEpoch(i32::MAX));
+
+    match (plausible.len(), problem) {
+        (0, Some(reason)) => {
+            let reason = format!("the batch at offset {from} is corrupt: {reason}");
+            return Err(ApiError::new(ErrorCode::CorruptMessage, reason));
+        }
+        // The caller reports a batch that is longer than its segment.
+        (0, None) => {}
+        (len, _) => bytes.truncate(len),
+    }
+    Ok(())
+}
+
 /// Returns the total size of the complete batches at the start of `bytes`.
 pub(super) fn complete_batches_len(bytes: &[u8]) -> usize {
     Batches::new(bytes)

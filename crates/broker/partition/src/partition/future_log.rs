@@ -2,7 +2,9 @@
 //! it in.
 
 use super::append::map_append_error;
-use super::follower::{append_batches, complete_batches_len};
+use super::follower::{
+    append_batches, complete_batches_len, split_at_implausible_batch, truncate_to_plausible_batches,
+};
 use super::{LogDirContext, Partition, offline_error};
 use log_dirs::{Committer, LogDirHandle};
 use partition_log::{
@@ -10,7 +12,7 @@ use partition_log::{
 };
 use record::Batches;
 use std::sync::Arc;
-use types::{ApiError, ErrorCode, Offset, Timestamp, Uuid};
+use types::{ApiError, ErrorCode, LeaderEpoch, Offset, Timestamp, Uuid};
 
 /// The maximum number of bytes copied to a future log while the partition is locked. The move copies without the lock
 /// until less than this remains.
@@ -76,9 +78,9 @@ impl Partition {
     ///
     /// # Errors
     /// Fails if the future log is unusable, because this log was truncated or no longer has records that the future log
-    /// still needs.
+    /// still needs. Fails with `CORRUPT_MESSAGE` while the next batch is damaged.
     pub(crate) fn read_for_future_log(
-        &self,
+        self: &Arc<Self>,
         from: Option<Offset>,
         bytes_max: usize,
     ) -> Result<BatchChunk, ApiError> {
@@ -99,10 +101,17 @@ impl Partition {
             .log
             .read(at, upper.max(at), bytes_max, true)
             .map_err(|error| super::read::log_and_map_read_error(self, error))?;
-        let bytes = state
+        let mut bytes = state
             .log
             .read_slice(&slice)
             .map_err(|error| offline_error(&error))?;
+
+        if let Err(error) = truncate_to_plausible_batches(&mut bytes, at) {
+            drop(state);
+            self.report_invalid_batch(at);
+            return Err(error);
+        }
+
         let chunk = complete_batches(bytes, at, upper);
         state.future_log_end = Some(Box::new(chunk.end_offset));
         Ok(chunk)
@@ -151,7 +160,10 @@ impl Partition {
             .ok()
             .and_then(|slice| state.log.read_slice(&slice).ok())
             .unwrap_or_default();
-        if let Err(AppendError::Offline(error)) = append_batches(&mut copy, now, &rest) {
+
+        // The next chunk starts at a batch that is left out here, and reports it if it is corrupt.
+        let (rest, _) = split_at_implausible_batch(&rest, end, LeaderEpoch(i32::MAX));
+        if let Err(AppendError::Offline(error)) = append_batches(&mut copy, now, rest) {
             return Err((LogDirMoveError::Failed(error), Box::new(copy)));
         }
         if copy.log_end() != log_end {

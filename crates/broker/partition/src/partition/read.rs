@@ -1,7 +1,7 @@
 //! Reading a partition: batches by offset, offsets by timestamp, and epoch end offsets.
 
 use super::damage::VerificationExtent;
-use super::follower::split_at_implausible_batch;
+use super::follower::truncate_to_plausible_batches;
 use super::{
     CommitQueueStatus, EventWaiter, HighWatermarkWakeups, Isolation, LockedPartitionState,
     Partition, PartitionEvent, WakeupSignal, offline_error,
@@ -390,7 +390,9 @@ fn map_read_error(error: ReadError) -> ApiError {
             tracing::error!(%error, "failed to read a log");
             offline_error(&error)
         }
-        ReadError::Corrupt(_) | ReadError::MissingSegment { .. } | ReadError::UnindexedAbort(_) => {
+        ReadError::Corrupt(_)
+        | ReadError::MissingSegment { .. }
+        | ReadError::UnindexedAbort(_) => {
             ApiError::new(ErrorCode::CorruptMessage, error.to_string())
         }
     }
@@ -602,17 +604,7 @@ impl Partition {
             .map_err(|error| offline_error(&error))?;
         drop(state);
 
-        // The caller continues after the last batch, so a corrupt base offset would make it skip records.
-        let (plausible, problem) = split_at_implausible_batch(&bytes, from, LeaderEpoch(i32::MAX));
-        match (plausible.len(), problem) {
-            (0, Some(reason)) => {
-                let reason = format!("the batch at offset {from} is corrupt: {reason}");
-                return Err(ApiError::new(ErrorCode::CorruptMessage, reason));
-            }
-            // The caller reports a batch that is longer than its segment.
-            (0, None) => {}
-            (len, _) => bytes.truncate(len),
-        }
+        truncate_to_plausible_batches(&mut bytes, from)?;
         Ok(bytes)
     }
 
@@ -681,7 +673,7 @@ impl Partition {
             .log
             .max_timestamp()
             .map_err(|error| log_and_map_read_error(self, error))?;
-        filter_visible(&state, isolation, found)
+        filter_visible(&state, isolation, found.map(to_found_offset))
     }
 
     /// Returns the offset of the first record at or after `time`, if that record is visible at the caller's isolation
@@ -699,7 +691,7 @@ impl Partition {
             .log
             .offset_for_timestamp(time)
             .map_err(|error| log_and_map_read_error(self, error))?;
-        filter_visible(&state, isolation, found)
+        filter_visible(&state, isolation, found.map(to_found_offset))
     }
 
     /// Works like [`Partition::offset_for_timestamp`], for a record that has been `found` in tiered storage.
@@ -712,11 +704,7 @@ impl Partition {
         let state = self.lock();
         state.check_can_serve(epoch)?;
 
-        if Offset(found.offset) < state.visible_end_offset(isolation) {
-            return Ok(Some(found));
-        }
-
-        state.check_offset_available(isolation).map(|()| None)
+        filter_visible(&state, isolation, Some(found))
     }
 
     /// Returns the largest epoch that is at most `requested_epoch`, and its end offset.
@@ -754,17 +742,23 @@ fn find_diverging_epoch(
     }
 }
 
+fn to_found_offset(found: partition_log::TimestampLookupResult) -> FoundOffset {
+    FoundOffset {
+        timestamp: found.timestamp,
+        offset: found.offset.0,
+        epoch: Some(found.epoch).filter(|epoch| epoch.0 >= 0),
+    }
+}
+
 fn filter_visible(
     state: &LockedPartitionState,
     isolation: Isolation,
-    found: Option<partition_log::TimestampLookupResult>,
+    found: Option<FoundOffset>,
 ) -> Result<Option<FoundOffset>, ApiError> {
-    match found.filter(|found| found.offset < state.visible_end_offset(isolation)) {
-        Some(found) => Ok(Some(FoundOffset {
-            timestamp: found.timestamp,
-            offset: found.offset.0,
-            epoch: Some(found.epoch).filter(|epoch| epoch.0 >= 0),
-        })),
-        None => state.check_offset_available(isolation).map(|()| None),
+    let visible_end = state.visible_end_offset(isolation);
+
+    match found {
+        Some(found) if Offset(found.offset) < visible_end => Ok(Some(found)),
+        Some(_) | None => state.check_offset_available(isolation).map(|()| None),
     }
 }

@@ -355,22 +355,27 @@ async fn throttled_move_resumes_when_the_throttle_is_raised() {
     }
 }
 
-/// Regression test: a corrupt batch in the source log took the destination log directory offline.
+/// Regression test: a corrupt batch in the source log took the destination log directory offline, and a corrupt base
+/// offset made the move skip a record.
 #[tokio::test]
 async fn move_waits_for_the_repair_of_a_corrupt_batch() {
-    let disk = FaultyMemDisk::new(1);
-    let (mut fixture, to) = start_move(&disk);
-    let segment = Path::new(&partition_dirs(&disk)[0]).join("00000000000000000000.log");
-    let last_byte = disk
-        .read(&segment)
-        .expect("the read should succeed")
-        .expect("the segment exists")
-        .len()
-        - 1;
-    let target = directory_id(usize::from(to == "/d2"));
-    for is_repaired in [false, true] {
-        disk.flip_bit(&segment, last_byte, 0);
-        (0..100).for_each(|_| step_move(&mut fixture));
-        assert_eq!(assigned_dir_id(&fixture) == target, is_repaired);
+    // The log has five batches of the same size, with one record each.
+    let last_byte = |size: usize| size - 1;
+    let base_offset_of_third_batch = |size: usize| 2 * size / 5 + 7;
+
+    for corrupt_byte in [last_byte, base_offset_of_third_batch] {
+        let disk = FaultyMemDisk::new(1);
+        let (mut fixture, to) = start_move(&disk);
+        let target = directory_id(usize::from(to == "/d2"));
+
+        let segment = Path::new(&partition_dirs(&disk)[0]).join("00000000000000000000.log");
+        let bytes = disk.read(&segment).expect("the read should succeed");
+        let position = corrupt_byte(bytes.expect("the segment exists").len());
+
+        for is_repaired in [false, true] {
+            disk.flip_bit(&segment, position, 0);
+            (0..100).for_each(|_| step_move(&mut fixture));
+            assert_eq!(assigned_dir_id(&fixture) == target, is_repaired);
+        }
     }
 }
