@@ -139,7 +139,7 @@ fn may_be_deleted_file_error(error: &ReadError) -> bool {
         ReadError::OutOfRange { .. }
         | ReadError::Corrupt(_)
         | ReadError::MissingSegment { .. }
-        | ReadError::UnindexedAbort(_) => true,
+        | ReadError::TxnIndexMismatch(_) => true,
     }
 }
 

@@ -286,24 +286,30 @@ impl<'a> CompactionRun<'a> {
         Ok(true)
     }
 
-    /// Processes a transaction marker while the key map is built. Fails if it aborts records that were taken for
-    /// committed, because they would replace the committed values of their keys.
+    /// Processes a transaction marker while the key map is built. Fails if the marker contradicts the transaction index,
+    /// which has no checksum. Compaction would then remove committed records, or let aborted ones replace them.
     fn end_mapped_transaction(
         &mut self,
         marker: &BatchHeader,
         commits: bool,
     ) -> Result<(), ReadError> {
         let has_mapped_keys = self.producers_with_mapped_keys.remove(&marker.producer_id);
-        let (_, index_entry) = self.transactions.on_marker(marker, commits);
+        let has_aborted_batches = self.transactions.has_aborted_batches(marker.producer_id);
+        self.transactions.on_marker(marker, commits);
 
+        let contradicts_index = if commits {
+            has_aborted_batches
+        } else {
+            has_mapped_keys
+        };
         let is_checked = !self
             .plan
             .config
             .disabled_checks
             .skip_aborted_record_check
             .is_active();
-        if is_checked && has_mapped_keys && !commits && index_entry.is_none() {
-            return Err(ReadError::UnindexedAbort(marker.base_offset));
+        if is_checked && contradicts_index {
+            return Err(ReadError::TxnIndexMismatch(marker.base_offset));
         }
         Ok(())
     }

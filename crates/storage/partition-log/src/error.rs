@@ -224,12 +224,12 @@ pub enum ReadError {
         /// The base offset of the next segment.
         end: Offset,
     },
-    /// Compaction has found an abort marker that the transaction index does not list.
+    /// Compaction has found a transaction marker that contradicts the transaction index.
     #[error(
-        "the transaction index lacks the abort marker at offset {0}; stop the node and remove the .index and .txnindex \
-         files of that segment, which the next start rebuilds"
+        "the transaction index contradicts the marker at offset {0}; stop the node and remove the .index and .txnindex \
+         files of that segment and the later ones, which the next start rebuilds"
     )]
-    UnindexedAbort(Offset),
+    TxnIndexMismatch(Offset),
 }
 
 impl ReadError {

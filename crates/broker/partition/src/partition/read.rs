@@ -392,7 +392,7 @@ fn map_read_error(error: ReadError) -> ApiError {
         }
         ReadError::Corrupt(_)
         | ReadError::MissingSegment { .. }
-        | ReadError::UnindexedAbort(_) => {
+        | ReadError::TxnIndexMismatch(_) => {
             ApiError::new(ErrorCode::CorruptMessage, error.to_string())
         }
     }

@@ -51,6 +51,13 @@ impl CleanerTxnState {
         false
     }
 
+    /// Returns whether a batch of the producer's current transaction has been taken for aborted.
+    pub(super) fn has_aborted_batches(&self, producer: ProducerId) -> bool {
+        self.aborted
+            .get(&producer)
+            .is_some_and(|(_, has_batches)| *has_batches)
+    }
+
     /// Processes a commit or abort marker and returns two values:
     ///
     /// - Whether the marker is obsolete, because no batch of its transaction remains.

@@ -50,7 +50,7 @@ impl Log {
                 ReadError::Corrupt(error) => AppendError::CorruptLog(error),
                 ReadError::OutOfRange { .. }
                 | ReadError::MissingSegment { .. }
-                | ReadError::UnindexedAbort(_) => {
+                | ReadError::TxnIndexMismatch(_) => {
                     unreachable!("only reads by offset and compaction have these errors")
                 }
             })?;

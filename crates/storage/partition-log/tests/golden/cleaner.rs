@@ -680,7 +680,39 @@ fn log_that_has_lost_its_transaction_index_is_not_compacted() {
 
     let marker = log.log_end().plus(-1);
     let started = start_cleaning(disk, &mut log);
-    assert!(matches!(started, Err(ReadError::UnindexedAbort(at)) if at == marker));
+    assert!(matches!(started, Err(ReadError::TxnIndexMismatch(at)) if at == marker));
+}
+
+/// Regression test: compaction removed the committed record, or let the aborted one replace it.
+#[test]
+fn log_with_a_wrong_first_offset_in_its_transaction_index_is_not_compacted() {
+    // The lowest byte of the first offset, after the entry's version and producer ID.
+    const FIRST_OFFSET_BYTE: usize = 17;
+
+    let marker = EndTxnMarker {
+        coordinator_epoch: 1,
+    };
+    let end_txn = |record| end_txn_batch(ProducerId(7), ProducerEpoch(0), Timestamp(0), &record);
+
+    // Flipping these bits changes the first offset from 2 to 0 and 3.
+    for (bit, contradicting_marker) in [(1, Offset(1)), (0, Offset(4))] {
+        let (disk, mut log) = empty_log();
+        append(&mut log, &producer_batch(0, true));
+        append(&mut log, &end_txn(ControlRecord::Commit(marker)));
+        append(&mut log, &producer_batch(1, true));
+        append(&mut log, &producer_batch(2, true));
+        append(&mut log, &end_txn(ControlRecord::Abort(marker)));
+        log.roll().unwrap();
+
+        let index = Path::new(PARTITION_DIR).join("00000000000000000000.txnindex");
+        disk.flip_bit(&index, FIRST_OFFSET_BYTE, bit);
+
+        let started = start_cleaning(disk, &mut log);
+        assert!(
+            matches!(started, Err(ReadError::TxnIndexMismatch(at)) if at == contradicting_marker),
+            "{started:?}"
+        );
+    }
 }
 
 /// Regression test: a replica took the header of a removed marker for the first batch of a transaction.
