@@ -221,6 +221,15 @@ pub(super) async fn consume_metadata(
             tokio::time::sleep(RETRY_BACKOFF).await;
         }
 
+        for (&index, end) in &mut ends {
+            match consumer.reachable_end(METADATA_TOPIC, index, *end).await {
+                Ok(reachable) => *end = reachable,
+                Err(error) => {
+                    tracing::warn!(%error, "failed to find the end of {METADATA_TOPIC}; retrying");
+                }
+            }
+        }
+
         // Compare with the offsets that have been applied. The consumer's own position can be ahead of the records that
         // it has returned so far.
         let read_to = remote_logs.consumed_offsets.get();

@@ -159,7 +159,7 @@ impl StateTopic {
             Start::Offset(known)
         };
         let mut position = consumer.assign(self.name, 0, start).await?;
-        let end = self.end().await?;
+        let mut end = self.end().await?;
         loop {
             if position >= end {
                 state.on_caught_up();
@@ -173,6 +173,10 @@ impl StateTopic {
                 while recent.len() > MAX_RECENT_OFFSETS {
                     recent.pop_first();
                 }
+            }
+
+            if position < end {
+                end = consumer.reachable_end(self.name, 0, end).await?;
             }
         }
     }
@@ -264,7 +268,7 @@ pub async fn read_to_end(
         },
     );
     let mut position = consumer.assign(topic, partition, Start::Earliest).await?;
-    let end = client
+    let mut end = client
         .list_offset(topic, partition, LATEST_TIMESTAMP, isolation)
         .await?
         .0;
@@ -273,6 +277,7 @@ pub async fn read_to_end(
             take(&records)?;
             position = position.max(records.next_offset());
         }
+        end = consumer.reachable_end(topic, partition, end).await?;
     }
     Ok(())
 }

@@ -82,6 +82,8 @@ async fn records_arrive_in_order_across_disconnects_with_every_codec() {
         );
         assert_eq!(read[14].1, "zstd 4");
         assert_eq!(consumer.end(TOPIC, 0), Some(15));
+        assert_eq!(consumer.reachable_end(TOPIC, 0, 10).await.unwrap(), 10);
+        assert_eq!(consumer.reachable_end(TOPIC, 0, 20).await.unwrap(), 15);
     })
     .await;
 }
