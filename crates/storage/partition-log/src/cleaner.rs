@@ -286,8 +286,8 @@ impl<'a> CompactionRun<'a> {
         Ok(true)
     }
 
-    /// Processes a transaction marker while the key map is built. Fails if the marker contradicts the transaction index,
-    /// which has no checksum. Compaction would then remove committed records, or let aborted ones replace them.
+    /// Processes a transaction marker while the key map is built. Fails if the marker contradicts the transaction
+    /// index, which has no checksum. Compaction would then remove committed records, or let aborted ones replace them.
     fn end_mapped_transaction(
         &mut self,
         marker: &BatchHeader,

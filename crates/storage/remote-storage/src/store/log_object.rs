@@ -56,8 +56,8 @@ impl ChunkFormat {
 }
 
 impl RemoteSegmentStore {
-    /// Uploads the first `len` bytes of the segment file. A large file uses a multipart upload, so that at most one part
-    /// is in memory.
+    /// Uploads the first `len` bytes of the segment file. A large file uses a multipart upload, so that at most one
+    /// part is in memory.
     pub(super) async fn put_file(
         &self,
         key: &str,
