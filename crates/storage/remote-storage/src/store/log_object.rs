@@ -174,8 +174,8 @@ impl RemoteSegmentStore {
     }
 }
 
-/// Returns whether the segment's first batch is compressed. Like Aiven's tiered storage plugin, the caller assumes that
-/// the result applies to the whole segment.
+/// Returns whether the segment's first batch is compressed. Like Aiven's tiered storage plugin, the caller assumes
+/// that the result applies to the whole segment.
 fn is_compressed(file: &dyn UploadSource) -> Result<bool, RemoteStorageError> {
     let head = read_exact_at(file, 0, record::BATCH_OVERHEAD)?;
     let header =
