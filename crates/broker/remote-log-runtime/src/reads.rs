@@ -317,10 +317,7 @@ impl RemoteLogManager {
             }
             searched_to = next.segment.end_offset();
         }
-        let local_aborted = partition.local_aborted(offset, upper);
-        let local_aborted = local_aborted
-            .map_err(|error| ApiError::new(ErrorCode::KafkaStorageError, error.to_string()))?;
-        found.extend(local_aborted);
+        found.extend(partition.local_aborted(offset, upper)?);
         Ok(found)
     }
 

@@ -67,8 +67,8 @@ pub use log::{
     remove_move_marker,
 };
 pub use log::{
-    Corruption, DamagedSuffix, PatchOutcome, PendingReopen, SEGMENT_LIST_FILE, SegmentScan,
-    SegmentStart, listed_segments,
+    Corruption, DamagedSuffix, InterruptedTxn, PatchOutcome, PendingReopen, SEGMENT_LIST_FILE,
+    SegmentScan, SegmentStart, listed_segments,
 };
 pub use log_config::{DisabledSafetyChecks, LogConfig};
 pub use mem_disk::{DiskFault, FaultyMemDisk};

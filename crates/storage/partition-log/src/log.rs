@@ -14,6 +14,7 @@ mod files;
 mod flush;
 mod follower_append;
 mod future_replica;
+mod interrupted_txns;
 mod max_timestamp;
 mod open;
 mod producer_recovery;
@@ -45,6 +46,7 @@ use types::{LeaderEpoch, MonotonicTime, Offset, Timestamp, Uuid};
 
 pub use compaction::CleanableStats;
 pub use future_replica::{has_move_marker, remove_move_marker};
+pub use interrupted_txns::InterruptedTxn;
 pub use read::{SegmentSlice, TimestampLookupResult};
 pub use recover::{RecoveryListener, RecoveryStats};
 pub use repair::{DamagedSuffix, PendingReopen};
@@ -138,6 +140,8 @@ pub struct Log {
     /// Number of times that the log has been truncated. Used to detect a sync that started before a truncation, since
     /// that sync does not cover records appended after the truncation.
     truncation_count: u64,
+    /// One entry for each segment that was missing when the log was opened.
+    txns_at_gaps: Box<[interrupted_txns::TxnsAtGap]>,
     /// The write-ahead file, which can make appends durable before the segments are synced, and the topic ID that
     /// identifies this log's entries in that file.
     wal: Option<(Arc<WriteAheadLog>, Uuid)>,

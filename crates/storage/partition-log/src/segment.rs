@@ -85,7 +85,7 @@ pub(crate) struct Segment {
     first_dirty_position: Option<u64>,
     /// Whether bytes were written since the last flush.
     pub(crate) is_unflushed: bool,
-    /// Whether a `.txnindex` file may exist. Most logs have no transactions, so their fetches skip the lookup.
+    /// Whether a `.txnindex` file must exist. Most logs have no transactions, so their fetches skip the lookup.
     pub(crate) has_aborted: bool,
     /// Whether the `.index` and `.timeindex` files have been created.
     has_index_files: bool,

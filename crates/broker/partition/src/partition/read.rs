@@ -6,7 +6,7 @@ use super::{
     CommitQueueStatus, EventWaiter, HighWatermarkWakeups, Isolation, LockedPartitionState,
     Partition, PartitionEvent, WakeupSignal, offline_error,
 };
-use partition_log::{ReadError, SegmentSlice, TxnEntry};
+use partition_log::{InterruptedTxn, ReadError, SegmentSlice, TxnEntry};
 use remote_storage::RemoteRecords;
 use replication::{FetchPurpose, FollowerIdentity};
 use std::ops::Range;
@@ -35,6 +35,15 @@ pub struct ReadRequest {
     pub follower: Option<FollowerFetch>,
     /// Whether only the leader may serve the read. Consumers that support KIP-392 can read from any replica.
     pub leader_only: bool,
+}
+
+impl ReadRequest {
+    fn reader(&self) -> Reader {
+        match self.follower {
+            Some(_) => Reader::Follower,
+            None => Reader::Consumer,
+        }
+    }
 }
 
 /// The fetch parameters that only a follower has.
@@ -213,14 +222,14 @@ impl LockedPartitionState {
 
 impl super::PartitionGuard<'_> {
     /// Reads like [`partition_log::Log::read`]. A follower never skips a missing segment, because its own log would
-    /// then look complete.
+    /// then look complete. Also returns the offset at which the read continued after the segments that it skipped.
     fn read_log(
         &mut self,
         reader: Reader,
         offsets: Range<Offset>,
         bytes_max: usize,
         min_one_batch: bool,
-    ) -> Result<SegmentSlice, ApiError> {
+    ) -> Result<(Offset, SegmentSlice), ApiError> {
         let mut from = offsets.start;
         loop {
             match self.log.read(from, offsets.end, bytes_max, min_one_batch) {
@@ -233,7 +242,8 @@ impl super::PartitionGuard<'_> {
                     self.suspend(&error);
                     self.check_exists()?;
                 }
-                read => return read.map_err(map_read_error),
+                Err(error) => return Err(map_read_error(error)),
+                Ok(slice) => return Ok((from, slice)),
             }
         }
     }
@@ -273,26 +283,88 @@ impl super::PartitionGuard<'_> {
             return Ok(());
         }
 
-        let reader = match request.follower {
-            Some(_) => Reader::Follower,
-            None => Reader::Consumer,
+        let offsets = request.offset..upper;
+        let slice = if request.isolation == Isolation::ReadCommitted {
+            let (slice, aborted) = self.read_committed(request, offsets)?;
+            outcome.aborted = Some(aborted);
+            slice
+        } else {
+            let (_, slice) = self.read_log(
+                request.reader(),
+                offsets,
+                request.bytes_max,
+                request.min_one_batch,
+            )?;
+            slice
         };
-        let slice = self.read_log(
-            reader,
-            request.offset..upper,
+
+        outcome.slice = (slice.len > 0).then_some(slice);
+        Ok(())
+    }
+
+    /// Reads batches within `offsets`, and lists the transactions whose records the reader must discard.
+    ///
+    /// A transaction that a missing segment interrupts has no known outcome. The read stops before it while a repair is
+    /// possible. Otherwise it is listed as aborted, because nothing proves that it has committed.
+    fn read_committed(
+        &mut self,
+        request: &ReadRequest,
+        offsets: Range<Offset>,
+    ) -> Result<(SegmentSlice, Vec<TxnEntry>), ApiError> {
+        let end = if self.may_skip_missing_segments() {
+            offsets.end
+        } else {
+            self.end_of_known_outcomes(offsets.clone())?
+        };
+
+        let (start, slice) = self.read_log(
+            request.reader(),
+            offsets.start..end,
             request.bytes_max,
             request.min_one_batch,
         )?;
 
-        if request.isolation == Isolation::ReadCommitted {
-            let aborted = self
-                .log
-                .aborted_transactions(request.offset, upper)
-                .map_err(|error| offline_error(&error))?;
-            outcome.aborted = Some(aborted);
+        let mut aborted = self.aborted_transactions(start..end)?;
+
+        // No abort marker ends these for the reader, but a slice never continues into the next segment.
+        let interrupted = self.log.interrupted_transactions(start..end);
+        for txn in interrupted.map_err(map_read_error)? {
+            aborted.push(TxnEntry {
+                producer_id: txn.producer_id,
+                first_offset: txn.first_offset,
+                last_offset: txn.gap_start,
+                last_stable_offset: txn.first_offset,
+            });
         }
-        outcome.slice = (slice.len > 0).then_some(slice);
-        Ok(())
+
+        Ok((slice, aborted))
+    }
+
+    /// Returns the end of `offsets`, or the start of the first transaction in them that a missing segment interrupts.
+    /// Fails if that leaves nothing to read.
+    fn end_of_known_outcomes(&self, offsets: Range<Offset>) -> Result<Offset, ApiError> {
+        let interrupted = self.log.interrupted_transactions(offsets.clone());
+        let interrupted = interrupted.map_err(map_read_error)?;
+
+        match interrupted.iter().min_by_key(|txn| txn.first_offset) {
+            None => Ok(offsets.end),
+            Some(first) if first.first_offset > offsets.start => Ok(first.first_offset),
+            Some(first) => Err(unknown_outcome_error(first)),
+        }
+    }
+
+    /// Returns the indexed aborted transactions that overlap `offsets`. Suspends the log if an index has vanished.
+    fn aborted_transactions(&mut self, offsets: Range<Offset>) -> Result<Vec<TxnEntry>, ApiError> {
+        let aborted = self.log.aborted_transactions(offsets.start, offsets.end);
+
+        if let Err(error) = &aborted
+            && error.is_not_found()
+        {
+            self.suspend(error);
+            self.check_exists()?;
+        }
+
+        aborted.map_err(|error| offline_error(&error))
     }
 }
 
@@ -377,6 +449,15 @@ impl LockedPartitionState {
         }
         Ok(())
     }
+}
+
+/// Returns the error for a `read_committed` read of a transaction that a missing segment interrupts.
+fn unknown_outcome_error(txn: &InterruptedTxn) -> ApiError {
+    let reason = format!(
+        "the outcome of the transaction at offset {} is unknown, because the segment at offset {} is missing",
+        txn.first_offset, txn.gap_start
+    );
+    ApiError::new(ErrorCode::CorruptMessage, reason)
 }
 
 /// Converts the error of a read at an offset. Corruption is not logged here, because the caller reports it, and the
@@ -589,6 +670,23 @@ impl Partition {
         })
     }
 
+    /// Returns the aborted transactions that overlap the remote offsets from `from` to `upper` and have their abort
+    /// marker in the local log.
+    ///
+    /// # Errors
+    /// Fails on a disk error, or if a missing segment may have had such a marker.
+    pub fn local_aborted(&self, from: Offset, upper: Offset) -> Result<Vec<TxnEntry>, ApiError> {
+        let mut state = self.lock();
+        state.check_exists()?;
+
+        let interrupted = state.log.interrupted_transactions(from..upper);
+        if let Some(txn) = interrupted.map_err(map_read_error)?.first() {
+            return Err(unknown_outcome_error(txn));
+        }
+
+        state.aborted_transactions(from..upper)
+    }
+
     /// Reads bytes for internal use, starting at the batch that contains `from`. The last batch may be partial.
     pub fn read_internal(&self, from: Offset, bytes_max: usize) -> Result<Vec<u8>, ApiError> {
         let mut state = self.lock();
@@ -597,7 +695,7 @@ impl Partition {
             return Err(offline_error(error));
         }
         let end = state.log.log_end();
-        let slice = state.read_log(Reader::Consumer, from..end, bytes_max, true)?;
+        let (_, slice) = state.read_log(Reader::Consumer, from..end, bytes_max, true)?;
         let mut bytes = state
             .log
             .read_slice(&slice)

@@ -1,5 +1,6 @@
 mod commit_batching;
 mod fetch_watches;
+mod missing_segments;
 mod replica_cleanup;
 
 use super::append::CommitRequester;

@@ -3,7 +3,7 @@
 
 use super::{FoundOffset, LockedPartitionState, Partition, wake_all};
 use log_dirs::DiskWriter;
-use partition_log::{DiskError, LogError, ReadError, SegmentFiles, TxnEntry};
+use partition_log::{DiskError, LogError, ReadError, SegmentFiles};
 use remote_log::{LeaderEpochHistory, LocalLog, LocalSegment, RemoteLog, TieringPolicy};
 use std::sync::Arc;
 use types::{ApiError, LeaderEpoch, Offset, Timestamp, Uuid};
@@ -164,12 +164,6 @@ impl Partition {
     pub fn epoch_history(&self) -> (LeaderEpochHistory, Offset) {
         let state = self.lock();
         (state.epoch_history(), state.log.local_start())
-    }
-
-    /// Returns the aborted transactions that overlap the remote offsets from `from` to `upper` and have their abort
-    /// marker in the local log.
-    pub fn local_aborted(&self, from: Offset, upper: Offset) -> Result<Vec<TxnEntry>, DiskError> {
-        self.lock().log.aborted_transactions(from, upper)
     }
 
     /// Returns the first offset on the leader's disk (KIP-405).

@@ -4,14 +4,16 @@ use super::Log;
 use crate::TxnEntry;
 use crate::disk::OpenMode;
 use crate::error::DiskError;
+use std::io::ErrorKind;
 use types::Offset;
 
 impl Log {
-    /// Returns the aborted transactions that overlap the offsets from `from` to `upper` (exclusive).
+    /// Returns the aborted transactions that overlap the offsets from `from` to `upper` (exclusive). Those whose marker
+    /// is in a missing segment are among the [`Log::interrupted_transactions`] instead.
     ///
     /// # Errors
     ///
-    /// Fails on a disk error.
+    /// Fails on a disk error, or if an index has vanished.
     pub fn aborted_transactions(
         &mut self,
         from: Offset,
@@ -34,8 +36,11 @@ impl Log {
                 .read(&file)
                 .map_err(DiskError::context("read", &file))?
             else {
-                continue;
+                return Err(DiskError::context("read", &file)(
+                    ErrorKind::NotFound.into(),
+                ));
             };
+
             for entry in TxnEntry::parse_all(&bytes) {
                 if entry.last_offset >= from && entry.first_offset < upper {
                     found.push(entry);

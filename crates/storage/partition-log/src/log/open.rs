@@ -65,6 +65,7 @@ impl Log {
             flushed_snapshot_offset: None,
             has_high_watermark_advanced: false,
             truncation_count: 0,
+            txns_at_gaps: Box::default(),
             wal: None,
             dir_is_new: false,
             epochs_dirty: false,
@@ -165,6 +166,7 @@ impl Log {
             flushed_snapshot_offset: None,
             has_high_watermark_advanced: false,
             truncation_count: 0,
+            txns_at_gaps: Box::default(),
             wal: None,
             dir_is_new: false,
             epochs_dirty: false,
@@ -211,6 +213,7 @@ impl Log {
             log.remove_txn_indexes_from(untrusted, files)?;
         }
         let replayed_from = log.load_producers(&files.offsets_of(SNAPSHOT), untrusted_from)?;
+        log.find_interrupted_txns()?;
         if untrusted_from.is_some()
             && replayed_from == log.log_end
             && options.recovery_point == log.log_end

@@ -132,7 +132,7 @@ impl Log {
 
     /// Applies the batches of segment `at` within `offsets` to the producer state. Returns the transactions that they
     /// abort.
-    fn replay_segment(
+    pub(super) fn replay_segment(
         &mut self,
         at: usize,
         offsets: Range<Offset>,
@@ -227,7 +227,7 @@ impl Log {
 
     /// Loads the producer state at the start of the last of `segments` that has a valid snapshot. Returns the index of
     /// that segment.
-    fn load_latest_snapshot_among(
+    pub(super) fn load_latest_snapshot_among(
         &mut self,
         segments: RangeInclusive<usize>,
     ) -> Result<Option<usize>, DiskError> {

@@ -25,6 +25,12 @@ impl Log {
         }
         self.begin_removal(at..self.segments.len(), None, reason)?;
 
+        // The offsets of a missing segment will be reused, so its aborted transactions must not apply to them.
+        if let Some(last) = self.segments[..at].last().filter(|last| last.is_missing) {
+            let index = self.partition_dir.segment_file_path(last.base, "txnindex");
+            self.remove_file_if_exists(&index)?;
+        }
+
         let mut dropped_bytes = 0;
         for segment in self.segments.split_off(at).into_iter().rev() {
             dropped_bytes += segment.size;

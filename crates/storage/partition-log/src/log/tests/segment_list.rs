@@ -1,5 +1,6 @@
 //! Tests of missing segments, and of reopening and repairing a log.
 
+use super::recovery::{append_abort_marker, append_producer_batch};
 use super::*;
 use crate::{DamagedSuffix, PatchOutcome, SEGMENT_LIST_FILE};
 
@@ -135,6 +136,31 @@ fn missing_segment_is_forgotten_once_the_log_start_offset_passes_it() {
     log.close().unwrap();
     let (log, _) = reopen_log(&disk, true, end).unwrap();
     assert_eq!((missing_bases(&log), log.log_start()), (vec![], bases[1]));
+}
+
+#[test]
+fn truncation_into_a_missing_segment_forgets_its_aborted_transactions() {
+    let disk = FaultyMemDisk::new(1);
+    let mut log = new_log(&disk);
+    append_batch(&mut log, 2, 10);
+    log.roll().unwrap();
+
+    let base = log.log_end();
+    append_producer_batch(&mut log, 7, 0, 1_000, true);
+    append_abort_marker(&mut log, 7);
+    log.roll().unwrap();
+    log.close().unwrap();
+
+    disk.remove_file(&segment_path(base)).unwrap();
+    let (mut log, _) = reopen_log(&disk, true, log.log_end()).unwrap();
+    log.truncate_to(base.plus(1)).unwrap();
+
+    append_producer_batch(&mut log, 7, 0, 1_000, true);
+    log.close().unwrap();
+
+    let end = log.log_end();
+    let (mut log, _) = reopen_log(&disk, true, end).unwrap();
+    assert_eq!(log.aborted_transactions(Offset::ZERO, end).unwrap(), []);
 }
 
 #[test]

@@ -1,0 +1,123 @@
+//! The transactions that a missing segment interrupts. That segment may have had their markers, so their outcomes are
+//! unknown. See "Missing segments" in `docs/rfcs/0006-recovery.md`.
+
+use super::Log;
+use super::producer_recovery::NO_END;
+use crate::error::{LogError, ReadError};
+use crate::producers::ProducerStates;
+use std::ops::Range;
+use types::{Offset, ProducerId};
+
+/// A transaction that is open at the start of a missing segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InterruptedTxn {
+    /// The transaction's producer.
+    pub producer_id: ProducerId,
+    /// The transaction's first offset.
+    pub first_offset: Offset,
+    /// The base offset of the missing segment.
+    pub gap_start: Offset,
+}
+
+/// The transactions that are open at the start of one missing segment.
+#[derive(Debug)]
+pub(super) struct TxnsAtGap {
+    gap_start: Offset,
+    /// `None` if neither a snapshot nor the earlier batches provide the producer state.
+    txns: Option<Vec<InterruptedTxn>>,
+}
+
+impl Log {
+    /// Returns the transactions that overlap `offsets` and are open at the start of the next missing segment.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ReadError::MissingSegment`] if it is unknown which transactions are open there.
+    pub fn interrupted_transactions(
+        &self,
+        offsets: Range<Offset>,
+    ) -> Result<Vec<InterruptedTxn>, ReadError> {
+        if self.txns_at_gaps.is_empty() || offsets.start < self.log_start() {
+            return Ok(Vec::new());
+        }
+        let next_gap = self
+            .missing_segments()
+            .find(|gap| gap.start > offsets.start);
+        let Some(gap) = next_gap else {
+            return Ok(Vec::new());
+        };
+
+        let at_gap = self
+            .txns_at_gaps
+            .iter()
+            .find(|at_gap| at_gap.gap_start == gap.start);
+        let Some(mut txns) = at_gap.and_then(|at_gap| at_gap.txns.clone()) else {
+            return Err(ReadError::MissingSegment {
+                base: gap.start,
+                end: gap.end,
+            });
+        };
+
+        txns.retain(|txn| txn.first_offset < offsets.end);
+        Ok(txns)
+    }
+
+    /// Finds the transactions that are open at the start of each missing segment. Call this after
+    /// [`Log::load_producers`] has removed the snapshots that cannot be trusted.
+    pub(super) fn find_interrupted_txns(&mut self) -> Result<(), LogError> {
+        let mut found = Vec::new();
+
+        for at in 0..self.segments.len() {
+            if !self.segments[at].is_missing {
+                continue;
+            }
+
+            // A replay works on the log's own producer state.
+            let at_log_end = std::mem::take(&mut self.producers);
+            let replayed = self.replay_to_segment(at);
+            let at_gap = std::mem::replace(&mut self.producers, at_log_end);
+
+            let is_known = match replayed {
+                Ok(is_complete) => is_complete,
+                // The rest of the log stays readable, and the scrubber reports the batch.
+                Err(LogError::Corrupt { .. }) => false,
+                Err(error) => return Err(error),
+            };
+
+            let gap_start = self.segments[at].base;
+            let txns = is_known.then(|| open_transactions(&at_gap, gap_start));
+            found.push(TxnsAtGap { gap_start, txns });
+        }
+
+        self.txns_at_gaps = found.into();
+        Ok(())
+    }
+
+    /// Loads the producer state at the start of segment `at`, from the latest snapshot and the batches after it.
+    /// Returns whether that state covers the whole log, including the records that only tiered storage has.
+    fn replay_to_segment(&mut self, at: usize) -> Result<bool, LogError> {
+        let with_snapshot = self.load_latest_snapshot_among(0..=at)?;
+
+        for earlier in with_snapshot.unwrap_or(0)..at {
+            self.replay_segment(earlier, Offset::ZERO..NO_END)?;
+        }
+
+        Ok(with_snapshot.is_some() || self.log_start() == self.local_start())
+    }
+}
+
+fn open_transactions(producers: &ProducerStates, gap_start: Offset) -> Vec<InterruptedTxn> {
+    let mut txns = Vec::new();
+
+    for (producer_id, entry) in producers.iter() {
+        if let Some(first_offset) = entry.txn_first_offset {
+            txns.push(InterruptedTxn {
+                producer_id,
+                first_offset,
+                gap_start,
+            });
+        }
+    }
+
+    txns
+}
