@@ -224,6 +224,12 @@ fn run_with_faults(
         sent += RECORDS_PER_KILL;
     }
     play.cluster.recover_all()?;
+
+    // The application may have finished its input before the last fault. One more record makes its successor work.
+    play.run_subcommand(&["fill", &sent.to_string(), &(sent + 1).to_string()])?;
+    sent += 1;
+    play.await_written(sent).context("after the last fault")?;
+
     let history = play.finish_and_read_history(sent, ignores_aborts)?;
     let partitions = (0..PARTITION_COUNT)
         .flat_map(|index| [("in", index), ("out", index)])
