@@ -313,30 +313,42 @@ impl<'a> Cluster<'a> {
                 .iter()
                 .try_for_each(|running| member.plan.await_ready(running).map(drop))?;
         }
-        let replicas = usize::from(REPLICATION_FACTOR.unsigned_abs());
-        let in_sync = || {
-            self.ensure_no_node_exited()?;
-            let topics = self
-                .send_to_any_node(&messages::metadata_request())
-                .map(|body| messages::parse_metadata_response(&body))
-                .transpose()?;
-            let is_in_sync = |metadata: &messages::PartitionMetadata| {
-                metadata.leader > 0 && metadata.replicas == (replicas, replicas)
-            };
-            Ok(topics
-                .filter(|topics| {
-                    topics
-                        .iter()
-                        .flat_map(|(_, metadata)| metadata)
-                        .all(is_in_sync)
-                })
-                .map(drop))
-        };
+
         poll_until(
             CLIENT_DEADLINE,
             || "a replica is not in sync".to_owned(),
-            in_sync,
+            || Ok(self.is_in_sync()?.then_some(())),
         )
+    }
+
+    /// Returns whether every node lists every replica as in sync. One node's answer is not enough: a node that was cut
+    /// off still has the metadata from before the fault, in which it is in sync and leads its partitions.
+    fn is_in_sync(&self) -> Result<bool, TestError> {
+        self.ensure_no_node_exited()?;
+
+        let replicas = usize::from(REPLICATION_FACTOR.unsigned_abs());
+        for member in &self.members {
+            let response = member
+                .connect()
+                .and_then(|mut node| node.call(&messages::metadata_request()).ok());
+            let Some(response) = response else {
+                return Ok(false);
+            };
+
+            let topics = messages::parse_metadata_response(&response)?;
+            let lists_all_in_sync =
+                topics
+                    .iter()
+                    .flat_map(|(_, partitions)| partitions)
+                    .all(|partition| {
+                        partition.leader > 0 && partition.replicas == (replicas, replicas)
+                    });
+            if !lists_all_in_sync {
+                return Ok(false);
+            }
+        }
+
+        Ok(true)
     }
 
     /// Waits for a partition to have a leader, and returns its ID.

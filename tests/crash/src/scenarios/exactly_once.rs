@@ -434,7 +434,8 @@ impl<'a> ExactlyOnceRun<'a> {
             ..TransactionHistory::default()
         };
         for (partition, mut input) in partition_readers("in").into_iter().enumerate() {
-            input.read_all(&self.cluster, 0)?;
+            let sent_to_partition = (partition as u64..sent).step_by(PARTITION_COUNT as usize);
+            input.read_all(&self.cluster, sent_to_partition.count())?;
             history
                 .expected_input_values
                 .insert(format!("out-{partition}"), input.values);
