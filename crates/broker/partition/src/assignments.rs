@@ -16,30 +16,43 @@ const MAX_REPLICAS_PER_REQUEST: usize = 4_096;
 /// A directory ID, with the topic ID and partition index of a replica in it.
 type ReplicaDirAssignment = (Uuid, Uuid, i32);
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct PendingAssignment {
+    directory: Uuid,
+    /// Whether a request has been built since the assignment was queued. An older request does not settle it, even with
+    /// the same directory: a reassignment may have removed the replica and added it again after the controller handled
+    /// that request.
+    is_sent: bool,
+}
+
 /// The latest log directory of each pending replica, by topic ID and partition index.
 #[derive(Default)]
-pub struct PendingDirAssignments(Mutex<BTreeMap<(Uuid, i32), Uuid>>);
+pub struct PendingDirAssignments(Mutex<BTreeMap<(Uuid, i32), PendingAssignment>>);
 
 impl PendingDirAssignments {
     /// Queues the assignment of `replica` to `directory`. Pass [`Uuid::LOST_DIR`] if the replica was in a missing log
     /// directory whose ID is unknown.
     pub(super) fn add(&self, replica: (Uuid, i32), directory: Uuid) {
-        self.0.lock().insert(replica, directory);
+        let assignment = PendingAssignment {
+            directory,
+            is_sent: false,
+        };
+        self.0.lock().insert(replica, assignment);
     }
 
-    /// Builds the requests for all pending assignments.
+    /// Builds the requests for all pending assignments. Do not call this while earlier requests are in flight.
     pub fn build_requests(
         &self,
         node: NodeId,
         broker_epoch: i64,
     ) -> Vec<AssignReplicasToDirsRequest> {
-        let mut all: Vec<ReplicaDirAssignment> = self
-            .0
-            .lock()
-            .iter()
-            .map(|(key, dir)| (*dir, key.0, key.1))
-            .collect();
+        let mut all: Vec<ReplicaDirAssignment> = Vec::new();
+        for ((topic_id, index), assignment) in self.0.lock().iter_mut() {
+            assignment.is_sent = true;
+            all.push((assignment.directory, *topic_id, *index));
+        }
         all.sort_unstable();
+
         let requests =
             all.chunks(MAX_REPLICAS_PER_REQUEST)
                 .map(|some| AssignReplicasToDirsRequest {
@@ -54,22 +67,23 @@ impl PendingDirAssignments {
         requests.collect()
     }
 
-    /// Removes the assignments of a request that the controller has processed. Replicas that have moved again in the
+    /// Removes the assignments of a request that the controller has processed. Those that were queued again in the
     /// meantime stay pending.
     pub fn mark_processed(&self, request: &AssignReplicasToDirsRequest) {
-        let mut open = self.0.lock();
-        for (directory, topic) in request
-            .directories
-            .iter()
-            .flat_map(|dir| dir.topics.iter().map(|topic_data| (dir.id, topic_data)))
-        {
-            for replica in topic
-                .partitions
-                .iter()
-                .map(|partition| (topic.topic_id, partition.partition_index))
-            {
-                if open.get(&replica) == Some(&directory) {
-                    open.remove(&replica);
+        let mut pending = self.0.lock();
+
+        for directory in &request.directories {
+            let settled = PendingAssignment {
+                directory: directory.id,
+                is_sent: true,
+            };
+
+            for topic in &directory.topics {
+                for partition in &topic.partitions {
+                    let replica = (topic.topic_id, partition.partition_index);
+                    if pending.get(&replica) == Some(&settled) {
+                        pending.remove(&replica);
+                    }
                 }
             }
         }
@@ -126,5 +140,18 @@ mod tests {
         );
         assignments.mark_processed(&second[0]);
         assert_eq!(requests(), []);
+    }
+
+    #[test]
+    fn assignment_that_is_queued_again_is_not_settled_by_the_request_in_flight() {
+        let assignments = PendingDirAssignments::default();
+        let replica = (Uuid(7), 0);
+        assignments.add(replica, Uuid::LOST_DIR);
+        let in_flight = assignments.build_requests(NodeId(1), 5);
+
+        assignments.add(replica, Uuid::LOST_DIR);
+        assignments.mark_processed(&in_flight[0]);
+
+        assert_eq!(assignments.build_requests(NodeId(1), 5), in_flight);
     }
 }

@@ -434,16 +434,26 @@ impl Controller {
             let stored = recovery.and_then(|recovery| recovery.reports.get(node));
             let has_lost_records = recovery.is_some_and(|recovery| recovery.lost.contains(node));
             let is_tracked = recovery.is_some_and(|recovery| recovery.witnesses.contains(node));
+            let report = stored
+                .filter(|(epoch, _)| Some(*epoch) == broker_epoch)
+                .map(|(_, report)| report);
+
+            // The metadata may not say yet that the log directory is lost. There is nothing to wait for, or to elect.
+            let has_no_log = report.is_some_and(|report| report.condition == LogCondition::Absent);
+            let presence = if has_no_log {
+                Presence::Offline
+            } else {
+                self.presence(partition, *node)
+            };
+
             ReplicaState {
                 node: *node,
-                presence: self.presence(partition, *node),
+                presence,
                 is_witness: partition.elr.contains(node)
                     || partition.last_known_elr.contains(node)
                     || is_tracked && !has_lost_records,
                 has_lost_records,
-                report: stored
-                    .filter(|(epoch, _)| Some(*epoch) == broker_epoch)
-                    .map(|(_, report)| report),
+                report,
             }
         };
         let mut replicas: Vec<_> = partition.replicas.iter().map(state).collect();

@@ -250,3 +250,15 @@ fn partition_without_any_log_restarts_empty_only_if_the_operator_names_it() {
     assert_eq!((restarted.leader, restarted.elr.len()), (NodeId(2), 0));
     assert_eq!(restarted.directory_of(NodeId(2)), Uuid::UNASSIGNED_DIR);
 }
+
+/// Regression test: the election waited for the report of broker 2, which had reported that it has no log.
+#[test]
+fn unclean_election_skips_a_replica_without_a_log_whose_directory_is_not_marked_as_lost() {
+    let mut rig = stopped_on_thalweg();
+    rig.crash(2);
+    rig.serve(2, (Absent, &[], 0));
+    rig.serve(3, intact(10));
+
+    assert_eq!(rig.elect(UNCLEAN_ELECTION, true).error_code, 0);
+    assert_eq!(partition(&rig).leader, NodeId(3));
+}
