@@ -16,3 +16,4 @@ pub(crate) mod sasl_state;
 pub mod schemas;
 pub mod session;
 pub mod throttle;
+pub(crate) mod trace;

@@ -168,6 +168,11 @@ impl<'a> DynamicConfig<'a> {
         self.get("num.replica.fetchers")
     }
 
+    /// Returns `thalweg.slow.request.threshold.ms`, or `None` if slow requests are not logged.
+    pub fn slow_request_threshold_ms(self) -> Option<u64> {
+        u64::try_from(self.get::<i64>("thalweg.slow.request.threshold.ms")).ok()
+    }
+
     /// Returns `transaction.partition.verification.enable`.
     pub fn verifies_transaction_partitions(self) -> bool {
         self.get("transaction.partition.verification.enable")

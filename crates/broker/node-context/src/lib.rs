@@ -6,6 +6,7 @@
 mod configs;
 mod dynamic_config;
 mod endpoints;
+mod event_loop;
 mod halt;
 mod peers;
 mod sharded_lock;

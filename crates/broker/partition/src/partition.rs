@@ -864,6 +864,7 @@ impl GroupCommitMember for Partition {
             return;
         };
         let before = state.replica.high_watermark();
+        self.report_sync_to_waiters(&state, up_to);
         state.replica.on_durable(up_to);
         let waited = state.commit_waiters.len();
         let mut moved = state.high_watermark_wakeups(before);

@@ -75,12 +75,11 @@ impl Worker {
         let ((jobs, mut receiver), (stop, stopped)) =
             (mpsc::channel::<FetcherJob>(1), oneshot::channel());
         let (report, started) = std::sync::mpsc::sync_channel(1);
+        let thread_name = format!("replicas-{number}");
+        let loop_name = thread_name.clone();
         let body = move || {
             let _panic_guard = deps.context.halt.panic_guard("a replication thread");
-            let runtime = match tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()
-            {
+            let runtime = match deps.context.new_event_loop(&loop_name) {
                 Ok(runtime) => runtime,
                 Err(error) => return drop(report.send(error)),
             };
@@ -98,9 +97,7 @@ impl Worker {
                 }
             });
         };
-        let thread = std::thread::Builder::new()
-            .name(format!("replicas-{number}"))
-            .spawn(body)?;
+        let thread = std::thread::Builder::new().name(thread_name).spawn(body)?;
         match started.recv() {
             Ok(error) => Err(error),
             Err(_) => Ok(Worker { jobs, stop, thread }),

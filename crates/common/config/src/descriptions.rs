@@ -446,6 +446,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("thalweg.schema.registry.listen", "HOST:PORT or https://HOST:PORT of the schema registry. Empty disables it."),
     ("thalweg.services.max.connections.per.ip", "The maximum number of concurrent requests from one IP address to one service port. Raise it behind a load balancer."),
     ("thalweg.services.memory.max.bytes", "The memory limit of the process that runs the schema registry, the REST proxy and the console. Above it, the process is restarted. The default is at most 1/4 of the node's memory."),
+    ("thalweg.slow.request.threshold.ms", "The time from which a request is logged as slow, with its client and the time in each phase. The wait of a fetch for new records, or of a member for its group, does not count. -1 disables the log."),
     ("thalweg.sql.export.config.file", "A properties file that describes the object store to which `COPY .. TO 'name'` writes, with the `storage.*` and `key.prefix` configs of tiered storage. Empty disables exports."),
     ("thalweg.sql.listen", "HOST:PORT or https://HOST:PORT of the SQL server's REST API. Empty disables SQL."),
     ("thalweg.sql.memory.max.bytes", "The memory limit of the SQL process. Above it, the process is restarted. The default is at most 1/3 of the node's memory."),

@@ -402,6 +402,7 @@ pub const NODE_CONFIG_DEFS: &[ConfigDef] = &[
     ConfigDef { name: "thalweg.schema.registry.listen", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.services.max.connections.per.ip", config_type: ConfigType::Int, default: Some("256"), valid_values_rule: "[1,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.services.memory.max.bytes", config_type: ConfigType::Long, default: Some("1073741824"), valid_values_rule: "[67108864,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
+    ConfigDef { name: "thalweg.slow.request.threshold.ms", config_type: ConfigType::Int, default: Some("-1"), valid_values_rule: "[-1,...]", update: DynamicUpdateMode::ClusterWide, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.sql.export.config.file", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.sql.listen", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.sql.memory.max.bytes", config_type: ConfigType::Long, default: Some("2147483648"), valid_values_rule: "[67108864,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },

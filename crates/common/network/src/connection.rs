@@ -114,6 +114,8 @@ struct Connection<S: Service> {
     unsent_response_reservation: ResponseReservation,
     time_budget: FrameTimeBudget,
     last_active_at: Instant,
+    /// When the socket was last read. No read happens while a complete frame is waiting.
+    last_received_at: Instant,
     /// Set when the peer, the service or the node is closing the connection. No more frames are accepted.
     is_closing: bool,
     /// A timer that fires when the current quota throttling ends. Nothing is read from the socket until then.
@@ -143,6 +145,7 @@ pub(crate) async fn run<S: Service>(
             session,
             throttle: ConnectionThrottle::default(),
             has_next_frame: false,
+            queue_time: Duration::ZERO,
         },
         resources,
         input,
@@ -154,6 +157,7 @@ pub(crate) async fn run<S: Service>(
         unsent_response_reservation,
         time_budget: FrameTimeBudget::default(),
         last_active_at: Instant::now(),
+        last_received_at: Instant::now(),
         is_closing: false,
         throttle_timer: None,
     };
@@ -344,7 +348,8 @@ impl<S: Service> Connection<S> {
             }
             Ok(ReceiveOutcome::Bytes(bytes)) => {
                 self.resources.options.observer.bytes_received(bytes);
-                self.last_active_at = Instant::now();
+                self.last_received_at = Instant::now();
+                self.last_active_at = self.last_received_at;
                 self.handle_frames(cx)?;
                 moved = true;
             }
@@ -379,6 +384,7 @@ impl<S: Service> Connection<S> {
             moved = true;
             self.time_budget.frames += 1;
             self.cx.has_next_frame = !self.input.is_drained();
+            self.cx.queue_time = self.last_received_at.elapsed();
             let reply = self
                 .resources
                 .service

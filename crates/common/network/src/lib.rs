@@ -55,7 +55,7 @@ pub use response_memory::ResponseMemory;
 pub use service::{
     BlockingReply, ClientSoftware, ConnectionContext, ConnectionInfo, ConnectionObserver,
     ConnectionThrottle, FileRange, FileSplice, NoObserver, OffloadedSend, OutgoingResponse,
-    PrefetchFuture, Reply, SendFile, Service,
+    PrefetchFuture, Reply, SendFile, SendObserver, Service,
 };
 pub use shutdown::{ShutdownSignal, ShutdownTrigger};
 pub use timers::TimerPool;

@@ -136,6 +136,8 @@ pub struct ConnectionContext<S> {
     /// Whether the receive buffer already holds at least part of the next frame. If it does, and the service returns a
     /// [`Reply::Deferred`] for the current frame, the connection polls that future again without waiting for a wakeup.
     pub has_next_frame: bool,
+    /// How long the current frame has waited since its last byte was read from the socket.
+    pub queue_time: Duration,
 }
 
 /// The service's reply to one frame.
@@ -188,6 +190,14 @@ pub struct OutgoingResponse {
     pub is_inter_broker: bool,
     /// The offset of the throttle time field in `bytes`, if the response has one.
     pub throttle_time_offset: Option<usize>,
+    /// Notified when the response has been sent. It is dropped without a notification if the connection closes first.
+    pub send_observer: Option<Rc<dyn SendObserver>>,
+}
+
+/// Learns when a response has been sent.
+pub trait SendObserver: fmt::Debug {
+    /// Called once the socket, or the TLS layer in front of it, has accepted the response's last byte.
+    fn on_sent(&self);
 }
 
 impl OutgoingResponse {

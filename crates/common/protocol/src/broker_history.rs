@@ -1,13 +1,16 @@
 //! A broker's recent traffic, latency, lag and disk usage, which is the value of
 //! [`BROKER_HISTORY_TAG`](crate::custom_tagged_fields::BROKER_HISTORY_TAG).
 //!
-//! The encoding uses Kafka's primitive types: the step as an INT64, the latency bucket bounds as INT64, and then the
-//! samples, oldest first. A sample is the fields of [`BrokerSample`] in declaration order.
+//! The encoding uses Kafka's primitive types: the version as an INT8, the step as an INT64, the latency bucket bounds
+//! as INT64, and then the samples, oldest first. A sample is the fields of [`BrokerSample`] in declaration order.
 
 use crate::wire::Reader;
 
+/// The version of the encoding. Version 0 had one bucket fewer, and started with the step, whose first byte is 0.
+const VERSION: i8 = 1;
+
 /// The number of buckets in a latency histogram. The last bucket has no upper bound.
-pub const LATENCY_BUCKETS: usize = 15;
+pub const LATENCY_BUCKETS: usize = 16;
 
 /// The number of requests in each latency bucket since the broker started, modulo 2^32.
 pub type LatencyCounts = [u32; LATENCY_BUCKETS];
@@ -52,7 +55,8 @@ impl BrokerHistory {
     /// Encodes the history as the value of a tagged field.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let mut bytes = self.step_ms.to_be_bytes().to_vec();
+        let mut bytes = VERSION.to_be_bytes().to_vec();
+        bytes.extend(self.step_ms.to_be_bytes());
         bytes.extend(
             self.latency_bounds_us
                 .into_iter()
@@ -88,10 +92,14 @@ impl BrokerHistory {
         bytes
     }
 
-    /// Decodes a history. Returns `None` if it is malformed.
+    /// Decodes a history. Returns `None` if it is malformed or has another version.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<BrokerHistory> {
         let reader = &mut Reader::new(bytes);
+        if reader.i8().ok()? != VERSION {
+            return None;
+        }
+
         let step_ms = reader.i64().ok().filter(|step_ms| *step_ms > 0)?;
         let latency_bounds_us = read_array(reader, u64::from_be_bytes)?;
         let mut samples = Vec::new();

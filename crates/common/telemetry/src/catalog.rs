@@ -11,7 +11,7 @@ pub struct MetricDefinition {
     pub name: &'static str,
     /// Metric type.
     pub kind: MetricKind,
-    /// Label name, if the metric has one.
+    /// The metric's label names, separated by commas, if it has any.
     pub label: Option<&'static str>,
     /// One-sentence description.
     pub help: &'static str,
@@ -27,9 +27,12 @@ macro_rules! catalog {
 
 catalog! {
     "thalweg_dropped_series" Gauge None, "Topic and group series omitted because their number exceeds thalweg.metrics.series.max.";
-    "thalweg_requests_total" Counter Some("api"), "Requests completed, by API.";
+    "thalweg_requests_total" Counter Some("api"), "Requests completed, by API. Fetches are FetchConsumer or FetchFollower, or Fetch for the metadata log.";
     "thalweg_request_errors_total" Counter Some("api"), "Requests that returned an error or closed their connection, by API.";
-    "thalweg_request_seconds" Histogram Some("api"), "Request latency from arrival to response, by API.";
+    "thalweg_response_errors_total" Counter Some("api, error"), "Responses that contain an error code, by API and code. A response counts once for each code in it.";
+    "thalweg_request_seconds" Histogram Some("api"), "Time from starting to handle a request until its response is ready, by API.";
+    "thalweg_request_phase_seconds" Histogram Some("api, phase"), "Time that Produce, FetchConsumer and FetchFollower requests spend in each phase, from being read until their response is sent.";
+    "thalweg_event_loop_busy_seconds_total" Counter Some("thread"), "Time in which an event loop was not waiting for events. The loop is saturated when the rate approaches 1.";
     "thalweg_received_bytes_total" Counter None, "Bytes received on connections.";
     "thalweg_sent_bytes_total" Counter None, "Bytes sent on connections.";
     "thalweg_connections" Gauge None, "Open connections.";
@@ -118,6 +121,7 @@ catalog! {
     "thalweg_transactional_ids" Gauge Some("state"), "Transactional IDs that this node coordinates, by state.";
     "thalweg_transactions_total" Counter Some("outcome"), "Transactions that have ended, by outcome.";
     "thalweg_transaction_timeouts_total" Counter None, "Transactions aborted because they exceeded the producer's transaction timeout.";
+    "thalweg_oldest_transaction_age_seconds" Gauge None, "Age of the oldest transaction that this node coordinates and that is open or still lacks markers. 0 if there is none.";
     "thalweg_transaction_coordinator_partitions" Gauge Some("state"), "Partitions of __transaction_state that this node coordinates, by state.";
     "thalweg_transaction_coordinator_waiting_requests" Gauge None, "Transaction requests waiting for the coordinator's writes to be committed or for a transaction to end.";
     "thalweg_transaction_coordinator_load_seconds" Histogram None, "Time to load a partition's transactional IDs.";
@@ -171,8 +175,9 @@ mod tests {
 
     #[test]
     fn metric_names_end_in_their_unit() {
-        const DURATION_GAUGES: [&str; 3] = [
+        const DURATION_GAUGES: [&str; 4] = [
             "thalweg_startup_seconds",
+            "thalweg_oldest_transaction_age_seconds",
             "thalweg_backup_age_seconds",
             "thalweg_backup_interval_seconds",
         ];

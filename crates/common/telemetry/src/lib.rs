@@ -27,9 +27,10 @@ pub use logs::{
 };
 pub use memory_limit::{MemoryUsage, memory_limit_bytes, memory_usage};
 pub use metrics::{
-    BUCKET_BOUNDS_US, CleanerMetrics, CoordinatorMetrics, Counter, FetchSessionMetrics, Gauge,
-    GroupMetrics, HardLimit, Histogram, LabeledGauge, LimitMetrics, Metrics, ReplicaMetrics,
-    ShareMetrics, TieredStorageMetrics, TopicTraffic, TransactionMetrics,
+    BUCKET_BOUNDS_US, CleanerMetrics, CoordinatorMetrics, Counter, EventLoopMetrics,
+    EventLoopUsage, FetchSessionMetrics, Gauge, GroupMetrics, HardLimit, Histogram, LabeledGauge,
+    LimitMetrics, Metrics, PhaseDurations, ReplicaMetrics, RequestKind, RequestMetrics,
+    RequestPhase, ShareMetrics, TieredStorageMetrics, TopicTraffic, TransactionMetrics,
 };
 pub use otlp::{DataPoint, MalformedMetrics, read_points};
 pub use sharded::{Sharded, ShardedCounter};

@@ -1,17 +1,21 @@
 //! A node's metrics, stored as plain atomics and rendered in Prometheus text format.
 
 mod coordinator;
+mod event_loops;
 mod groups;
 mod limits;
 mod replicas;
+mod requests;
 mod share_groups;
 mod tiered_storage;
 mod transactions;
 
 pub use coordinator::CoordinatorMetrics;
+pub use event_loops::{EventLoopMetrics, EventLoopUsage};
 pub use groups::GroupMetrics;
 pub use limits::{HardLimit, LimitMetrics};
 pub use replicas::ReplicaMetrics;
+pub use requests::{PhaseDurations, RequestKind, RequestMetrics, RequestPhase};
 pub use share_groups::ShareMetrics;
 pub use tiered_storage::TieredStorageMetrics;
 pub use transactions::TransactionMetrics;
@@ -21,22 +25,14 @@ use crate::format::write_metric_header;
 use crate::sharded::{Sharded, ShardedCounter};
 use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
-/// Number of slots for per-API metrics, indexed by API key.
-const API_KEY_SLOTS: usize = 160;
-/// The first of Thalweg's own API keys, and its slot.
-const FIRST_EXTENSION_KEY: usize = 20_000;
-const FIRST_EXTENSION_SLOT: usize = 128;
-/// The index in the per-API metric arrays at which requests with an unknown API key are counted.
-const UNKNOWN_API_SLOT: usize = API_KEY_SLOTS - 1;
-
 /// Upper bounds of a histogram's buckets, in microseconds.
-pub const BUCKET_BOUNDS_US: [u64; 14] = [
-    50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 500_000, 1_000_000,
-    5_000_000,
+pub const BUCKET_BOUNDS_US: [u64; 15] = [
+    50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000,
+    1_000_000, 5_000_000,
 ];
 
 /// The number of durations in each bucket of a histogram.
@@ -233,21 +229,16 @@ pub struct TopicTraffic {
     pub fetched_bytes: Counter,
 }
 
-/// The completed requests of one API.
-#[derive(Debug, Default)]
-struct ApiMetrics {
-    seconds: Histogram,
-    errors: Counter,
-}
-
 /// The metrics of one node.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Metrics {
     /// Number of per-topic and per-group series left out of the metrics output because the maximum number of series was
     /// reached.
     pub omitted_series: Gauge,
-    /// The metrics of each API, allocated at its first request.
-    requests: Vec<OnceLock<Sharded<ApiMetrics>>>,
+    /// The requests that the node has served.
+    pub requests: RequestMetrics,
+    /// The saturation of the event loops.
+    pub event_loops: EventLoopMetrics,
     /// Bytes received on connections.
     pub received_bytes: ShardedCounter,
     /// Bytes sent on connections.
@@ -324,95 +315,7 @@ pub struct Metrics {
     pub limits: LimitMetrics,
 }
 
-impl Default for Metrics {
-    fn default() -> Self {
-        Self {
-            omitted_series: Gauge::default(),
-            requests: (0..API_KEY_SLOTS).map(|_| OnceLock::new()).collect(),
-            received_bytes: ShardedCounter::default(),
-            sent_bytes: ShardedCounter::default(),
-            connections: Gauge::default(),
-            accepted: Counter::default(),
-            rejected_connections: Counter::default(),
-            throttled_requests: Counter::default(),
-            request_memory: Gauge::default(),
-            connections_awaiting_memory: Gauge::default(),
-            request_memory_waits: Counter::default(),
-            slow_connections_closed: Counter::default(),
-            produced_bytes: ShardedCounter::default(),
-            produced_records: ShardedCounter::default(),
-            fetched_bytes: ShardedCounter::default(),
-            fetched_records: ShardedCounter::default(),
-            consumer_fetch_seconds: Sharded::default(),
-            disk_sync_batches: Counter::default(),
-            commit_seconds: Histogram::default(),
-            partitions: Gauge::default(),
-            log_size_bytes: Gauge::default(),
-            offline_log_dirs: Gauge::default(),
-            stalled_log_dirs: Gauge::default(),
-            full_log_dirs: Gauge::default(),
-            stray_replicas: Gauge::default(),
-            stray_replica_bytes: Gauge::default(),
-            metadata_offset: Gauge::default(),
-            remaining_logs_to_recover: Gauge::default(),
-            remaining_segments_to_recover: Gauge::default(),
-            startup_us: Gauge::default(),
-            cleaner: CleanerMetrics::default(),
-            groups: GroupMetrics::default(),
-            transactions: TransactionMetrics::default(),
-            share_groups: ShareMetrics::default(),
-            replicas: ReplicaMetrics::default(),
-            tiered_storage: TieredStorageMetrics::default(),
-            fetch_sessions: FetchSessionMetrics::default(),
-            limits: LimitMetrics::default(),
-        }
-    }
-}
-
 impl Metrics {
-    /// Records a request with the given API key. `api` is `None` for an unknown API.
-    ///
-    /// All unknown APIs are counted in a single series. Otherwise, clients could create new series by sending arbitrary
-    /// API keys, or cause duplicate series, which Prometheus rejects.
-    pub fn record_request(&self, api: Option<i16>, elapsed: Duration, failed: bool) {
-        let at = api
-            .and_then(|key| usize::try_from(key).ok())
-            .map(|key| {
-                key.checked_sub(FIRST_EXTENSION_KEY)
-                    .map_or(key, |index| FIRST_EXTENSION_SLOT + index)
-            })
-            .filter(|at| *at < UNKNOWN_API_SLOT)
-            .unwrap_or(UNKNOWN_API_SLOT);
-        let metrics = self.requests[at].get_or_init(Sharded::default).local();
-        metrics.seconds.observe(elapsed);
-        if failed {
-            metrics.errors.add(1);
-        }
-    }
-
-    /// Returns the sum of all threads' metrics for the API in slot `at`, or `None` if it has had no request.
-    fn api_totals(&self, at: usize) -> Option<ApiMetrics> {
-        let total = ApiMetrics::default();
-        for shard in self.requests.get(at)?.get()?.all() {
-            total.seconds.merge(&shard.seconds);
-            total.errors.add(shard.errors.get());
-        }
-        Some(total)
-    }
-
-    /// Returns the number of completed requests with the given API key.
-    #[must_use]
-    pub fn request_count(&self, api: usize) -> u64 {
-        self.api_totals(api)
-            .map_or(0, |total| total.seconds.count())
-    }
-
-    /// Returns the number of completed requests with the given API key in each bucket of [`BUCKET_BOUNDS_US`].
-    #[must_use]
-    pub fn request_latency_counts(&self, api: usize) -> BucketCounts {
-        Histogram::bucket_counts(self.api_totals(api).iter().map(|total| &total.seconds))
-    }
-
     /// Returns the counts of [`Self::consumer_fetch_seconds`] in each bucket of [`BUCKET_BOUNDS_US`].
     #[must_use]
     pub fn consumer_fetch_latency_counts(&self) -> BucketCounts {
@@ -436,35 +339,14 @@ impl Metrics {
         row: &MetricDefinition,
         api: &dyn Fn(i16) -> Option<&'static str>,
     ) {
-        let mut by_api = |render: &dyn Fn(&mut String, &ApiMetrics, &str)| {
-            for (at, total) in (0..API_KEY_SLOTS).filter_map(|at| Some((at, self.api_totals(at)?)))
-            {
-                let key = at
-                    .checked_sub(FIRST_EXTENSION_SLOT)
-                    .map_or(at, |index| FIRST_EXTENSION_KEY + index);
-                let name = i16::try_from(key)
-                    .ok()
-                    .and_then(api)
-                    .filter(|_| at != UNKNOWN_API_SLOT)
-                    .unwrap_or("unknown");
-                render(out, &total, &format!("api=\"{name}\""));
-            }
-        };
         match row.name {
-            "thalweg_requests_total" => by_api(&|out, total, label| {
-                write_sample(out, row.name, label, total.seconds.count())
-            }),
-            "thalweg_request_errors_total" => {
-                by_api(&|out, total, label| write_sample(out, row.name, label, total.errors.get()));
-            }
-            "thalweg_request_seconds" => {
-                by_api(&|out, total, label| total.seconds.render(out, row.name, label))
-            }
+            "thalweg_event_loop_busy_seconds_total" => self.event_loops.render(out, row.name),
             "thalweg_commit_seconds" => self.commit_seconds.render(out, row.name, ""),
             "thalweg_limit_hits_total" => self.limits.render(out, row),
             "thalweg_startup_seconds" => {
                 write_sample(out, row.name, "", self.startup_us.get() as f64 / 1e6)
             }
+            _ if self.requests.render_metric(out, row, api) => {}
             _ if self.groups.render_metric(out, row)
                 || self.transactions.render_metric(out, row) => {}
             _ if self.share_groups.render_metric(out, row) => {}
@@ -537,57 +419,36 @@ impl Metrics {
 
 #[cfg(test)]
 mod tests {
-    use super::{HardLimit, Metrics};
+    use super::{HardLimit, Metrics, PhaseDurations, RequestKind, RequestPhase};
     use crate::CATALOG;
+    use std::sync::Arc;
     use std::time::Duration;
-
-    /// Regression test: each unknown API key used to produce its own series with an identical label, and API keys too
-    /// large for the per-API table were not counted.
-    #[test]
-    fn unknown_api_requests_share_one_series() {
-        let metrics = Metrics::default();
-        for api in [None, None, Some(-1), Some(i16::MAX), Some(3)] {
-            metrics.record_request(api, Duration::from_micros(70), true);
-        }
-        let text = metrics.render(&|key| (key == 3).then_some("Metadata"));
-        let unknown: Vec<&str> = text
-            .lines()
-            .filter(|line| line.contains("_total{api=\"unknown\"}"))
-            .collect();
-        assert_eq!(
-            unknown,
-            [
-                "thalweg_requests_total{api=\"unknown\"} 4",
-                "thalweg_request_errors_total{api=\"unknown\"} 4"
-            ]
-        );
-    }
-
-    #[test]
-    fn requests_of_all_threads_are_rendered_together() {
-        let metrics = Metrics::default();
-        std::thread::scope(|scope| {
-            for _ in 0..4 {
-                scope.spawn(|| metrics.record_request(Some(3), Duration::from_millis(500), true));
-            }
-        });
-        let text = metrics.render(&|_| Some("Metadata"));
-        for (name, value) in [
-            ("requests_total", 4),
-            ("request_errors_total", 4),
-            ("request_seconds_sum", 2),
-        ] {
-            assert!(
-                text.contains(&format!("\nthalweg_{name}{{api=\"Metadata\"}} {value}\n")),
-                "{name}: {text}"
-            );
-        }
-    }
+    use test_util::ManualClock;
+    use types::ErrorCode;
 
     #[test]
     fn every_catalog_metric_is_rendered() {
         let metrics = Metrics::default();
-        metrics.record_request(Some(3), Duration::from_micros(70), true);
+
+        let mut phases = PhaseDurations::default();
+        phases.add(RequestPhase::Send, Duration::from_millis(1));
+        metrics
+            .requests
+            .record(RequestKind::Api(3), Duration::from_micros(70), true);
+        metrics
+            .requests
+            .record_phases(RequestKind::ConsumerFetch, &phases);
+        metrics
+            .requests
+            .record_error_code(RequestKind::Api(3), ErrorCode::InvalidRequest);
+
+        let clock = Arc::new(ManualClock::default());
+        metrics
+            .event_loops
+            .register("loop-0", Arc::clone(&clock) as _)
+            .on_busy();
+        clock.advance(7);
+
         metrics.commit_seconds.observe(Duration::from_secs(9));
         let Metrics {
             received_bytes,

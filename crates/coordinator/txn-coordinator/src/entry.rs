@@ -262,6 +262,14 @@ impl TransactionMetadata {
         })
     }
 
+    /// Returns the start of the transaction that holds back `read_committed` consumers, if there is one: it is open,
+    /// or some of its markers have not been written.
+    #[must_use]
+    pub fn incomplete_since(&self) -> Option<Timestamp> {
+        let is_incomplete = self.state == State::Ongoing || self.state.is_prepared();
+        (is_incomplete && self.started_at != Timestamp::NONE).then_some(self.started_at)
+    }
+
     /// Returns when the open transaction times out, if there is one.
     pub(crate) fn times_out_at(&self) -> Option<Timestamp> {
         (self.state == State::Ongoing)

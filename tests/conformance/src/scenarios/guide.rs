@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The guide's pages in reading order. Each page relies on the cluster state that the earlier pages created.
-const GUIDE_PAGES: [&str; 21] = [
+const GUIDE_PAGES: [&str; 22] = [
     "start.md",
     "quickstart.md",
     "sql.md",
@@ -36,6 +36,7 @@ const GUIDE_PAGES: [&str; 21] = [
     "command-line.md",
     "service.md",
     "monitor.md",
+    "slow-produce.md",
     "disk-full.md",
     "recovery.md",
     "backup.md",

@@ -270,6 +270,14 @@ fn check_error_counts(free: &str, stream: &mut TcpStream) -> Result<(), TestErro
     ensure((moved - 1.0).abs() < f64::EPSILON, || {
         format!("an unknown partition changed its API's error count by {moved}, expected 1")
     })?;
+
+    let by_code =
+        r#"thalweg_response_errors_total{api="ListOffsets",error="UNKNOWN_TOPIC_OR_PARTITION"}"#;
+    let text = http_get(free, "/metrics")?.1;
+    ensure(sum_samples(&text, &[by_code]) == 1.0, || {
+        format!("expected one {by_code}:\n{text}")
+    })?;
+
     let of_versions = sum_samples(
         &http_get(free, "/metrics")?.1,
         &["request_errors", "ApiVersions", "total"],
@@ -285,6 +293,7 @@ pub(super) fn metrics_and_health(context: &ScenarioContext<'_>) -> Result<(), Te
     let node = context
         .launch_config()?
         .with_config("thalweg.metrics.listen", &free)
+        .with_config("thalweg.slow.request.threshold.ms", "0")
         .start(context)?;
     for path in ["/healthz", "/readyz"] {
         let (status, body) = http_get(&free, path)?;
@@ -310,5 +319,26 @@ pub(super) fn metrics_and_health(context: &ScenarioContext<'_>) -> Result<(), Te
         format!("10 ApiVersions requests changed their counter by {moved}:\n{after}")
     })?;
     check_error_counts(&free, &mut stream)?;
+
+    let busy = |text: &str| {
+        sum_samples(
+            text,
+            &["thalweg_event_loop_busy_seconds_total{thread=\"loop-"],
+        )
+    };
+    ensure(busy(&after) > busy(&before), || {
+        format!("the requests kept no event loop busy:\n{after}")
+    })?;
+
+    node.child.await_line(CLIENT_DEADLINE, |line| {
+        let parts = [
+            "slow request",
+            "api=ListOffsets",
+            "outcome=Completed",
+            ", send ",
+            "User:ANONYMOUS",
+        ];
+        parts.iter().all(|part| line.contains(part)).then_some(())
+    })?;
     node.stop()
 }

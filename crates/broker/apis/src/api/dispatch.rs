@@ -8,6 +8,7 @@ use crate::authentication::sasl;
 use crate::request::caller::Caller;
 use crate::request::reply_to::ReplyTo;
 use crate::request::session::Session;
+use crate::request::trace::RequestTrace;
 use crate::{Broker, api};
 use authorizer::{Operation, Resource};
 use network::{ConnectionContext, Reply};
@@ -21,6 +22,7 @@ use protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use protocol::messages::controller_registration_request::ControllerRegistrationRequest;
 use protocol::wire::{Decode, Reader, Request, Response};
 use std::ops::RangeInclusive;
+use std::rc::Rc;
 use std::sync::Arc;
 use types::{ApiError, MonotonicTime};
 
@@ -63,6 +65,7 @@ pub(crate) fn handle_request(
     cx: &mut ConnectionContext<Session>,
     bytes: &[u8],
     now: MonotonicTime,
+    trace: &Rc<RequestTrace>,
 ) -> Reply {
     if let Some(login) = cx.session.sasl().and_then(|sasl| sasl.verified.take()) {
         cx.session.apply_login(login);
@@ -132,7 +135,8 @@ pub(crate) fn handle_request(
     let caller = cx
         .session
         .caller_for_request(header.client_id.as_deref(), to)
-        .with_next_request_pending(cx.has_next_frame);
+        .with_next_request_pending(cx.has_next_frame)
+        .with_trace(trace);
     handler(broker, &caller, Some(cx), &mut reader).unwrap_or_else(|reply| reply)
 }
 

@@ -5,15 +5,16 @@ use crate::api::dispatch;
 use crate::request::caller::{AuthenticationMethod, Principal};
 use crate::request::session::{EventLoopState, Session};
 use crate::request::throttle::{QuotaUsage, RequestAccounting};
+use crate::request::trace::RequestTrace;
 use network::{
-    ConnectionContext, ConnectionInfo, ConnectionObserver, PrefetchFuture, Reply, SendFile, Service,
+    ConnectionContext, ConnectionInfo, ConnectionObserver, OutgoingResponse, PrefetchFuture, Reply,
+    SendFile, Service,
 };
 use protocol::ApiKey;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use telemetry::Metrics;
-use types::MonotonicTime;
 
 /// The request service. There is one per event loop.
 pub struct NodeService {
@@ -86,7 +87,16 @@ impl Service for NodeService {
         let key = frame
             .first_chunk::<2>()
             .and_then(|key| ApiKey::from_code(i16::from_be_bytes(*key)));
-        let mut reply = dispatch::handle_request(&self.broker, cx, frame, started);
+        let accounting = Rc::clone(&self.accounting);
+        let trace = Rc::new(RequestTrace::start(
+            accounting,
+            key,
+            frame.len(),
+            cx.queue_time,
+            started,
+        ));
+
+        let mut reply = dispatch::handle_request(&self.broker, cx, frame, started, &trace);
         if let Some(key) = key.filter(|_| {
             self.broker.throttle.is_enabled() && !cx.session.is_on_controller_listener()
         }) {
@@ -103,7 +113,8 @@ impl Service for NodeService {
             }
             reply = charge.apply_to(reply);
         }
-        with_request_metrics(&self.accounting, key.map(ApiKey::code), started, reply)
+
+        trace_reply(trace, reply)
     }
 
     fn prefetch(
@@ -130,41 +141,46 @@ impl Service for NodeService {
     }
 }
 
-/// Records the request's API and latency in the metrics once its response is ready.
-fn with_request_metrics(
-    accounting: &Rc<RequestAccounting>,
-    key: Option<i16>,
-    started: MonotonicTime,
-    reply: Reply,
-) -> Reply {
-    let count = move |accounting: &RequestAccounting, failed: bool| {
-        accounting
-            .metrics
-            .record_request(key, accounting.clock.monotonic().since(started), failed);
-    };
+/// Makes `trace` follow the reply until its response has been sent.
+fn trace_reply(trace: Rc<RequestTrace>, reply: Reply) -> Reply {
     match reply {
-        Reply::Ready(ref outgoing) => count(accounting, outgoing.has_error),
-        Reply::RespondAndClose(..) | Reply::Close(_) => count(accounting, true),
-        Reply::NoResponse => count(accounting, false),
+        Reply::Ready(outgoing) => Reply::Ready(trace_response(trace, outgoing)),
+        Reply::RespondAndClose(mut outgoing, reason) => {
+            outgoing.has_error = true;
+            Reply::RespondAndClose(trace_response(trace, outgoing), reason)
+        }
+        Reply::Close(reason) => {
+            trace.on_no_response(true);
+            Reply::Close(reason)
+        }
+        Reply::NoResponse => {
+            trace.on_no_response(false);
+            Reply::NoResponse
+        }
         Reply::Deferred(pending) => {
-            let accounting = Rc::clone(accounting);
-            return Reply::Deferred(Box::pin(async move {
-                let response = pending.await;
-                count(
-                    &accounting,
-                    response.as_ref().is_none_or(|outgoing| outgoing.has_error),
-                );
-                response
-            }));
+            trace.on_deferred();
+            Reply::Deferred(Box::pin(async move {
+                let Some(outgoing) = pending.await else {
+                    trace.on_no_response(true);
+                    return None;
+                };
+                Some(trace_response(trace, outgoing))
+            }))
         }
         Reply::Blocking(undecided) => {
-            let accounting = Rc::clone(accounting);
-            return Reply::Blocking(Box::pin(async move {
-                with_request_metrics(&accounting, key, started, undecided.await)
-            }));
+            trace.on_deferred();
+            Reply::Blocking(Box::pin(async move { trace_reply(trace, undecided.await) }))
         }
     }
-    reply
+}
+
+fn trace_response(trace: Rc<RequestTrace>, outgoing: OutgoingResponse) -> OutgoingResponse {
+    trace.on_response_ready(outgoing.has_error);
+
+    OutgoingResponse {
+        send_observer: Some(trace),
+        ..outgoing
+    }
 }
 
 /// Records connection events in the metrics.

@@ -7,6 +7,7 @@
 use crate::request::authorization::Authorization;
 use crate::request::reply_to::ReplyTo;
 use crate::request::session::EventLoopState;
+use crate::request::trace::RequestTrace;
 use coordinator_core::{CurrentTime, PendingRequestId};
 use group_coordinator::RequestContext;
 use network::{FileRange, OutgoingResponse, ProtocolError, Reply, TimerPool};
@@ -107,6 +108,8 @@ pub struct Caller {
     event_loop_state: Rc<EventLoopState>,
     is_node: bool,
     has_next_request: bool,
+    /// `None` for a request that is embedded in another.
+    trace: Option<Rc<RequestTrace>>,
 }
 
 impl Caller {
@@ -121,6 +124,7 @@ impl Caller {
             event_loop_state,
             is_node: false,
             has_next_request: false,
+            trace: None,
         }
     }
 
@@ -129,6 +133,23 @@ impl Caller {
         Caller {
             has_next_request,
             ..self
+        }
+    }
+
+    /// Attaches the trace of the request.
+    pub(crate) fn with_trace(self, trace: &Rc<RequestTrace>) -> Caller {
+        trace.set_client(&self.identity);
+
+        Caller {
+            trace: Some(Rc::clone(trace)),
+            ..self
+        }
+    }
+
+    /// Calls `update` with the trace of the request, if it has its own.
+    pub(crate) fn trace(&self, update: impl FnOnce(&RequestTrace)) {
+        if let Some(trace) = &self.trace {
+            update(trace);
         }
     }
 
@@ -220,7 +241,10 @@ impl Caller {
 
     /// Encodes `response` as an immediate reply.
     pub fn reply_now(&self, response: &impl Response) -> Reply {
-        self.reply_to.reply_now(response)
+        match self.encode(response, Vec::new()) {
+            Ok(outgoing) => Reply::Ready(outgoing),
+            Err(reason) => Reply::Close(reason.into()),
+        }
     }
 
     /// Encodes the response to a delayed request. A return value of `None` means that the connection must be closed.
@@ -240,7 +264,12 @@ impl Caller {
         response: &impl Response,
         files: Vec<FileRange>,
     ) -> Result<OutgoingResponse, ProtocolError> {
-        self.reply_to.encode(response, files)
+        let outgoing = self.reply_to.encode(response, files)?;
+        if outgoing.has_error {
+            self.trace(|trace| trace.record_error_codes(response));
+        }
+
+        Ok(outgoing)
     }
 
     /// Returns an error response for the entire `request`.
@@ -280,14 +309,20 @@ impl Caller {
 }
 
 impl fmt::Display for Caller {
-    /// Formats the caller for logs: `User:ANONYMOUS (client-7 at 127.0.0.1)`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.identity.fmt(f)
+    }
+}
+
+impl fmt::Display for Identity {
+    /// Formats the client for logs: `User:ANONYMOUS (client-7 at 127.0.0.1)`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Identity {
             principal,
             client_id,
             host,
             ..
-        } = &*self.identity;
+        } = self;
         let client = if client_id.is_empty() {
             "a client"
         } else {
@@ -295,7 +330,8 @@ impl fmt::Display for Caller {
         };
         write!(
             f,
-            "{principal} ({} at {})",
+            "{} ({} at {})",
+            principal.to_string().escape_debug(),
             telemetry::truncate_and_escape(client),
             host.trim_start_matches('/')
         )

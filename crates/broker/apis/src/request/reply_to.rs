@@ -68,6 +68,7 @@ impl ReplyTo {
             has_error: response.has_error(),
             is_inter_broker: false,
             throttle_time_offset: writer.throttle_time_offset,
+            send_observer: None,
         })
     }
 }

@@ -109,6 +109,9 @@ mod tests {
         let bytes = history.encode();
         assert_eq!(BrokerHistory::decode(&bytes), Some(history));
         assert_eq!(BrokerHistory::decode(&bytes[..bytes.len() - 1]), None);
+
+        let other_version = [&[2], &bytes[1..]].concat();
+        assert_eq!(BrokerHistory::decode(&other_version), None);
     }
 
     #[test]

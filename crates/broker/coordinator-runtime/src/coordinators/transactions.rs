@@ -90,10 +90,20 @@ impl TransactionCoordinator {
 
     /// Updates the transaction metrics.
     pub fn update_txn_metrics(&self) {
-        let metrics = Arc::clone(&self.metrics);
-        self.count_txns_by_state()
-            .into_iter()
-            .for_each(|(state, count)| metrics.transactions.ids.set(state, count));
+        let metrics = &self.metrics.transactions;
+        for (state, count) in self.count_txns_by_state() {
+            metrics.ids.set(state, count);
+        }
+
+        let now = self.clock.wall_time();
+        let mut oldest_start = now;
+        self.collect_metrics(|transactions| {
+            let starts = transactions
+                .entries()
+                .filter_map(|(_, entry)| entry.incomplete_since());
+            oldest_start = starts.fold(oldest_start, Ord::min);
+        });
+        metrics.oldest_age_ms.set(now.millis_since(oldest_start));
     }
 }
 

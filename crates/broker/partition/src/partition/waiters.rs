@@ -6,7 +6,7 @@ mod signal;
 use super::{CommitQueueStatus, LockedPartitionState, Partition, PartitionEvent, wake_all};
 use log_dirs::{Committer, GroupCommitMember};
 use std::sync::{Arc, atomic};
-use types::{ApiError, AwaitedOffset};
+use types::{ApiError, AwaitedOffset, Offset};
 
 pub use signal::WakeupSignal;
 
@@ -130,6 +130,27 @@ impl Partition {
         }
         wake_all(followers);
         Ok(committed)
+    }
+
+    /// Returns whether the records cannot be committed before this replica has synced them.
+    pub fn awaits_sync(&self, awaited: AwaitedOffset) -> bool {
+        let state = self.lock();
+        state.replica.has_unsynced_records() && state.replica.durable_end_offset() < awaited.end
+    }
+
+    /// Gives the time to the requests whose records a sync up to `synced_end` is about to make durable.
+    pub(super) fn report_sync_to_waiters(&self, state: &LockedPartitionState, synced_end: Offset) {
+        if state.commit_waiters.is_empty() || !state.replica.requires_fsync() {
+            return;
+        }
+
+        let now = self.now();
+        let previous_end = state.replica.durable_end_offset();
+        for (awaited, signal) in &state.commit_waiters {
+            if previous_end < awaited.end && awaited.end <= synced_end {
+                signal.record_sync(now);
+            }
+        }
     }
 
     /// Notifies `signal` once, after the next `event`.

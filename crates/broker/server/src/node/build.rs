@@ -159,8 +159,9 @@ fn assemble_node(
     let peers = peer_connections(config, environment, &authentication);
     let replicas = ReplicaFetcherManager::new(config, Arc::clone(&peers.replicas));
     let coordinators = CoordinatorParts::new(config, clock, &partitions, &metrics, rng);
-    let policies = MetadataDerivedSettings::new(config, clock, &peers, &replicas, &authentication)
-        .map_err(invalid)?;
+    let policies =
+        MetadataDerivedSettings::new(config, clock, &peers, &replicas, &authentication, &metrics)
+            .map_err(invalid)?;
     let updater = new_metadata_subscriber(
         config,
         environment,

@@ -12,7 +12,7 @@ use protocol::broker_history::BrokerSample;
 use raft_runtime::SnapshotConfig;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use telemetry::HardLimit;
+use telemetry::{HardLimit, RequestKind};
 use types::{MonotonicTime, Timestamp};
 
 /// How often the data in the write-ahead log is synced in the segments, if there are few. This limits how much data
@@ -54,7 +54,6 @@ fn can_checkpoint(handle: &LogDirHandle) -> bool {
 
 /// Reads the counters and gauges of the broker's sample history.
 fn take_sample(broker: &Broker, wall: Timestamp) -> BrokerSample {
-    const PRODUCE_API_KEY: usize = 0;
     let metrics = &broker.context.metrics;
     let online_dirs = broker
         .replica_manager
@@ -80,7 +79,8 @@ fn take_sample(broker: &Broker, wall: Timestamp) -> BrokerSample {
             .count() as u64,
         // The counts wrap around, and readers use only their differences.
         produce_latency: metrics
-            .request_latency_counts(PRODUCE_API_KEY)
+            .requests
+            .latency_counts(RequestKind::PRODUCE)
             .map(|count| count as u32),
         fetch_latency: metrics
             .consumer_fetch_latency_counts()

@@ -13,7 +13,7 @@ use metadata::{MetadataImage, PartitionCondition, PartitionRegistration, TopicIm
 use std::fmt::Display;
 use std::sync::Arc;
 use telemetry::{
-    Counter, Gauge, HardLimit, Metrics, PrometheusWriter, ServiceStatus, TopicTraffic,
+    Counter, Gauge, HardLimit, Metrics, PrometheusWriter, RequestKind, ServiceStatus, TopicTraffic,
 };
 
 /// Renders the metrics as text.
@@ -235,7 +235,7 @@ fn write_traffic_metrics(broker: &Broker, image: &MetadataImage, out: &mut Prome
         ))
     });
     let topics: Vec<(&Arc<str>, Arc<TopicTraffic>)> = topics.collect();
-    let (metrics, produces, fetches) = (&broker.context.metrics, 0, 1);
+    let metrics = &broker.context.metrics;
     type TrafficCounterAccessor = fn(&TopicTraffic) -> &Counter;
     let rows: [(&str, u64, TrafficCounterAccessor); 5] = [
         ("bytesin", metrics.produced_bytes.get(), |traffic| {
@@ -249,12 +249,12 @@ fn write_traffic_metrics(broker: &Broker, image: &MetadataImage, out: &mut Prome
         }),
         (
             "totalproducerequests",
-            metrics.request_count(produces),
+            metrics.requests.count(RequestKind::PRODUCE),
             |traffic| &traffic.produced_batches,
         ),
         (
             "totalfetchrequests",
-            metrics.request_count(fetches),
+            metrics.requests.count(RequestKind::ConsumerFetch),
             |traffic| &traffic.fetches,
         ),
     ];

@@ -223,6 +223,7 @@ impl SteppedNode {
             session,
             throttle: ConnectionThrottle::default(),
             has_next_frame: false,
+            queue_time: std::time::Duration::ZERO,
         };
         SteppedConnection {
             tasks: Rc::clone(&self.tasks),

@@ -93,14 +93,16 @@ impl Node {
             .filter(|(_, shares)| !shares.is_empty())
         {
             let (acceptors, shutdown) = (std::mem::take(&mut acceptors), shutdown.clone());
+            let thread_name = format!("{name}-{at}");
+            let loop_name = thread_name.clone();
             let body = move |broker: &Arc<Broker>| {
                 if name == CONTROLLER_LOOP_NAME {
                     telemetry::enable_nonblocking_logging();
                 }
-                run_event_loop(broker, shares, acceptors, &shutdown);
+                run_event_loop(broker, &loop_name, shares, acceptors, &shutdown);
             };
             self.event_loops.push(
-                self.spawn_critical_thread(format!("{name}-{at}"), body)
+                self.spawn_critical_thread(thread_name, body)
                     .map_err(StartError::Threads)?,
             );
         }
@@ -191,9 +193,7 @@ impl Node {
     }
 
     pub(super) fn start_replicas(&mut self) -> std::io::Result<()> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
+        let runtime = self.broker.context.new_event_loop("replicas")?;
         let (end, ended) = oneshot::channel::<()>();
         let (broker, cores) = (
             Arc::clone(&self.broker),
@@ -611,14 +611,12 @@ fn run_committer(broker: &Broker, at: usize) {
 /// watched value becomes `true`.
 fn run_event_loop(
     broker: &Arc<Broker>,
+    name: &str,
     shares: Vec<ConnectionLoop>,
     acceptors: Vec<(network::Acceptor, watch::Receiver<bool>)>,
     shutdown: &ShutdownSignal,
 ) {
-    let runtime = match tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-    {
+    let runtime = match broker.context.new_event_loop(name) {
         Ok(runtime) => runtime,
         Err(error) => {
             return broker

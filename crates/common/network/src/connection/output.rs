@@ -117,7 +117,8 @@ impl SendQueue {
             && are_files_resident(&outgoing, service)
             && let Some(bytes) = inline_file_ranges(&outgoing)
         {
-            outgoing = OutgoingResponse::from_bytes(bytes);
+            outgoing.bytes = bytes;
+            outgoing.files.clear();
         }
         self.unsent_bytes += outgoing.wire_len();
         self.memory_bytes += outgoing.bytes_in_memory();
@@ -412,11 +413,16 @@ impl SendQueue {
     }
 
     fn finish_front_response(&mut self) {
-        self.memory_bytes -= self
+        let sent = self
             .queue
             .pop_front()
-            .map_or(0, |sent| sent.bytes_in_memory());
+            .expect("the response that was sent is in the queue");
+        self.memory_bytes -= sent.bytes_in_memory();
         (self.bytes_sent, self.ranges_sent, self.range_bytes_sent) = (0, 0, 0);
+
+        if let Some(observer) = sent.send_observer {
+            observer.on_sent();
+        }
     }
 
     fn send_file(&mut self, stream: &TcpStream) -> Result<usize, SendError> {

@@ -1,7 +1,7 @@
 //! The transaction coordinator's metrics.
 
 use super::coordinator::CoordinatorMetrics;
-use super::{Counter, LabeledGauge, write_sample};
+use super::{Counter, Gauge, LabeledGauge, write_sample};
 use crate::catalog::MetricDefinition;
 
 /// The transaction coordinator's metrics.
@@ -17,6 +17,8 @@ pub struct TransactionMetrics {
     pub aborts: Counter,
     /// Transactions aborted because they timed out.
     pub timeouts: Counter,
+    /// The age of the oldest transaction that has not completed, in milliseconds.
+    pub oldest_age_ms: Gauge,
 }
 
 impl TransactionMetrics {
@@ -34,6 +36,9 @@ impl TransactionMetrics {
             "thalweg_transaction_timeouts_total" => {
                 write_sample(out, row.name, "", self.timeouts.get())
             }
+            "thalweg_oldest_transaction_age_seconds" => {
+                write_sample(out, row.name, "", self.oldest_age_ms.get() as f64 / 1e3)
+            }
             _ => {
                 return self.coordinator.render_metric(
                     out,
@@ -50,6 +55,7 @@ impl TransactionMetrics {
     pub(super) fn set_all_nonzero(&self) {
         self.coordinator.set_all_nonzero();
         self.ids.set("Ongoing", 7);
+        self.oldest_age_ms.set(7);
         [&self.commits, &self.aborts, &self.timeouts]
             .iter()
             .for_each(|counter| counter.add(7));

@@ -13,6 +13,7 @@ use replica_fetcher::{ReplicationRole, THROTTLED_FETCH_BYTES_MAX};
 use replication::{FetchPurpose, SessionTopic};
 use std::sync::Arc;
 use std::time::Duration;
+use telemetry::{RequestKind, RequestPhase};
 use types::{ApiError, MonotonicTime, NodeId, Offset};
 
 mod followers;
@@ -26,6 +27,12 @@ use plan::{ClientLocation, FetchPlan, FetchTarget};
 pub use sessions::FetchSessions;
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchRequest<'_>) -> Reply {
+    let kind = match plan::follower_of(request, caller.version()) {
+        Some(_) => RequestKind::FollowerFetch,
+        None => RequestKind::ConsumerFetch,
+    };
+    caller.trace(|trace| trace.set_kind(kind));
+
     let named = request
         .topics
         .iter()
@@ -72,7 +79,11 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchReque
             true => attempt,
             false => wait_for_bytes(&broker, &caller, &mut plan, attempt, deadline).await,
         };
-        let waited = broker.context.clock.monotonic().since(wait_started);
+
+        let wait_ended = broker.context.clock.monotonic();
+        let waited = wait_ended.since(wait_started);
+        caller.trace(|trace| trace.enter_at(RequestPhase::Process, wait_ended));
+
         let attempt =
             tiered::fetch_remote(&broker, caller.timers(), &plan, attempt, deadline).await;
         let response = response::encode(&broker, &caller, &plan, attempt);

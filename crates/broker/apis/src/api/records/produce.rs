@@ -11,17 +11,19 @@
 //!
 //! The response is sent when the batch is written (acks=1), or when the high watermark has passed it (acks=all).
 
+mod commit_wait;
 mod schemas;
 mod transactions;
 
 use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
+use commit_wait::{CommitWait, PendingAck};
 use coordinator_core::ProducerIdAndEpoch;
-use network::{Reply, TimerPool};
+use network::Reply;
 use node_context::NodeContext;
 use partition::ReplicaManager;
-use partition::partition::{AppendOutcome, CommitGroup, Partition, WakeupSignal};
+use partition::partition::{AppendOutcome, Partition};
 use partition_log::TxnVerificationGuard;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::{
@@ -33,7 +35,8 @@ use record::{BatchValidationConfig, MAX_DECOMPRESSED_BATCH_BYTES};
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::task::Poll;
-use types::{ApiError, AwaitedOffset, ErrorCode, MonotonicTime, Offset};
+use telemetry::RequestPhase;
+use types::{ApiError, ErrorCode, Offset};
 
 /// The first version that allows zstd batches (KIP-110).
 const ZSTD_MIN_VERSION: i16 = 7;
@@ -51,18 +54,6 @@ const ATTRIBUTES_LOW_BYTE_OFFSET: usize = 22;
 const CODEC_MASK: u8 = 0x07;
 const ZSTD: u8 = 4;
 const TRANSACTIONAL_FLAG_MASK: u8 = 0x10;
-
-/// A batch that has not been acknowledged yet.
-struct PendingAck {
-    partition: Arc<Partition>,
-    /// The offset that the high watermark must reach before the batch can be acknowledged.
-    required_offset: AwaitedOffset,
-    /// Whether the partition still had uncommitted records from earlier batches when this batch was appended.
-    has_earlier_uncommitted: bool,
-    /// The position of the batch's result in the response.
-    topic: usize,
-    index: usize,
-}
 
 /// The partition that one batch is appended to, and the results of the transaction and schema checks that run before
 /// the append.
@@ -116,6 +107,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ProduceReq
         caller.clone(),
         request.clone().into_owned(),
     );
+    caller.trace(|trace| trace.enter(RequestPhase::Wait));
     Reply::Blocking(Box::pin(async move {
         transactions::verify_with_coordinator(
             &broker.coordinators,
@@ -125,6 +117,8 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ProduceReq
         )
         .await;
         schemas::refresh_schemas_and_recheck(&broker, &caller, &request, &mut targets).await;
+
+        caller.trace(|trace| trace.enter(RequestPhase::Append));
         append_all(
             &broker.replica_manager,
             &caller,
@@ -241,9 +235,13 @@ fn respond_when_written(
     response: ProduceResponse<'_>,
     partition: Arc<Partition>,
 ) -> Reply {
-    let (caller, mut response) = (caller.clone(), response.into_owned());
+    let caller = caller.clone();
+    let mut response = response.into_owned();
     Reply::Deferred(Box::pin(async move {
+        caller.trace(|trace| trace.enter(RequestPhase::Send));
         await_second_poll(&caller).await;
+
+        caller.trace(|trace| trace.enter(RequestPhase::Append));
         if let Err(error) = partition.write_buffered() {
             set_error(&mut response.responses[0].partition_responses[0], error);
         }
@@ -305,63 +303,25 @@ fn respond(
     if pending.is_empty() {
         return caller.reply_now(&response);
     }
-    let deadline = manager
-        .context
-        .clock
-        .monotonic()
-        .plus_millis(i64::from(request.timeout_ms));
-    let (manager, caller) = (Arc::clone(manager), caller.clone());
-    let mut response = response.into_owned();
-    let (signal, mut rejected) = (Arc::new(WakeupSignal::default()), Vec::new());
-    let open = request_group_commit(pending, &signal, &mut rejected);
-    Reply::Deferred(Box::pin(async move {
-        if open.iter().any(|ack| ack.has_earlier_uncommitted) {
-            await_second_poll(&caller).await;
-        }
-        if !signal.is_fulfilled() {
-            wait_for_acks(
-                &manager,
-                caller.timers(),
-                open,
-                &signal,
-                deadline,
-                &mut rejected,
-            )
-            .await;
-        }
-        for (ack, error) in rejected {
-            set_error(
-                &mut response.responses[ack.topic].partition_responses[ack.index],
-                error,
-            );
-        }
-        caller.encode_delayed(&response)
-    }))
-}
 
-/// Requests one group commit (a shared fsync) for all batches in `pending` that are still above the high watermark, and
-/// returns those batches. `signal` fires when all of them should be checked again. A batch that can no longer be
-/// acknowledged is added to `failed` with its error.
-fn request_group_commit(
-    pending: Vec<PendingAck>,
-    signal: &Arc<WakeupSignal>,
-    failed: &mut Vec<(PendingAck, ApiError)>,
-) -> Vec<PendingAck> {
-    signal.wake_after_notifications(pending.len());
-    let mut group = CommitGroup::default();
-    let still_open = |ack: PendingAck| {
-        match ack
-            .partition
-            .wait_committed(ack.required_offset, signal, &mut group)
-        {
-            Ok(false) => return Some(ack),
-            Ok(true) => {}
-            Err(error) => failed.push((ack, error)),
+    let now = manager.context.clock.monotonic();
+    let deadline = now.plus_millis(i64::from(request.timeout_ms));
+    let mut wait = CommitWait::start(caller, pending, &manager.context.clock, now);
+
+    let manager = Arc::clone(manager);
+    let mut response = response.into_owned();
+    Reply::Deferred(Box::pin(async move {
+        if wait.is_pipelined() {
+            await_second_poll(wait.caller()).await;
         }
-        signal.notify_one();
-        None
-    };
-    pending.into_iter().filter_map(still_open).collect()
+
+        for (ack, error) in wait.finish(&manager, deadline).await {
+            let result = &mut response.responses[ack.topic].partition_responses[ack.index];
+            set_error(result, error.clone());
+        }
+
+        wait.caller().encode_delayed(&response)
+    }))
 }
 
 /// Waits until the response future is polled a second time.
@@ -382,45 +342,6 @@ async fn await_second_poll(caller: &Caller) {
         Poll::Pending
     })
     .await;
-}
-
-/// Waits until every batch is committed or `deadline` passes. Adds the uncommitted batches to `failed`.
-async fn wait_for_acks(
-    manager: &ReplicaManager,
-    timers: &TimerPool,
-    mut open: Vec<PendingAck>,
-    signal: &Arc<WakeupSignal>,
-    deadline: MonotonicTime,
-    failed: &mut Vec<(PendingAck, ApiError)>,
-) {
-    while !open.is_empty() {
-        if !manager.wait_for_signal(timers, signal, deadline).await {
-            failed.extend(
-                open.into_iter()
-                    .filter_map(|ack| timeout_error(ack, signal)),
-            );
-            return;
-        }
-        if !signal.take_needs_recheck() {
-            return;
-        }
-        open = request_group_commit(open, signal, failed);
-    }
-}
-
-/// Handles one batch of a Produce request that has timed out. Returns the batch with its error if it is still above the
-/// high watermark. Returns `None` if this batch succeeded and the request timed out only because of other batches.
-fn timeout_error(ack: PendingAck, signal: &Arc<WakeupSignal>) -> Option<(PendingAck, ApiError)> {
-    ack.partition.unwatch(signal);
-    let error = match ack.partition.is_committed(ack.required_offset) {
-        Ok(true) => return None,
-        Ok(false) => {
-            let reason = "the batch was appended but not acknowledged within the request timeout; it may still become visible";
-            ApiError::new(ErrorCode::RequestTimedOut, reason)
-        }
-        Err(error) => error,
-    };
-    Some((ack, error))
 }
 
 /// Returns the low byte of a batch's attributes, or 0 if there is no batch or it has an older format.

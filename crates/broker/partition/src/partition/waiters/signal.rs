@@ -4,8 +4,9 @@
 
 use super::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use parking_lot::Mutex;
+use std::sync::Arc;
 use tokio::sync::Notify;
-use types::MonotonicTime;
+use types::{Clock, MonotonicTime};
 
 /// Wakes a waiting request, or the thread that handles it.
 #[derive(Default)]
@@ -23,6 +24,12 @@ pub struct WakeupSignal {
     changed_tokens: Mutex<Vec<usize>>,
     /// When the follower that waits for this signal last fetched, as a [`MonotonicTime`].
     last_fetch: AtomicU64,
+    /// When the last sync of records that the request waits for completed, as a [`MonotonicTime`].
+    last_sync: AtomicU64,
+    /// The source of `woken_at`, if the request needs that time.
+    clock: Option<Arc<dyn Clock>>,
+    /// When the last required notification arrived, as a [`MonotonicTime`]. 0 until then.
+    woken_at: AtomicU64,
     /// Whether nothing waits for this signal any longer.
     is_closed: AtomicBool,
 }
@@ -36,8 +43,17 @@ impl WakeupSignal {
         }
     }
 
+    /// Creates a signal that records when it wakes its request. See [`WakeupSignal::woken_at`].
+    pub fn with_clock(clock: Arc<dyn Clock>) -> WakeupSignal {
+        WakeupSignal {
+            clock: Some(clock),
+            ..WakeupSignal::default()
+        }
+    }
+
     /// Makes the signal wake its request only after `times` more notifications. Earlier notifications are not counted.
     pub fn wake_after_notifications(&self, times: usize) {
+        self.woken_at.store(0, Ordering::Relaxed);
         self.remaining_notifications.store(times, Ordering::Release);
     }
 
@@ -48,6 +64,10 @@ impl WakeupSignal {
             self.remaining_notifications
                 .fetch_update(Ordering::AcqRel, Ordering::Acquire, less);
         if before.is_ok_and(|awaited| awaited <= 1) {
+            if let Some(clock) = &self.clock {
+                self.woken_at.store(clock.monotonic().0, Ordering::Relaxed);
+            }
+
             match &self.callback {
                 Some(calls) => calls(),
                 None => self.notify.notify_one(),
@@ -87,6 +107,21 @@ impl WakeupSignal {
         self.last_fetch.fetch_max(now.0, Ordering::Relaxed);
     }
 
+    /// Returns when the last of the awaited records that have been synced reached the leader's disk. Returns time 0 if
+    /// no sync was awaited.
+    pub fn last_sync(&self) -> MonotonicTime {
+        MonotonicTime(self.last_sync.load(Ordering::Relaxed))
+    }
+
+    /// Returns when the request was woken, which can be long before it next runs. Returns `None` if the signal has no
+    /// clock, or has not recorded the time yet.
+    pub fn woken_at(&self) -> Option<MonotonicTime> {
+        match self.woken_at.load(Ordering::Relaxed) {
+            0 => None,
+            nanos => Some(MonotonicTime(nanos)),
+        }
+    }
+
     /// Declares that nothing will wait for this signal again. Each partition drops it when the next fetch watches that
     /// partition, which is cheaper than calling `Partition::unwatch` on all of them.
     pub fn close(&self) {
@@ -105,6 +140,10 @@ impl WakeupSignal {
 
     pub(super) fn add_changed_token(&self, token: usize) {
         self.changed_tokens.lock().push(token);
+    }
+
+    pub(super) fn record_sync(&self, now: MonotonicTime) {
+        self.last_sync.fetch_max(now.0, Ordering::Relaxed);
     }
 
     pub(super) fn last_fetch(&self) -> MonotonicTime {

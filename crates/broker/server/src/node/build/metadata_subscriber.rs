@@ -16,13 +16,14 @@ use coordinator_runtime::coordinators::{
 use coordinator_runtime::share_partitions::SharePartitionManager;
 use metadata::{MetadataChanges, MetadataImage};
 use network::{ConnectionQuotas, QuotaLimits};
-use node_context::PeerConnections;
+use node_context::{DynamicConfig, PeerConnections};
 use partition::PartitionRegistry;
 use raft_runtime::MetadataListener;
 use replica_fetcher::ReplicaFetcherManager;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use telemetry::Metrics;
 use types::{Clock, ConfigError, NodeId};
 
 /// If one metadata change opens at least this many partitions, free memory is returned to the operating system
@@ -40,6 +41,7 @@ pub(super) struct MetadataDerivedSettings {
     pub(super) broker_watches: Arc<BrokerWatches>,
     replicas: Arc<ReplicaFetcherManager>,
     authentication: Arc<Authentication>,
+    metrics: Arc<Metrics>,
 }
 
 impl MetadataDerivedSettings {
@@ -49,6 +51,7 @@ impl MetadataDerivedSettings {
         peers: &PeerConnections,
         replicas: &Arc<ReplicaFetcherManager>,
         authentication: &Arc<Authentication>,
+        metrics: &Arc<Metrics>,
     ) -> Result<MetadataDerivedSettings, ConfigError> {
         let quotas = ConnectionQuotas::new(connection_limits(config, &MetadataImage::default())?);
         let (authorization, throttle) = (
@@ -75,6 +78,7 @@ impl MetadataDerivedSettings {
             broker_watches,
             replicas,
             authentication,
+            metrics: Arc::clone(metrics),
         })
     }
 
@@ -103,6 +107,11 @@ impl MetadataDerivedSettings {
         if has_other_configs {
             self.replicas.reconfigure(config, new);
             self.authentication.on_metadata_update(new);
+
+            let slow_threshold_ms = DynamicConfig::new(config, new).slow_request_threshold_ms();
+            self.metrics
+                .requests
+                .set_slow_threshold_ms(slow_threshold_ms);
         }
         if has_other_configs || changes.quotas || !changes.brokers.is_empty() {
             match connection_limits(config, new) {

@@ -111,6 +111,7 @@ fn config_changes() -> Vec<(Observer, Vec<Entry>)> {
         ]),
         (|node| format!("fetchers: {}", node.broker().replicas.fetchers_per_leader()), vec![("num.replica.fetchers", "2", "fetchers: 2")]),
         (controller, vec![("unclean.leader.election.enable", "true", "unclean: true")]),
+        (|node| format!("{:?}", node.broker().context.metrics.requests.slow_threshold()), vec![("thalweg.slow.request.threshold.ms", "900", "Some(900ms)")]),
         (heartbeat, vec![("cordoned.log.dirs", "*", "cordoned: 1")]),
     ];
     changes.push((values_read_on_use, changes_read_on_use()));

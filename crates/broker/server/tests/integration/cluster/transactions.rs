@@ -1,7 +1,7 @@
 //! Transactions across nodes. The transaction coordinator, the partition leaders and the group coordinator are on
 //! different nodes, and each is killed once.
 
-use super::nodes::{Cluster, parse_record_values};
+use super::nodes::{Cluster, SINGLE_NODE_CONFIGS, parse_record_values, wait_until};
 use crate::cluster::{WAIT_TIMEOUT, connect_client, create_topic, read_partition_values};
 use client::{
     Admin, Client, CommittedOffset, Consumer, ConsumerOptions, GroupMetadata, Isolation, Producer,
@@ -330,4 +330,39 @@ async fn topics_with_three_replicas_are_created_while_a_node_is_down() {
     for partition in 0..PARTITIONS {
         assert_eq!(read_committed_values(&client, partition, 1).await, [7]);
     }
+}
+
+#[tokio::test]
+async fn metrics_report_the_age_of_a_transaction_until_it_completes() {
+    let mut configs = SINGLE_NODE_CONFIGS.to_vec();
+    configs.push(("thalweg.metrics.listen", "127.0.0.1:0"));
+    let cluster = Cluster::start_with("transaction-age", 1, 1, &configs);
+    cluster.wait_ready().await;
+
+    let client = connect_client(&cluster).await;
+    let producer = transactional_producer(&client).await;
+    let has_age = async || {
+        let metrics = cluster.scrape_all_metrics().await;
+        !metrics.contains("\nthalweg_oldest_transaction_age_seconds 0\n")
+    };
+    assert!(!has_age().await);
+
+    producer
+        .begin_transaction()
+        .expect("no transaction should be open");
+    producer
+        .send("t", &ProducerRecord::default())
+        .await
+        .expect("the record should be buffered");
+    producer
+        .flush()
+        .await
+        .expect("the record should be acknowledged");
+    wait_until("the transaction has an age", has_age).await;
+
+    producer
+        .commit()
+        .await
+        .expect("the transaction should commit");
+    wait_until("no transaction has an age", async || !has_age().await).await;
 }

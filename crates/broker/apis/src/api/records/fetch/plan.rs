@@ -86,6 +86,29 @@ pub(super) struct FetchPlan {
     pub(super) leader_only: bool,
 }
 
+/// Returns the follower that the request claims to come from, if any.
+pub(super) fn follower_of(request: &FetchRequest<'_>, version: i16) -> Option<FollowerIdentity> {
+    let (replica, epoch) = replica_id_and_epoch(request, version);
+
+    // Any negative replica ID means that the fetcher is not a follower. Besides -1 for consumers, -2 is used by tools
+    // that inspect a follower's log.
+    (replica >= 0).then_some(FollowerIdentity {
+        node: NodeId(replica),
+        broker_epoch: BrokerEpoch(epoch),
+    })
+}
+
+fn replica_id_and_epoch(request: &FetchRequest<'_>, version: i16) -> (i32, i64) {
+    if version >= 15 {
+        (
+            request.replica_state.replica_id,
+            request.replica_state.replica_epoch,
+        )
+    } else {
+        (request.replica_id, -1)
+    }
+}
+
 impl FetchPlan {
     pub(super) fn from_request(
         broker: &Broker,
@@ -93,18 +116,8 @@ impl FetchPlan {
         request: &FetchRequest<'_>,
     ) -> Result<FetchPlan, ErrorCode> {
         let version = caller.version();
-        let state = &request.replica_state;
-        let (replica, epoch) = if version >= 15 {
-            (state.replica_id, state.replica_epoch)
-        } else {
-            (request.replica_id, -1)
-        };
-        // Any negative replica ID means that the fetcher is not a follower. Besides -1 for consumers, -2 is used by
-        // tools that inspect a follower's log.
-        let follower = (replica >= 0).then_some(FollowerIdentity {
-            node: NodeId(replica),
-            broker_epoch: BrokerEpoch(epoch),
-        });
+        let (replica, _) = replica_id_and_epoch(request, version);
+        let follower = follower_of(request, version);
         let of_quota = if follower.is_some() {
             usize::MAX
         } else {

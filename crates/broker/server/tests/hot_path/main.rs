@@ -1,21 +1,24 @@
 //! Measures per-request costs that do not depend on machine load: allocations and disk calls. The test thread passes
 //! frames one at a time to a node without threads, as a connection would. Socket system calls are counted in
-//! docs/internals/hot-path.md.
+//! docs/internals/hot-path.md. The module `replication` measures three nodes.
 //!
 //! Each expected cost in this file is an upper bound. If you reduce a cost, lower its bound too. If you raise a bound,
 //! explain why in the commit message. The node processes slow requests in time slices, and the tests control the clock
 //! that measures those slices.
 
-#[path = "differential/node.rs"]
+mod counting_disk;
+#[path = "../differential/node.rs"]
 #[expect(
     dead_code,
     reason = "only the differential tests use the helpers that run a threaded node"
 )]
 mod node;
+mod replication;
+mod stepped_cluster;
 
 use config::NodeConfig;
+use counting_disk::{CountingDisk, DiskCounters};
 use network::{OutgoingResponse, Reply};
-use partition_log::{Disk, DiskFile, DiskFileWrapper, DiskWrapper, OpenMode, RealDisk};
 use protocol::ApiKey;
 use protocol::frame::encode_request;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -26,7 +29,6 @@ use protocol::messages::list_offsets_request::{
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::wire::{Encode, Records};
 use record::{BatchBuilder, BatchOptions, NewRecord};
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -38,66 +40,13 @@ use types::{Clock, MonotonicTime, Timestamp};
 #[global_allocator]
 static ALLOCATOR: counting_allocator::CountingAllocator = counting_allocator::CountingAllocator;
 
-/// A real disk that counts its calls.
-#[derive(Debug, Default)]
-struct CountingDisk {
-    call_count: Arc<AtomicU64>,
-}
-
-#[derive(Debug)]
-struct CountingFile {
-    inner: Arc<dyn DiskFile>,
-    calls: Arc<AtomicU64>,
-}
-
-impl DiskFileWrapper for CountingFile {
-    fn inner_file(&self) -> &dyn DiskFile {
-        self.inner.as_ref()
-    }
-    fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
-        self.calls.fetch_add(1, Ordering::Relaxed);
-        self.inner.read_at(buf, position)
-    }
-    fn write_all_at(&self, bufs: &[&[u8]], position: u64) -> io::Result<()> {
-        self.calls.fetch_add(1, Ordering::Relaxed);
-        self.inner.write_all_at(bufs, position)
-    }
-    fn sync_data(&self) -> io::Result<()> {
-        self.calls.fetch_add(1, Ordering::Relaxed);
-        self.inner.sync_data()
-    }
-    fn len(&self) -> io::Result<u64> {
-        self.calls.fetch_add(1, Ordering::Relaxed);
-        self.inner.len()
-    }
-}
-
-static REAL_DISK: RealDisk = RealDisk::new();
-
-impl DiskWrapper for CountingDisk {
-    fn inner_disk(&self) -> &dyn Disk {
-        &REAL_DISK
-    }
-    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        self.call_count.fetch_add(1, Ordering::Relaxed);
-        Ok(Arc::new(CountingFile {
-            inner: REAL_DISK.open(path, mode)?,
-            calls: Arc::clone(&self.call_count),
-        }))
-    }
-    fn file_len(&self, path: &Path) -> io::Result<u64> {
-        self.call_count.fetch_add(1, Ordering::Relaxed);
-        REAL_DISK.file_len(path)
-    }
-}
-
 /// The partition count of the only topic.
 const PARTITIONS: i32 = 3;
 
 struct HotPathFixture {
     node: SteppedNode,
     connection: SteppedConnection,
-    disk_calls: Arc<AtomicU64>,
+    disk: Arc<DiskCounters>,
     /// The node's directory. This field is dropped last, because the node writes to the directory until it stops.
     _dir: TempDir,
 }
@@ -132,10 +81,9 @@ impl HotPathFixture {
         let config = NodeConfig::from_properties(&properties)
             .expect("the configuration should be valid")
             .config;
-        let disk = CountingDisk::default();
-        let disk_calls = Arc::clone(&disk.call_count);
+        let disk = Arc::new(DiskCounters::default());
         let environment = NodeEnvironment {
-            disk: Arc::new(disk),
+            disk: Arc::new(CountingDisk(Arc::clone(&disk))),
             clock: Arc::new(clock),
             seed: 1,
             ..NodeEnvironment::real()
@@ -145,7 +93,7 @@ impl HotPathFixture {
         let mut bench = HotPathFixture {
             node,
             connection,
-            disk_calls,
+            disk,
             _dir: dir,
         };
         let topic = CreatableTopic {
@@ -193,15 +141,12 @@ impl HotPathFixture {
     fn cost_per_request(&mut self, frame: &[u8]) -> (f64, f64) {
         const MEASURED_REQUEST_COUNT: u32 = 200;
         (0..50).for_each(|_| drop(self.process_frame(frame)));
-        let (allocations, calls) = (
-            counting_allocator::thread_allocations(),
-            self.disk_calls.load(Ordering::Relaxed),
-        );
+        let (allocations, calls) = (counting_allocator::thread_allocations(), self.disk.calls());
         (0..MEASURED_REQUEST_COUNT).for_each(|_| drop(self.process_frame(frame)));
         let each = |count: u64| count as f64 / f64::from(MEASURED_REQUEST_COUNT);
         (
             each(counting_allocator::thread_allocations() - allocations),
-            each(self.disk_calls.load(Ordering::Relaxed) - calls),
+            each(self.disk.calls() - calls),
         )
     }
 }
@@ -317,13 +262,13 @@ async fn allocations_and_disk_calls_per_request_do_not_regress() {
     check(
         "produce 1 KiB acks=1",
         bench.cost_per_request(&produce(1, 9)),
-        5.1,
+        6.1,
         1.05,
     );
     check(
         "produce 64 KiB acks=1",
         bench.cost_per_request(&produce(1, 600)),
-        5.1,
+        6.1,
         1.05,
     );
     check(
@@ -335,26 +280,26 @@ async fn allocations_and_disk_calls_per_request_do_not_regress() {
     check(
         "fetch of 1 KiB",
         bench.cost_per_request(&fetch_frame(1_000)),
-        14.1,
+        15.1,
         2.0,
     );
     // A `read_committed` fetch skips the search for aborted transactions if the log has none.
     check(
         "fetch of 1 KiB, read_committed",
         bench.cost_per_request(&fetch_with_isolation(1_000, 1)),
-        14.1,
+        15.1,
         2.0,
     );
     check(
         "fetch of 1 MiB",
         bench.cost_per_request(&fetch_frame(1 << 20)),
-        17.1,
+        18.1,
         1.0,
     );
     check(
         "list offsets",
         bench.cost_per_request(&list_offsets(&[-1])),
-        6.1,
+        7.1,
         0.0,
     );
     let mut idle = HotPathFixture::with_clock(
@@ -387,7 +332,7 @@ async fn five_small_pipelined_batches_share_one_disk_write() {
     let mut bench = HotPathFixture::start("hot-path-pipeline", "fsync");
     let frame = produce(1, 9);
     drop(bench.process_frame(&frame));
-    let before = bench.disk_calls.load(Ordering::Relaxed);
+    let before = bench.disk.calls();
     let replies = [true, true, true, true, false].map(|is_followed| {
         bench.connection.set_pipelined(is_followed);
         bench.connection.send_frame(&frame)
@@ -401,7 +346,7 @@ async fn five_small_pipelined_batches_share_one_disk_write() {
             );
         }
     }
-    assert_eq!(bench.disk_calls.load(Ordering::Relaxed) - before, 1);
+    assert_eq!(bench.disk.calls() - before, 1);
 }
 
 /// Limits how often an `acks=all` produce takes the partition lock, because the event loop and the disk sync thread

@@ -1,0 +1,482 @@
+//! The cost of a batch on three nodes: from the Produce request with `acks=all`, through the syncs of three replicas,
+//! to a consumer that waits for it.
+
+use crate::node::START_TIME;
+use crate::stepped_cluster::{NODE_IDS, ResponseSlot, SteppedCluster};
+use protocol::messages::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest,
+};
+use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use protocol::messages::fetch_response::FetchResponse;
+use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use protocol::messages::produce_response::ProduceResponse;
+use protocol::wire::{Decode, Reader, Records, Response};
+use record::{BatchBuilder, BatchOptions, NewRecord};
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+const TOPIC: &str = "t";
+const PARTITIONS: i32 = 60;
+const PRODUCE_VERSION: i16 = 11;
+const FETCH_VERSION: i16 = 12;
+const CREATE_TOPICS_VERSION: i16 = 7;
+
+/// The rounds before the measurement. They write to every partition, and fill the fetch sessions.
+const WARM_UP_ROUNDS: usize = 20;
+const MEASURED_ROUNDS: usize = 20;
+/// The fraction by which a cost may differ from its expected value.
+const TOLERANCE: f64 = 0.05;
+
+/// A kind of traffic. In each round, each leader receives one Produce request.
+struct Workload {
+    name: &'static str,
+    batches_per_request: usize,
+    records_per_batch: usize,
+    value_bytes: usize,
+    pause_ms: u64,
+    /// Whether the consumer uses fetch sessions (KIP-227). Java and franz-go do, and librdkafka does not.
+    has_fetch_sessions: bool,
+}
+
+const KEYED: Workload = Workload {
+    name: "keyed",
+    batches_per_request: 20,
+    records_per_batch: 3,
+    value_bytes: 100,
+    pause_ms: 5,
+    has_fetch_sessions: true,
+};
+
+/// What all three nodes do for one batch.
+#[derive(Debug)]
+struct Cost {
+    disk_reads: f64,
+    disk_writes: f64,
+    disk_syncs: f64,
+    /// The bytes written to files, divided by three times the size of the batch.
+    write_amplification: f64,
+    /// The requests of producers, followers and consumers.
+    requests: f64,
+    allocations: f64,
+}
+
+impl Cost {
+    fn values(&self) -> [f64; 6] {
+        [
+            self.disk_reads,
+            self.disk_writes,
+            self.disk_syncs,
+            self.write_amplification,
+            self.requests,
+            self.allocations,
+        ]
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn keyed_records_on_many_partitions() {
+    let expected = Cost {
+        disk_reads: 9.3,
+        disk_writes: 3.05,
+        disk_syncs: 0.05,
+        write_amplification: 4.36,
+        requests: 0.2,
+        allocations: 21.7,
+    };
+
+    check(&KEYED, &expected).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_record_per_request() {
+    let workload = Workload {
+        name: "single",
+        batches_per_request: 1,
+        records_per_batch: 1,
+        value_bytes: 1_000,
+        pause_ms: 15,
+        has_fetch_sessions: false,
+    };
+    let expected = Cost {
+        disk_reads: 9.03,
+        disk_writes: 4.05,
+        disk_syncs: 1.05,
+        write_amplification: 2.27,
+        requests: 4.0,
+        allocations: 113.0,
+    };
+
+    check(&workload, &expected).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_batches() {
+    let workload = Workload {
+        name: "full",
+        batches_per_request: 1,
+        records_per_batch: 128,
+        value_bytes: 1_000,
+        pause_ms: 1,
+        has_fetch_sessions: true,
+    };
+    let expected = Cost {
+        disk_reads: 9.2,
+        disk_writes: 3.07,
+        disk_syncs: 2.87,
+        write_amplification: 1.07,
+        requests: 4.0,
+        allocations: 130.0,
+    };
+
+    check(&workload, &expected).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn metrics_tell_the_leaders_sync_from_a_slow_follower() {
+    let metrics = tokio::task::unconstrained(produce_with_stalled_disks()).await;
+
+    for expected in [
+        r#"thalweg_request_phase_seconds_sum{api="Produce",phase="sync"} 0.25"#,
+        r#"thalweg_request_phase_seconds_sum{api="Produce",phase="replication"} 0.5"#,
+        r#"thalweg_requests_total{api="FetchConsumer"} "#,
+        r#"thalweg_requests_total{api="FetchFollower"} "#,
+    ] {
+        assert!(metrics.contains(expected), "no {expected} in:\n{metrics}");
+    }
+}
+
+/// Produces to node 1, whose sync takes 250 ms while that of node 3 takes 750 ms. Returns the metrics of node 1.
+async fn produce_with_stalled_disks() -> String {
+    let workload = Workload {
+        name: "phases",
+        ..KEYED
+    };
+    let mut traffic = Traffic::start(&workload).await;
+
+    traffic.cluster.stalled_nodes = vec![1, 3];
+    let acknowledgement = traffic.produce(1, 0);
+    let cluster = &mut traffic.cluster;
+    cluster.run_until_idle();
+    cluster.advance(250).await;
+
+    cluster.stalled_nodes = vec![3];
+    cluster.run_until_idle();
+    cluster.advance(500).await;
+
+    cluster.stalled_nodes.clear();
+    cluster.run_until_idle();
+    assert!(acknowledgement.lock().is_some());
+
+    cluster.nodes()[0].scrape_metrics().await
+}
+
+#[tokio::test(start_paused = true)]
+async fn committed_request_that_is_not_polled_is_in_the_send_phase() {
+    let metrics = tokio::task::unconstrained(async {
+        let workload = Workload {
+            name: "pipelined",
+            ..KEYED
+        };
+        let mut traffic = Traffic::start(&workload).await;
+
+        traffic.cluster.holds_produce_responses = true;
+        traffic.produce(1, 0);
+        let cluster = &mut traffic.cluster;
+        let is_committed = |cluster: &SteppedCluster| {
+            let partitions = cluster.nodes()[0].partitions();
+            let committed = partitions.iter().filter(|view| view.high_watermark.0 > 0);
+            committed.count() == KEYED.batches_per_request
+        };
+        cluster.run_until("the commit", is_committed).await;
+        cluster.advance(250).await;
+
+        cluster.holds_produce_responses = false;
+        cluster.run_until_idle();
+        cluster.nodes()[0].scrape_metrics().await
+    })
+    .await;
+
+    let expected = r#"thalweg_request_phase_seconds_sum{api="Produce",phase="send"} 0.25"#;
+    assert!(metrics.contains(expected), "no {expected} in:\n{metrics}");
+}
+
+/// Also fails if a cost has fallen, so that the expected values follow each improvement.
+async fn check(workload: &Workload, expected: &Cost) {
+    // The nodes' tasks are polled many times without a yield, which would exhaust the budget of the test's task.
+    let cost = tokio::task::unconstrained(measure(workload)).await;
+    println!("{}: {cost:.2?}", workload.name);
+
+    let mut pairs = cost.values().into_iter().zip(expected.values());
+    let is_as_expected =
+        pairs.all(|(found, expected)| (found - expected).abs() <= expected * TOLERANCE);
+    assert!(is_as_expected, "expected {expected:.2?}");
+}
+
+async fn measure(workload: &Workload) -> Cost {
+    let mut traffic = Traffic::start(workload).await;
+    traffic.run(0..WARM_UP_ROUNDS).await;
+
+    let before = read_counters(&traffic.cluster);
+    traffic
+        .run(WARM_UP_ROUNDS..WARM_UP_ROUNDS + MEASURED_ROUNDS)
+        .await;
+    let after = read_counters(&traffic.cluster);
+
+    let batches = MEASURED_ROUNDS * NODE_IDS.len() * workload.batches_per_request;
+    let [
+        disk_reads,
+        disk_writes,
+        disk_syncs,
+        written_bytes,
+        requests,
+        allocations,
+    ] = std::array::from_fn(|index| (after[index] - before[index]) as f64 / batches as f64);
+
+    Cost {
+        disk_reads,
+        disk_writes,
+        disk_syncs,
+        write_amplification: written_bytes / (NODE_IDS.len() * traffic.batch.len()) as f64,
+        requests,
+        allocations,
+    }
+}
+
+fn read_counters(cluster: &SteppedCluster) -> [u64; 6] {
+    [
+        cluster.disk.reads.load(Ordering::Relaxed),
+        cluster.disk.writes.load(Ordering::Relaxed),
+        cluster.disk.syncs.load(Ordering::Relaxed),
+        cluster.disk.written_bytes.load(Ordering::Relaxed),
+        cluster.requests,
+        cluster.allocations,
+    ]
+}
+
+/// A cluster with a producer, and a consumer of all partitions.
+struct Traffic<'a> {
+    workload: &'a Workload,
+    cluster: SteppedCluster,
+    batch: Vec<u8>,
+    fetchers: [Fetcher; NODE_IDS.len()],
+    produced_bytes: usize,
+}
+
+impl<'a> Traffic<'a> {
+    async fn start(workload: &'a Workload) -> Traffic<'a> {
+        let mut cluster = SteppedCluster::start(workload.name).await;
+        create_topic(&mut cluster).await;
+
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        for _ in 0..workload.records_per_batch {
+            builder.append(&NewRecord {
+                key: Some(b"key"),
+                value: Some(&vec![7; workload.value_bytes]),
+                timestamp: START_TIME,
+                ..NewRecord::default()
+            });
+        }
+
+        Traffic {
+            workload,
+            fetchers: NODE_IDS
+                .map(|node| Fetcher::start(&cluster, node, workload.has_fetch_sessions)),
+            cluster,
+            batch: builder.build(),
+            produced_bytes: 0,
+        }
+    }
+
+    /// Each round ends when its batches are acknowledged and consumed, and the consumer is waiting again.
+    async fn run(&mut self, rounds: std::ops::Range<usize>) {
+        for round in rounds {
+            self.cluster.run_until_idle();
+            self.cluster.advance(self.workload.pause_ms).await;
+
+            let acknowledgements = NODE_IDS.map(|leader| self.produce(leader, round));
+            let is_complete = |cluster: &SteppedCluster| {
+                self.fetchers
+                    .iter_mut()
+                    .for_each(|fetcher| fetcher.poll(cluster));
+                let consumed_bytes: usize = self
+                    .fetchers
+                    .iter()
+                    .map(|fetcher| fetcher.consumed_bytes)
+                    .sum();
+
+                consumed_bytes == self.produced_bytes
+                    && acknowledgements.iter().all(|slot| slot.lock().is_some())
+            };
+            self.cluster
+                .run_until("the end of a round", is_complete)
+                .await;
+
+            for slot in acknowledgements {
+                let body = slot.lock().take().expect("the round has ended");
+                let response = ProduceResponse::decode(&mut Reader::new(&body), PRODUCE_VERSION);
+                assert!(
+                    response
+                        .as_ref()
+                        .is_ok_and(|response| !response.has_error()),
+                    "{response:?}"
+                );
+            }
+        }
+    }
+
+    /// Sends batches to the next partitions of a leader.
+    fn produce(&mut self, leader: i32, round: usize) -> ResponseSlot {
+        let count = self.workload.batches_per_request;
+        let partitions = partitions_led_by(leader)
+            .cycle()
+            .skip(round * count)
+            .take(count);
+        let partition_data = partitions.map(|index| PartitionProduceData {
+            index,
+            records: Records::Bytes(self.batch.clone().into()),
+            ..PartitionProduceData::default()
+        });
+
+        let topic = TopicProduceData {
+            name: TOPIC.into(),
+            partition_data: partition_data.collect(),
+            ..TopicProduceData::default()
+        };
+        let request = ProduceRequest {
+            acks: -1,
+            timeout_ms: 30_000,
+            topic_data: vec![topic],
+            ..ProduceRequest::default()
+        };
+
+        self.produced_bytes += count * self.batch.len();
+        self.cluster.send(leader, &request, PRODUCE_VERSION)
+    }
+}
+
+/// The consumer's fetches from one leader. It always has one in flight.
+struct Fetcher {
+    leader: i32,
+    /// The session's ID and the epoch of the latest request, or `None` if the consumer uses no session.
+    session: Option<(i32, i32)>,
+    offsets: BTreeMap<i32, i64>,
+    response: ResponseSlot,
+    consumed_bytes: usize,
+}
+
+impl Fetcher {
+    fn start(cluster: &SteppedCluster, leader: i32, has_session: bool) -> Fetcher {
+        let mut fetcher = Fetcher {
+            leader,
+            session: has_session.then_some((0, 0)),
+            offsets: partitions_led_by(leader).map(|index| (index, 0)).collect(),
+            response: ResponseSlot::default(),
+            consumed_bytes: 0,
+        };
+
+        fetcher.fetch(cluster, partitions_led_by(leader).collect());
+        fetcher
+    }
+
+    /// Handles the response if it has arrived, and sends the next request.
+    fn poll(&mut self, cluster: &SteppedCluster) {
+        let Some(body) = self.response.lock().take() else {
+            return;
+        };
+        let response = FetchResponse::decode(&mut Reader::new(&body), FETCH_VERSION)
+            .expect("a Fetch response");
+        assert!(!response.has_error(), "{response:?}");
+
+        let mut advanced = Vec::new();
+        for partition in response
+            .responses
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+        {
+            if let Records::Bytes(records) = &partition.records
+                && !records.is_empty()
+            {
+                // The size limits are so high that a response has all committed records.
+                self.offsets
+                    .insert(partition.partition_index, partition.high_watermark);
+                self.consumed_bytes += records.len();
+                advanced.push(partition.partition_index);
+            }
+        }
+
+        self.session = self
+            .session
+            .map(|(_, epoch)| (response.session_id, epoch + 1));
+        let listed = match self.session {
+            Some(_) => advanced,
+            None => partitions_led_by(self.leader).collect(),
+        };
+        self.fetch(cluster, listed);
+    }
+
+    fn fetch(&mut self, cluster: &SteppedCluster, partitions: Vec<i32>) {
+        let partitions = partitions.into_iter().map(|partition| FetchPartition {
+            partition,
+            fetch_offset: self.offsets[&partition],
+            partition_max_bytes: 1 << 20,
+            ..FetchPartition::default()
+        });
+        let topic = FetchTopic {
+            topic: TOPIC.into(),
+            partitions: partitions.collect(),
+            ..FetchTopic::default()
+        };
+
+        let (session_id, session_epoch) = self.session.unwrap_or((0, -1));
+        let request = FetchRequest {
+            replica_id: -1,
+            max_wait_ms: 500,
+            min_bytes: 1,
+            max_bytes: 50 << 20,
+            session_id,
+            session_epoch,
+            topics: vec![topic],
+            ..FetchRequest::default()
+        };
+        self.response = cluster.send(self.leader, &request, FETCH_VERSION);
+    }
+}
+
+fn partitions_led_by(leader: i32) -> impl Iterator<Item = i32> + Clone {
+    (leader - 1..PARTITIONS).step_by(NODE_IDS.len())
+}
+
+/// Creates the topic, and waits until every node has opened all of its replicas.
+async fn create_topic(cluster: &mut SteppedCluster) {
+    let assignments = (0..PARTITIONS).map(|partition_index| {
+        let mut replicas = NODE_IDS;
+        replicas.rotate_left(partition_index.unsigned_abs() as usize % NODE_IDS.len());
+
+        CreatableReplicaAssignment {
+            partition_index,
+            broker_ids: replicas.into(),
+            ..CreatableReplicaAssignment::default()
+        }
+    });
+    let topic = CreatableTopic {
+        name: TOPIC.into(),
+        num_partitions: -1,
+        replication_factor: -1,
+        assignments: assignments.collect(),
+        ..CreatableTopic::default()
+    };
+    let request = CreateTopicsRequest {
+        topics: vec![topic],
+        timeout_ms: 60_000,
+        ..CreateTopicsRequest::default()
+    };
+    cluster.send(NODE_IDS[0], &request, CREATE_TOPICS_VERSION);
+
+    let has_all_replicas = |cluster: &SteppedCluster| {
+        cluster
+            .nodes()
+            .iter()
+            .all(|node| node.partitions().len() == PARTITIONS as usize)
+    };
+    cluster.run_until("the replicas", has_all_replicas).await;
+}

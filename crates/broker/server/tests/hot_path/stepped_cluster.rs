@@ -1,0 +1,397 @@
+//! Three nodes without threads or sockets, on a clock that only the test advances. The same requests always cause the
+//! same work, however busy the machine is.
+
+use crate::counting_disk::{CountingDisk, DiskCounters};
+use crate::node::START_TIME;
+use config::{NodeConfig, Properties};
+use metadata::MetadataVersion;
+use network::{
+    ExitWatchGuard, OutgoingResponse, PeerAddress, PeerExitCallback, PeerRequest, PeerTransport,
+    Reply, ResponseCallback,
+};
+use parking_lot::Mutex;
+use partition_log::{MetaProperties, RealDisk};
+use protocol::wire::{Encode, Reader, Request};
+use protocol::{ApiKey, frame};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+use test_util::{ManualClock, TempDir};
+use thalweg_server::{
+    NetworkMode, NodeEnvironment, PeerConnections, SequentialExecutor, SteppedConnection,
+    SteppedNode,
+};
+use types::Uuid;
+
+pub(crate) const NODE_IDS: [i32; 3] = [1, 2, 3];
+
+/// Node `n` listens on these ports plus `n`.
+const CLIENT_PORT_BASE: u16 = 9_000;
+const CONTROLLER_PORT_BASE: u16 = 9_100;
+
+const HOUSEKEEPING_INTERVAL_MS: u64 = 100;
+/// The longest simulated time that [`SteppedCluster::run_until`] waits.
+const TIMEOUT_MS: u64 = 60_000;
+/// Smaller than in production, because a node fills its write-ahead log with zeros.
+const WAL_REGION_BYTES: u64 = 8 << 20;
+
+/// The body of a response, once it has arrived.
+pub(crate) type ResponseSlot = Arc<Mutex<Option<Vec<u8>>>>;
+
+/// The requests that have been sent and not yet delivered, each with its destination port.
+#[derive(Default)]
+struct Mailbox(Mutex<Vec<(u16, PeerRequest, ResponseCallback)>>);
+
+impl fmt::Debug for Mailbox {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Mailbox")
+    }
+}
+
+impl PeerTransport for Mailbox {
+    fn send(&self, to: &PeerAddress, request: PeerRequest, on_response: ResponseCallback) {
+        self.0.lock().push((to.port, request, on_response));
+    }
+
+    fn watch_for_exit(&self, _address: &PeerAddress, _on_exit: PeerExitCallback) -> ExitWatchGuard {
+        Box::new(())
+    }
+}
+
+/// A request that a node has received and not yet responded to.
+struct Exchange {
+    port: u16,
+    key: ApiKey,
+    version: i16,
+    response: Pin<Box<dyn Future<Output = Option<OutgoingResponse>>>>,
+    on_response: ResponseCallback,
+}
+
+pub(crate) struct SteppedCluster {
+    /// The calls of all nodes to their disks.
+    pub(crate) disk: Arc<DiskCounters>,
+    /// The requests that client listeners have received, from clients and from followers. Each one costs system calls
+    /// to send and receive it, and the same again for its response.
+    pub(crate) requests: u64,
+    /// The allocations of request handlers, replica fetchers and commits.
+    pub(crate) allocations: u64,
+    /// The nodes whose disks complete no sync.
+    pub(crate) stalled_nodes: Vec<i32>,
+    /// Whether Produce responses wait, as they do behind an earlier response on their connection.
+    pub(crate) holds_produce_responses: bool,
+    exchanges: Vec<Exchange>,
+    connections: BTreeMap<u16, SteppedConnection>,
+    mailbox: Arc<Mailbox>,
+    nodes: Vec<SteppedNode>,
+    clock: Arc<ManualClock>,
+    ms_since_housekeeping: u64,
+    /// Dropped last, because the nodes write to their directories until they stop.
+    _dirs: Vec<TempDir>,
+}
+
+impl SteppedCluster {
+    /// Starts three combined nodes, and waits until they serve clients. Tokio's clock must be paused.
+    pub(crate) async fn start(name: &str) -> SteppedCluster {
+        let clock = Arc::new(ManualClock::default());
+        let disk = Arc::new(DiskCounters::default());
+        let mailbox = Arc::new(Mailbox::default());
+
+        let mut dirs = Vec::new();
+        let mut nodes = Vec::new();
+        for id in NODE_IDS {
+            let dir = TempDir::new_in(
+                Path::new(env!("CARGO_TARGET_TMPDIR")),
+                &format!("{name}-{id}"),
+            );
+            format_storage(&dir, id);
+
+            let environment = NodeEnvironment {
+                clock: Arc::clone(&clock) as _,
+                disk: Arc::new(CountingDisk(Arc::clone(&disk))),
+                network: NetworkMode::Frames,
+                peer_connections: Some(PeerConnections::from_single_transport(
+                    &(Arc::clone(&mailbox) as _),
+                )),
+                startup_runner: Arc::new(SequentialExecutor),
+                seed: id.unsigned_abs().into(),
+                wal_half_bytes: WAL_REGION_BYTES,
+                memory_usage: || None,
+                ..NodeEnvironment::real()
+            };
+            nodes.push(
+                SteppedNode::start(node_config(&dir, id), &environment)
+                    .expect("the node should start"),
+            );
+            dirs.push(dir);
+        }
+
+        let mut cluster = SteppedCluster {
+            disk,
+            requests: 0,
+            allocations: 0,
+            stalled_nodes: Vec::new(),
+            holds_produce_responses: false,
+            exchanges: Vec::new(),
+            connections: BTreeMap::new(),
+            mailbox,
+            nodes,
+            clock,
+            ms_since_housekeeping: 0,
+            _dirs: dirs,
+        };
+        cluster
+            .run_until("ready nodes", |cluster| {
+                cluster.nodes.iter().all(SteppedNode::is_ready)
+            })
+            .await;
+        cluster
+    }
+
+    pub(crate) fn nodes(&self) -> &[SteppedNode] {
+        &self.nodes
+    }
+
+    /// Sends a client's request to a node. It is delivered when the cluster next runs.
+    pub(crate) fn send<R: Request + Encode>(
+        &self,
+        node: i32,
+        request: &R,
+        version: i16,
+    ) -> ResponseSlot {
+        let request =
+            PeerRequest::new(request, version, Duration::MAX).expect("the request should encode");
+
+        let slot = ResponseSlot::default();
+        let same_slot = Arc::clone(&slot);
+        let on_response: ResponseCallback = Box::new(move |body| {
+            *same_slot.lock() = Some(body.expect("the network never fails").to_vec());
+        });
+
+        self.mailbox
+            .0
+            .lock()
+            .push((port(CLIENT_PORT_BASE, node), request, on_response));
+        slot
+    }
+
+    /// Runs the nodes until `is_reached` returns true. Time passes only while they have nothing to do.
+    pub(crate) async fn run_until(
+        &mut self,
+        goal: &str,
+        mut is_reached: impl FnMut(&SteppedCluster) -> bool,
+    ) {
+        for _ in 0..TIMEOUT_MS {
+            self.run_until_idle();
+            if is_reached(self) {
+                return;
+            }
+
+            self.advance(1).await;
+        }
+
+        panic!("timed out waiting for {goal}");
+    }
+
+    /// Lets time pass, and runs the periodic tasks if they are due.
+    pub(crate) async fn advance(&mut self, ms: u64) {
+        self.clock.advance(ms);
+        tokio::time::advance(Duration::from_millis(ms)).await;
+
+        self.ms_since_housekeeping += ms;
+        if self.ms_since_housekeeping >= HOUSEKEEPING_INTERVAL_MS {
+            self.ms_since_housekeeping = 0;
+            self.nodes
+                .iter_mut()
+                .for_each(SteppedNode::run_housekeeping);
+        }
+    }
+
+    /// Runs the nodes until all of them wait for time to pass, or for a client.
+    pub(crate) fn run_until_idle(&mut self) {
+        loop {
+            let mut has_progressed = self.deliver_requests();
+            has_progressed |= self.deliver_responses();
+
+            for (node, id) in self.nodes.iter_mut().zip(NODE_IDS) {
+                node.step_quorum();
+                has_progressed |= node.publish_metadata();
+                has_progressed |= count_allocations(&mut self.allocations, || node.run_tasks());
+
+                if !self.stalled_nodes.contains(&id) {
+                    has_progressed |= count_allocations(&mut self.allocations, || commit(node));
+                }
+            }
+
+            if !has_progressed && self.mailbox.0.lock().is_empty() {
+                return;
+            }
+        }
+    }
+
+    /// Returns whether there was a request.
+    fn deliver_requests(&mut self) -> bool {
+        let requests = std::mem::take(&mut *self.mailbox.0.lock());
+        let has_requests = !requests.is_empty();
+
+        for (port, request, on_response) in requests {
+            let frame = request
+                .encode_frame(0, "gate")
+                .expect("the request should encode");
+            let connection = self
+                .connections
+                .entry(port)
+                .or_insert_with(|| connect(&mut self.nodes, port));
+
+            let response = match count_allocations(&mut self.allocations, || {
+                connection.send_frame(&frame[4..])
+            }) {
+                Reply::Ready(outgoing) => Box::pin(std::future::ready(Some(outgoing))),
+                Reply::Deferred(pending) => pending,
+                other => panic!("unexpected reply to {:?}: {other:?}", request.key),
+            };
+
+            self.requests += u64::from(port < CONTROLLER_PORT_BASE);
+            self.exchanges.push(Exchange {
+                port,
+                key: request.key,
+                version: request.version,
+                response,
+                on_response,
+            });
+        }
+
+        has_requests
+    }
+
+    /// Returns whether there was a response.
+    fn deliver_responses(&mut self) -> bool {
+        let waiting_before = self.exchanges.len();
+
+        for mut exchange in std::mem::take(&mut self.exchanges) {
+            if self.holds_produce_responses && exchange.key == ApiKey::Produce {
+                self.exchanges.push(exchange);
+                continue;
+            }
+
+            let connection = &self.connections[&exchange.port];
+            let poll = || {
+                connection.poll_response(
+                    exchange.response.as_mut(),
+                    &mut Context::from_waker(Waker::noop()),
+                )
+            };
+
+            match count_allocations(&mut self.allocations, poll) {
+                Poll::Pending => self.exchanges.push(exchange),
+                Poll::Ready(None) => {
+                    panic!("the node abandoned its response to {:?}", exchange.key)
+                }
+                Poll::Ready(Some(outgoing)) => {
+                    let body = response_body(&outgoing, exchange.key, exchange.version);
+                    (exchange.on_response)(Ok(body.into()));
+                }
+            }
+        }
+
+        self.exchanges.len() < waiting_before
+    }
+}
+
+fn count_allocations<T>(total: &mut u64, work: impl FnOnce() -> T) -> T {
+    let before = counting_allocator::thread_allocations();
+    let result = work();
+
+    *total += counting_allocator::thread_allocations() - before;
+    result
+}
+
+/// Runs one group commit. Returns false if none was due.
+fn commit(node: &mut SteppedNode) -> bool {
+    let is_due = node.begin_commit(0);
+    if is_due {
+        node.sync_commit(0);
+        node.finish_commit(0);
+    }
+
+    is_due
+}
+
+/// Returns what follows the response header on the wire. Reads each file range with one call, as a connection does.
+fn response_body(outgoing: &OutgoingResponse, key: ApiKey, version: i16) -> Vec<u8> {
+    let mut wire = Vec::new();
+    let mut copied = 0;
+    for range in &outgoing.files {
+        let mut records = vec![0; range.len];
+        let read = range.file.read_at(range.position, &mut records);
+        assert_eq!(read.ok(), Some(range.len));
+
+        wire.extend(&outgoing.bytes[copied..range.insert_at]);
+        wire.extend(records);
+        copied = range.insert_at;
+    }
+    wire.extend(&outgoing.bytes[copied..]);
+
+    let mut reader = Reader::new(&wire[4..]);
+    frame::decode_response_header(&mut reader, key, version)
+        .expect("the response should have a header");
+    wire[wire.len() - reader.remaining()..].to_vec()
+}
+
+fn connect(nodes: &mut [SteppedNode], port: u16) -> SteppedConnection {
+    nodes
+        .iter_mut()
+        .find_map(|node| node.connect_to_port(port, ([127, 0, 0, 1], 1).into()))
+        .expect("a node should listen on the port")
+}
+
+fn port(base: u16, node: i32) -> u16 {
+    base + u16::try_from(node).expect("node IDs are small")
+}
+
+fn node_config(dir: &Path, id: i32) -> NodeConfig {
+    let address = |base, node| format!("127.0.0.1:{}", port(base, node));
+    let voters = NODE_IDS.map(|node| format!("{node}@{}", address(CONTROLLER_PORT_BASE, node)));
+    let client_address = address(CLIENT_PORT_BASE, id);
+    let controller_address = address(CONTROLLER_PORT_BASE, id);
+
+    let mut properties = Properties::default();
+    properties.set("process.roles", "broker,controller");
+    properties.set("node.id", id.to_string());
+    properties.set("controller.quorum.voters", voters.join(","));
+    properties.set("controller.listener.names", "CONTROLLER");
+    properties.set(
+        "listeners",
+        format!("PLAINTEXT://{client_address},CONTROLLER://{controller_address}"),
+    );
+    properties.set("log.dirs", dir.display().to_string());
+
+    NodeConfig::from_properties(&properties)
+        .expect("the configuration should be valid")
+        .config
+}
+
+fn format_storage(dir: &Path, id: i32) {
+    let version = MetadataVersion::LATEST;
+    let features: Vec<_> = [(metadata::METADATA_VERSION, version.level())]
+        .into_iter()
+        .chain(version.initial_features())
+        .filter(|(_, level)| *level > 0)
+        .map(|(name, level)| raft_runtime::feature_level(name, level))
+        .collect();
+
+    let disk = RealDisk::without_syncs();
+    raft_runtime::write_bootstrap(&disk, dir, START_TIME, &features, None)
+        .expect("the snapshot should be written");
+
+    let meta = MetaProperties {
+        cluster_id: "4L6g3nShT-eMCtK--X86sw".into(),
+        node_id: id,
+        directory_id: Some(Uuid(1_000 + u128::from(id.unsigned_abs()))),
+    };
+    meta.store(&disk, dir)
+        .expect("meta.properties should be written");
+}

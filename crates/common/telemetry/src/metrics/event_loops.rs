@@ -1,0 +1,103 @@
+//! The saturation of event loops.
+//!
+//! A loop is busy whenever it does not wait for events. Unlike CPU time, this includes blocking system calls and the
+//! wait for a free core, which delay the loop's other connections just as much.
+
+use super::write_sample;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use types::{Clock, MonotonicTime};
+
+/// The event loops of one node, by the names of their threads.
+#[derive(Debug, Default)]
+pub struct EventLoopMetrics(Mutex<BTreeMap<String, Arc<EventLoopUsage>>>);
+
+impl EventLoopMetrics {
+    /// Adds an idle event loop. It replaces an earlier loop with the same name.
+    pub fn register(&self, name: &str, clock: Arc<dyn Clock>) -> Arc<EventLoopUsage> {
+        let usage = Arc::new(EventLoopUsage {
+            clock,
+            busy_time: Mutex::default(),
+        });
+
+        lock(&self.0).insert(name.to_owned(), Arc::clone(&usage));
+        usage
+    }
+
+    pub(super) fn render(&self, out: &mut String, metric: &str) {
+        for (name, usage) in &*lock(&self.0) {
+            let label = format!("thread=\"{name}\"");
+            write_sample(out, metric, &label, usage.busy_time().as_secs_f64());
+        }
+    }
+}
+
+/// Measures how long one event loop has been busy.
+#[derive(Debug)]
+pub struct EventLoopUsage {
+    clock: Arc<dyn Clock>,
+    busy_time: Mutex<BusyTime>,
+}
+
+#[derive(Debug, Default)]
+struct BusyTime {
+    /// The sum of the busy periods that have ended.
+    completed: Duration,
+    /// The start of the current busy period, or `None` while the loop is idle.
+    busy_since: Option<MonotonicTime>,
+}
+
+impl EventLoopUsage {
+    /// Records that the loop has stopped waiting for events.
+    pub fn on_busy(&self) {
+        lock(&self.busy_time).busy_since = Some(self.clock.monotonic());
+    }
+
+    /// Records that the loop is about to wait for events.
+    pub fn on_idle(&self) {
+        let mut time = lock(&self.busy_time);
+        if let Some(since) = time.busy_since.take() {
+            time.completed += self.clock.monotonic().since(since);
+        }
+    }
+
+    /// Returns the total, including the current period: a saturated or blocked loop never ends it.
+    fn busy_time(&self) -> Duration {
+        let time = lock(&self.busy_time);
+        let current = time
+            .busy_since
+            .map(|since| self.clock.monotonic().since(since));
+
+        time.completed + current.unwrap_or_default()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::EventLoopMetrics;
+    use std::sync::Arc;
+    use test_util::ManualClock;
+
+    #[test]
+    fn busy_time_excludes_idle_periods_and_includes_the_current_one() {
+        let clock = Arc::new(ManualClock::default());
+        let loops = EventLoopMetrics::default();
+        let usage = loops.register("loop-0", Arc::clone(&clock) as _);
+
+        usage.on_busy();
+        clock.advance(1_000);
+        usage.on_idle();
+        clock.advance(60_000);
+        usage.on_busy();
+        clock.advance(500);
+
+        let mut text = String::new();
+        loops.render(&mut text, "busy");
+        assert_eq!(text, "busy{thread=\"loop-0\"} 1.5\n");
+    }
+}
