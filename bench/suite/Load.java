@@ -1,9 +1,11 @@
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.nio.ByteBuffer;
+import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collection;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Random;
@@ -22,16 +24,17 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
- * Four producers and a group of four consumers on an empty topic, in the style of the OpenMessaging benchmark.
+ * Producers and a consumer group on an empty topic.
  *
- * <p>Each line of stdin describes one round: ADDRESS TOPIC PARTITIONS RECORDS_PER_SECOND LEAD_IN_SECONDS SECONDS
- * MAX_RECORDS PERCENTILES. The program prints "window" when the measurement starts and ends, and then the results as
- * JSON. With a rate of 0, it sends as fast as possible, and the measurement ends when every record has been consumed.
- * Any error ends the process.
+ * <p>Each line of stdin describes one round, as NAME=VALUE pairs: see the constructor. The program prints "window" when
+ * the measurement starts and ends, and then the results as JSON. With a rate of 0, it sends as fast as possible, and
+ * the measurement ends when every record has been consumed. Any error ends the process.
  */
 public final class Load {
-    private static final int CLIENTS = 4;
-    private static final int RECORD_BYTES = 1_000;
+    /** The prefix of the options that are passed to the producers. */
+    private static final String PRODUCER_PREFIX = "producer.";
+    /** The text from which values are cut. It compresses about as well as JSON events do. */
+    private static final byte[] TEXT = generateText(4 << 20);
     /** The shortest pause of a producer thread. It adds up to this much latency, but leaves CPU for the brokers. */
     private static final long MIN_PAUSE_NS = 1_000_000;
     private static final long TIMEOUT_NS = 120_000_000_000L;
@@ -39,6 +42,11 @@ public final class Load {
     private final String address;
     private final String topic;
     private final int partitions;
+    private final int producerCount;
+    private final int consumerCount;
+    private final Map<String, Object> producerConfig = new HashMap<>();
+    private final int valueBytes;
+    private final boolean isKeyed;
     private final double recordsPerSecond;
     private final long leadInNs;
     private final long durationNs;
@@ -55,14 +63,30 @@ public final class Load {
     private volatile boolean isConsuming = true;
 
     private Load(String[] words) {
-        address = words[0];
-        topic = words[1];
-        partitions = Integer.parseInt(words[2]);
-        recordsPerSecond = Double.parseDouble(words[3]);
-        leadInNs = (long) (Double.parseDouble(words[4]) * 1e9);
-        durationNs = (long) (Double.parseDouble(words[5]) * 1e9);
-        maxRecords = Long.parseLong(words[6]);
-        percentiles = words[7].split(",");
+        var options = new HashMap<String, String>();
+        for (String word : words) {
+            String[] pair = word.split("=", 2);
+            options.put(pair[0], pair[1]);
+            if (pair[0].startsWith(PRODUCER_PREFIX)) {
+                producerConfig.put(pair[0].substring(PRODUCER_PREFIX.length()), pair[1]);
+            }
+        }
+
+        address = options.get("address");
+        topic = options.get("topic");
+        partitions = Integer.parseInt(options.get("partitions"));
+        producerCount = Integer.parseInt(options.get("producers"));
+        consumerCount = Integer.parseInt(options.get("consumers"));
+        producerConfig.put("bootstrap.servers", address);
+
+        valueBytes = Integer.parseInt(options.get("value_bytes"));
+        isKeyed = Boolean.parseBoolean(options.get("is_keyed"));
+        recordsPerSecond = Double.parseDouble(options.get("records_per_second"));
+
+        leadInNs = (long) (Double.parseDouble(options.get("lead_in_seconds")) * 1e9);
+        durationNs = (long) (Double.parseDouble(options.get("seconds")) * 1e9);
+        maxRecords = Long.parseLong(options.get("max_records"));
+        percentiles = options.get("percentiles").split(",");
     }
 
     public static void main(String[] args) throws Exception {
@@ -85,19 +109,20 @@ public final class Load {
     private String run() throws InterruptedException {
         var consumers = new ArrayList<Thread>();
         var producers = new ArrayList<KafkaProducer<byte[], byte[]>>();
-        for (int index = 0; index < CLIENTS; index++) {
+        for (int index = 0; index < consumerCount; index++) {
             consumers.add(start(this::consume));
         }
-        for (int index = 0; index < CLIENTS; index++) {
-            Map<String, Object> config = Map.of("bootstrap.servers", address, "batch.size", 128 << 10);
-            producers.add(new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer()));
+        for (int index = 0; index < producerCount; index++) {
+            producers.add(new KafkaProducer<>(producerConfig, new ByteArraySerializer(), new ByteArraySerializer()));
             producers.get(index).partitionsFor(topic);
         }
-        await("a stable group", () -> assignedConsumers.get() == CLIENTS && assignedPartitions.get() == partitions);
+        await("a stable group",
+                () -> assignedConsumers.get() == consumerCount && assignedPartitions.get() == partitions);
+
         // One record from each producer to each partition opens all connections, and waits for the followers to start.
         windowStart = System.nanoTime() + TIMEOUT_NS;
-        for (int index = 0; index < CLIENTS * partitions; index++) {
-            send(producers.get(index / partitions), index % partitions, new byte[RECORD_BYTES], System.nanoTime());
+        for (int index = 0; index < producerCount * partitions; index++) {
+            send(producers.get(index / partitions), index % partitions, null, new byte[valueBytes], System.nanoTime());
         }
         BooleanSupplier isDrained = () -> acknowledged.get() >= sent.get() && consumed.get() >= sent.get();
         await("the first records", isDrained);
@@ -113,7 +138,7 @@ public final class Load {
         if (recordsPerSecond == 0) {
             await("the last record", isDrained);
         }
-        double rate = (consumed.get() - consumedBefore) * RECORD_BYTES * 1e3 / (System.nanoTime() - started);
+        double rate = (consumed.get() - consumedBefore) * 1e9 / (System.nanoTime() - started);
         System.out.println("window");
         await("the last record", isDrained);
         producers.forEach(KafkaProducer::close);
@@ -124,33 +149,41 @@ public final class Load {
         if (consumed.get() != sent.get()) {
             throw new IllegalStateException("sent " + sent + " records, but consumed " + consumed);
         }
-        return "{\"mb_per_second\": " + rate + ", \"records\": " + endToEndUs.getTotalCount()
+        return "{\"records_per_second\": " + rate + ", \"mb_per_second\": " + rate * valueBytes / 1e6
+                + ", \"records\": " + endToEndUs.getTotalCount()
                 + toJson("publish", publishUs) + toJson("end_to_end", endToEndUs) + "}";
     }
 
     private void produce(KafkaProducer<byte[], byte[]> producer) {
-        // The producer copies the value before `send` returns.
-        byte[] value = new byte[RECORD_BYTES];
-        new Random().nextBytes(value);
-        for (long count = 0; count < maxRecords / CLIENTS; count++) {
+        // The producer copies the key and the value before `send` returns.
+        byte[] key = isKeyed ? new byte[Long.BYTES] : null;
+        byte[] value = new byte[valueBytes];
+        var random = new Random();
+
+        for (long count = 0; count < maxRecords / producerCount; count++) {
             long now = System.nanoTime();
             long due = recordsPerSecond == 0
                     ? now
-                    : windowStart - leadInNs + (long) (count * CLIENTS * 1e9 / recordsPerSecond);
+                    : windowStart - leadInNs + (long) (count * producerCount * 1e9 / recordsPerSecond);
             if (due - windowStart >= durationNs) {
                 return;
             }
             for (; due - now > 0; now = System.nanoTime()) {
                 LockSupport.parkNanos(Math.max(due - now, MIN_PAUSE_NS));
             }
-            send(producer, null, value, due);
+
+            if (isKeyed) {
+                ByteBuffer.wrap(key).putLong(random.nextLong());
+            }
+            System.arraycopy(TEXT, random.nextInt(TEXT.length - valueBytes), value, 0, valueBytes);
+            send(producer, null, key, value, due);
         }
     }
 
-    private void send(KafkaProducer<byte[], byte[]> producer, Integer partition, byte[] value, long due) {
+    private void send(KafkaProducer<byte[], byte[]> producer, Integer partition, byte[] key, byte[] value, long due) {
         ByteBuffer.wrap(value).putLong(due);
         sent.incrementAndGet();
-        producer.send(new ProducerRecord<>(topic, partition, null, value), (metadata, error) -> {
+        producer.send(new ProducerRecord<>(topic, partition, key, value), (metadata, error) -> {
             if (error != null) {
                 abort(error);
             }
@@ -198,6 +231,17 @@ public final class Load {
             fields.append(", \"" + name + "_p" + rank + "\": " + milliseconds);
         }
         return fields.toString();
+    }
+
+    private static byte[] generateText(int bytes) {
+        var random = new Random(1);
+        var text = new StringBuilder();
+        while (text.length() < bytes) {
+            text.append("{\"customer\":").append(random.nextInt(1_000_000));
+            text.append(",\"product\":\"/catalog/").append(random.nextInt(10_000));
+            text.append("\",\"cents\":").append(random.nextInt(1_000)).append("}");
+        }
+        return text.toString().getBytes(StandardCharsets.US_ASCII);
     }
 
     private static Thread start(Runnable task) {

@@ -63,7 +63,7 @@ def argument_parser() -> argparse.ArgumentParser:
     add("--data-dir", type=Path, default=ROOT / "target/bench-data", metavar="DIR", help="where nodes store their data")
     add("--keep-data", action="store_true", help="do not delete the data of the nodes, which can take minutes")
     add("--rate", type=number, default=10, metavar="MB/S", help="write rate of `openmessaging` (default: 10)")
-    add("--gigabytes", type=number, default=1, help="data for `max-throughput` and `replay` (default: 1)")
+    add("--gigabytes", type=number, default=1, help="data of the cases without a rate limit (default: 1)")
     add("--partitions", type=count, default=150_000, help="size of `partitions` (default: 150000)")
     add("--metadata-partitions", type=count, default=1_000_000, help="size of `metadata` (default: 1000000)")
     return parser

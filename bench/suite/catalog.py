@@ -22,6 +22,22 @@ class Case(NamedTuple):
     metrics: dict[str, str]
 
 
+class KeyedLoad(NamedTuple):
+    partitions: int
+    # With a rate of 0, the producers send as fast as they can.
+    records_per_second: int
+    value_bytes: int = 100
+    codec: str = "none"
+
+
+KEYED_LOADS = {
+    "keyed": KeyedLoad(200, 50_000),
+    "keyed-1000": KeyedLoad(1_000, 50_000),
+    "keyed-max": KeyedLoad(200, 0),
+    "keyed-zstd": KeyedLoad(200, 0, codec="zstd"),
+    "keyed-1kb": KeyedLoad(200, 0, value_bytes=1_000),
+}
+
 # Systems with the same durability are neighbors.
 SYSTEMS = {
     "thalweg": System("Thalweg, fsync (default)", "thalweg", ("durability", "fsync")),
@@ -33,6 +49,7 @@ SYSTEMS = {
 }
 BUILDS = ["thalweg", "other"]
 JAVA_SYSTEMS = [name for name in SYSTEMS if name != "other"]
+DEFAULT_DURABILITY_SYSTEMS = ["thalweg", "kafka", "other", "external"]
 
 USAGE = {
     "cores": "Broker CPU, cores",
@@ -49,6 +66,7 @@ LATENCY = {
     "end_to_end_p50": "End-to-end latency p50, ms",
     "end_to_end_p99": "End-to-end latency p99, ms",
 }
+RECORD_RATE = {"records_per_second": "Records per second", "records_per_cpu_second": "Records per broker CPU-second"}
 IDLE = {
     "partitions": "Partitions",
     "idle_cores": "CPU with no traffic, cores",
@@ -62,7 +80,7 @@ CLIENT_HEALTH = {"client_errors": "Client errors", "longest_publish_ms": "Longes
 CASES = {
     "ordinary-200": Case(
         "Ordinary workload at 200 records per second",
-        ["thalweg", "kafka", "other", "external"],
+        DEFAULT_DURABILITY_SYSTEMS,
         """Eight idempotent librdkafka producers with default settings send keyed 1 KB records to 200 partitions, at
         random times. One librdkafka consumer reads them in a group. Almost every batch holds a single record.""",
         LATENCY | USAGE,
@@ -89,6 +107,48 @@ CASES = {
         """The clients of the OpenMessaging workload send a fixed volume as fast as they can. A round ends when the last
         record has been consumed. This is a burst: without fsync, much of the data is still in memory at that time.""",
         {"mb_per_second": "Throughput, MB/s"} | USAGE,
+    ),
+    "keyed": Case(
+        "Keyed records on 200 partitions",
+        DEFAULT_DURABILITY_SYSTEMS,
+        """Two Java producers send 50,000 records per second, with random keys and 100-byte values, to 200 partitions.
+        One Java consumer reads them. The producers use `linger.ms=10` and otherwise default settings, so a batch holds
+        only a few records. A round of the default length includes a checkpoint.""",
+        RECORD_RATE | LATENCY | USAGE,
+    ),
+    "keyed-1000": Case(
+        "Keyed records on 1,000 partitions",
+        DEFAULT_DURABILITY_SYSTEMS,
+        "The keyed records are spread over five times as many partitions, at the same rate.",
+        RECORD_RATE | LATENCY | USAGE,
+    ),
+    "keyed-max": Case(
+        "Maximum rate of keyed records",
+        DEFAULT_DURABILITY_SYSTEMS,
+        """The producers send keyed 100-byte records to 200 partitions as fast as they can. A round ends when the last
+        record has been consumed.""",
+        RECORD_RATE | USAGE,
+    ),
+    "keyed-zstd": Case(
+        "Maximum rate of keyed records with zstd",
+        DEFAULT_DURABILITY_SYSTEMS,
+        "The producers also compress their batches. The values are text that resembles JSON events.",
+        RECORD_RATE | USAGE,
+    ),
+    "keyed-1kb": Case(
+        "Maximum rate of keyed 1 KB records",
+        DEFAULT_DURABILITY_SYSTEMS,
+        "The producers send keyed 1 KB records to 200 partitions as fast as they can, without compression.",
+        RECORD_RATE | USAGE,
+    ),
+    "encoded": Case(
+        "Highest sustained record rate",
+        ["thalweg", "kafka", "other"],
+        """A producer repeats requests that it has encoded in advance, so that it needs almost no CPU time. Each request
+        has a 16 KB batch of keyed 100-byte records for each of its leader's share of 200 partitions. The producer is
+        not idempotent, and there is no consumer. A round ends when the kernel has written all data to disk, so the
+        page cache cannot absorb it.""",
+        RECORD_RATE | {"mb_per_second": "Throughput, MB/s"} | USAGE,
     ),
     "replay": Case(
         "Replay of a topic that is not cached",

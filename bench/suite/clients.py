@@ -255,7 +255,7 @@ class JavaLoad:
             self.process.communicate()
             self.process = None
 
-    def run(self, arguments: list[object], on_window_edge: Callable[[], None]) -> Round:
+    def run(self, options: dict[str, object], on_window_edge: Callable[[], None]) -> Round:
         """Runs one round. Calls `on_window_edge` when the measurement starts and when it ends."""
         if self.process is None:
             source = str(Path(__file__).with_name("Load.java"))
@@ -266,7 +266,8 @@ class JavaLoad:
         assert self.process.stdin and self.process.stdout
         with ExitStack() as on_failure:
             on_failure.callback(self.close)
-            print(*arguments, ",".join(f"{rank:g}" for rank in PERCENTILES), file=self.process.stdin, flush=True)
+            options = options | {"percentiles": ",".join(f"{rank:g}" for rank in PERCENTILES)}
+            print(*(f"{name}={value}" for name, value in options.items()), file=self.process.stdin, flush=True)
             for line in self.process.stdout:
                 if line == "window\n":
                     on_window_edge()

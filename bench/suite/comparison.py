@@ -5,14 +5,17 @@ variants share their build's cluster and differ in a topic config. A cluster has
 because Kafka's replica fetchers spend CPU time on idle partitions too.
 """
 
+import math
 import os
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
+import encoded
 import wire
-from catalog import SYSTEMS
+from catalog import KEYED_LOADS, SYSTEMS, KeyedLoad
 from clients import LARGE_RECORD_BYTES, RECORD_BYTES, JavaLoad, SteadyLoad, fill_topic, percentiles, read_topic
 from cluster import BenchError, Cluster, create_topic, proc_field, wait_until
 from results import Round
@@ -20,6 +23,10 @@ from session import Session, print_round
 
 ORDINARY_PARTITIONS = 200
 JAVA_PARTITIONS = 100
+ENCODED_PARTITIONS = 200
+# The most data that a timed round without a rate limit writes, as a multiple of `--gigabytes`.
+VOLUME_FACTOR = 4
+UNLIMITED_RECORDS = 1 << 62
 REPLAY_PARTITIONS = 12
 REPLAY_GROUPS = 5
 # The time for which a round's clients run before it is measured.
@@ -71,6 +78,13 @@ def machine_counters(data_dir: Path) -> Round:
     if device_stat.exists():
         counters["disk_write_mb_per_second"] = int(device_stat.read_text().split()[6]) * 512 / 1e6
     return counters
+
+
+def with_efficiency(values: Round) -> Round:
+    """Adds the records per CPU-second, unless the brokers' CPU time is unknown."""
+    if "cores" not in values:
+        return values
+    return values | {"records_per_cpu_second": values["records_per_second"] / values["cores"]}
 
 
 class Comparison:
@@ -135,20 +149,75 @@ class Comparison:
         values |= percentiles("publish", load.published, start, end)
         return values | percentiles("end_to_end", [load.consumed], start, end)
 
-    def java_round(self, system: str, seconds: float, mb_per_second: float) -> Round:
-        """Runs the Java clients on a new topic. With a rate of 0, they send a fixed volume as fast as they can."""
+    def openmessaging(self, system: str, seconds: float, mb_per_second: float) -> Round:
+        """With a rate of 0, the clients send a fixed volume as fast as they can."""
+        load: dict[str, object] = {
+            "producers": 4,
+            "consumers": 4,
+            "producer.batch.size": 128 << 10,
+            "is_keyed": False,
+            "value_bytes": RECORD_BYTES,
+            "records_per_second": mb_per_second * 1e6 / RECORD_BYTES,
+            "max_records": UNLIMITED_RECORDS if mb_per_second else int(self.options.gigabytes * 1e9 / RECORD_BYTES),
+        }
+        return self.java_round(system, seconds, JAVA_PARTITIONS, load)
+
+    def keyed(self, system: str, seconds: float, keyed: KeyedLoad) -> Round:
+        load: dict[str, object] = {
+            "producers": 2,
+            "consumers": 1,
+            "producer.linger.ms": 10,
+            "producer.compression.type": keyed.codec,
+            "is_keyed": True,
+            "value_bytes": keyed.value_bytes,
+            "records_per_second": keyed.records_per_second,
+            "max_records": UNLIMITED_RECORDS if keyed.records_per_second else self.max_records(keyed.value_bytes),
+        }
+        return with_efficiency(self.java_round(system, seconds, keyed.partitions, load))
+
+    def max_records(self, value_bytes: int) -> int:
+        """Returns the number of records after which a round ends early, so that a fast cluster cannot fill its disk."""
+        return int(VOLUME_FACTOR * self.options.gigabytes * 1e9 / value_bytes)
+
+    def java_round(self, system: str, seconds: float, partitions: int, load: dict[str, object]) -> Round:
+        """Runs the Java clients on a new topic. `load` has the options of `Load.java` that describe the traffic."""
         target = self.targets[SYSTEMS[system].build]
-        topic = target.prepare_topic(system, JAVA_PARTITIONS)
-        lead_in = LEAD_IN_SECONDS if mb_per_second else 0
-        max_records = 1 << 62 if mb_per_second else int(self.options.gigabytes * 1e9 / RECORD_BYTES)
-        rate = mb_per_second * 1e6 / RECORD_BYTES
+        target.delete_topic()
+        options = load | {
+            "address": target.address,
+            "topic": target.prepare_topic(system, partitions),
+            "partitions": partitions,
+            "seconds": seconds,
+            "lead_in_seconds": LEAD_IN_SECONDS if load["records_per_second"] else 0,
+        }
+
         edges: list[Round] = []
         try:
-            arguments = [target.address, topic, JAVA_PARTITIONS, rate, lead_in, seconds, max_records]
-            values = self.java.run(arguments, lambda: edges.append(self.counters(target)))
+            values = self.java.run(options, lambda: edges.append(self.counters(target)))
             return values | self.usage(target, *edges)
         finally:
             target.delete_topic()
+
+    def encoded(self, system: str) -> Round:
+        target = self.targets[SYSTEMS[system].build]
+        target.delete_topic()
+        topic = target.prepare_topic(system, ENCODED_PARTITIONS)
+        max_records = self.max_records(encoded.VALUE_BYTES)
+
+        try:
+            # One batch per partition waits for the followers to start.
+            encoded.produce_until(target.address, topic, math.inf, max_records=0)
+
+            before = self.counters(target)
+            records = encoded.produce_until(target.address, topic, before["time"] + self.options.seconds, max_records)
+            os.sync()
+            values = self.usage(target, before, self.counters(target))
+        finally:
+            target.delete_topic()
+
+        values["records_per_second"] = records / values["seconds"]
+        values["mb_per_second"] = values["records_per_second"] * encoded.VALUE_BYTES / 1e6
+        return with_efficiency(values)
 
     def replay(self, system: str) -> Round:
         target = self.targets[SYSTEMS[system].build]
@@ -211,28 +280,32 @@ def run(session: Session) -> None:
     def systems_of(*cases: str) -> list[str]:
         return list(dict.fromkeys(system for case in cases for system in session.systems(case)))
 
-    uses_java, uses_ordinary = (
-        systems_of("openmessaging", "max-throughput"),
-        systems_of("ordinary-2000", "ordinary-200"),
-    )
-    systems = list(dict.fromkeys(uses_java + uses_ordinary + systems_of("replay")))
+    uses_java = systems_of("openmessaging", "max-throughput")
+    uses_ordinary = systems_of("ordinary-2000", "ordinary-200")
+    uses_keyed = systems_of(*KEYED_LOADS)
+    systems = list(dict.fromkeys(uses_java + uses_ordinary + uses_keyed + systems_of("encoded", "replay")))
     options = session.options
     with session.attempt("the comparison clusters"), ExitStack() as stack:
         comparison = Comparison(session, stack, systems)
         loads: list[Callable[[str, float], Round]] = []
         if uses_ordinary:
             loads.append(lambda system, seconds: comparison.ordinary(system, seconds, 2000))
-        if uses_java or not uses_ordinary:
-            loads.append(lambda system, seconds: comparison.java_round(system, seconds, options.rate))
+        if uses_keyed:
+            loads.append(partial(comparison.keyed, keyed=KEYED_LOADS["keyed"]))
+        if uses_java or not loads:
+            loads.append(lambda system, seconds: comparison.openmessaging(system, seconds, options.rate))
         if options.warm_up:
             comparison.warm_up(systems, loads)
         comparison.run_case(
-            "openmessaging", lambda system: comparison.java_round(system, options.seconds, options.rate)
+            "openmessaging", lambda system: comparison.openmessaging(system, options.seconds, options.rate)
         )
         comparison.run_case("ordinary-2000", lambda system: comparison.ordinary(system, options.seconds, 2000))
         comparison.run_case("ordinary-200", lambda system: comparison.ordinary(system, options.seconds, 200))
-        # These two cases run last, because the memory that they make a node allocate would count in the others.
-        comparison.run_case("max-throughput", lambda system: comparison.java_round(system, options.seconds, 0))
+        # These cases run last, because the memory that they make a node allocate would count in the others.
+        for case, keyed in KEYED_LOADS.items():
+            comparison.run_case(case, partial(comparison.keyed, seconds=options.seconds, keyed=keyed))
+        comparison.run_case("encoded", comparison.encoded)
+        comparison.run_case("max-throughput", lambda system: comparison.openmessaging(system, options.seconds, 0))
         comparison.run_case("replay", comparison.replay)
         for target in comparison.targets.values():
             if target.cluster:

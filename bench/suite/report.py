@@ -50,7 +50,8 @@ They **cannot** show:
 ## Method
 
 - **Clusters** have three nodes that are both brokers and controllers, unless a case says otherwise. Topics have three
-  replicas and `min.insync.replicas=2`. Producers use `acks=all`, without compression or TLS.
+  replicas and `min.insync.replicas=2`. Producers use `acks=all`, without TLS, and without compression unless a case
+  says otherwise.
 - **Durability** differs by default: Thalweg acknowledges a record once it is on disk, and Kafka once it is in the page
   cache. For a like-for-like comparison, Kafka also runs with `flush.messages=1`, and Thalweg with
   `durability=pagecache`.
@@ -58,13 +59,13 @@ They **cannot** show:
   the systems take turns in each round while the other clusters are idle.
 - **Latency** is measured with an open-loop load, from the time at which a record was due to be sent. Publish latency
   ends at the acknowledgement, and end-to-end latency when the consumer has the record. Both include the producer's
-  linger time of 5 ms. A round fails unless the numbers of records sent, acknowledged and consumed are equal.
+  linger time. A round fails unless the numbers of records sent, acknowledged and consumed are equal.
 - **CPU** is the user and system time of all nodes together, from the kernel. It excludes the kernel's own threads, such
   as those for writeback. **Memory** is the nodes' total anonymous resident memory.
 - **Warm-up.** Kafka's JVMs first run the same workloads, for 120 s unless the command sets `--warm-up`, and stay up for
   all cases. Each case lists Kafka's CPU usage by round, so that you can see whether it was still falling.
-- **Order.** A cluster also keeps memory from earlier cases. The build that `--compare-with` names skips the Java cases,
-  so compare its memory only in the scaling cases.
+- **Order.** A cluster also keeps memory from earlier cases. The build that `--compare-with` names skips the
+  OpenMessaging and maximum throughput cases, so compare its memory only in the scaling cases.
 - **Build.** Without `--binary`, the command measures the `dist` profile. The published results name a binary instead:
   both Thalweg builds use the `release` profile, which lacks link-time optimization."""
 

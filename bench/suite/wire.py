@@ -52,6 +52,12 @@ def int_array(values: Iterable[int]) -> bytes:
     return array((pack("i", value) for value in values), b"")
 
 
+def frame(key: int, version: int, body: bytes) -> bytes:
+    """Encodes a request with its size and header."""
+    request = pack("hhih", key, version, 0, 5) + b"bench" + NO_TAGS + body + NO_TAGS
+    return pack("i", len(request)) + request
+
+
 def encode_assignment(replicas: list[list[int]]) -> bytes:
     """Encodes the replicas of each partition for `Connection.create_topics`."""
     return array(pack("i", index) + int_array(brokers) for index, brokers in enumerate(replicas))
@@ -94,7 +100,7 @@ class Reader:
 
 
 class Connection:
-    """A PLAINTEXT connection to one node, with one request in flight."""
+    """A PLAINTEXT connection to one node."""
 
     def __init__(self, address: str) -> None:
         host, port = address.rsplit(":", 1)
@@ -107,12 +113,15 @@ class Connection:
         self.socket.close()
 
     def call(self, key: int, version: int, body: bytes) -> Reader:
-        request = pack("hhih", key, version, 0, 5) + b"bench" + NO_TAGS + body + NO_TAGS
-        self.socket.sendall(pack("i", len(request)) + request)
+        self.socket.sendall(frame(key, version, body))
+        return self.receive()
+
+    def receive(self) -> Reader:
+        """Reads the next response, and returns its body."""
         size = int.from_bytes(self.responses.read(4), "big")
         response = Reader(self.responses.read(size))
         if size == 0 or len(response.data) < size:
-            raise ConnectionError(f"the node closed the connection during a request with API key {key}")
+            raise ConnectionError("the node closed the connection during a request")
         response.unpack("i")
         response.skip_tags()
         return response
