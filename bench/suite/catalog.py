@@ -119,7 +119,8 @@ CASES = {
     "keyed-1000": Case(
         "Keyed records on 1,000 partitions",
         DEFAULT_DURABILITY_SYSTEMS,
-        "The keyed records are spread over five times as many partitions, at the same rate.",
+        """The keyed records are spread over five times as many partitions, at the same rate. The producers have four
+        times the default `buffer.memory`, because every batch takes 16 KiB of it.""",
         RECORD_RATE | LATENCY | USAGE,
     ),
     "keyed-max": Case(

@@ -23,6 +23,10 @@ from session import Session, print_round
 
 ORDINARY_PARTITIONS = 200
 JAVA_PARTITIONS = 100
+# The Java producer's default `buffer.memory`. Each batch takes 16 KiB of it, however few records it has, so the default
+# would limit a producer with several batches in flight to each of 1,000 partitions.
+JAVA_BUFFER_BYTES = 32 << 20
+JAVA_BUFFER_BYTES_PER_PARTITION = 128 << 10
 ENCODED_PARTITIONS = 200
 # The most data that a timed round without a rate limit writes, as a multiple of `--gigabytes`.
 VOLUME_FACTOR = 4
@@ -167,6 +171,7 @@ class Comparison:
             "producers": 2,
             "consumers": 1,
             "producer.linger.ms": 10,
+            "producer.buffer.memory": max(JAVA_BUFFER_BYTES, keyed.partitions * JAVA_BUFFER_BYTES_PER_PARTITION),
             "producer.compression.type": keyed.codec,
             "is_keyed": True,
             "value_bytes": keyed.value_bytes,
