@@ -141,7 +141,9 @@ impl HotPathFixture {
     fn cost_per_request(&mut self, frame: &[u8]) -> (f64, f64) {
         const MEASURED_REQUEST_COUNT: u32 = 200;
         (0..50).for_each(|_| drop(self.process_frame(frame)));
-        let (allocations, calls) = (counting_allocator::thread_allocations(), self.disk.calls());
+
+        let allocations = counting_allocator::thread_allocations();
+        let calls = self.disk.calls();
         (0..MEASURED_REQUEST_COUNT).for_each(|_| drop(self.process_frame(frame)));
         let each = |count: u64| count as f64 / f64::from(MEASURED_REQUEST_COUNT);
         (
