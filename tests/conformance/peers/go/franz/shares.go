@@ -107,7 +107,8 @@ func batch(ctx context.Context, topic string, count int, value, at string) error
 
 func newSharer(group, topic string, options map[string]string) (s *sharer, err error) {
 	s = &sharer{topic: topic}
-	// Fetch only during a poll, as the Java client does.
+	// Fetch only during a poll, as the Java client does. A poll that returns records may still start one more fetch
+	// (findings/fetch-after-poll.sh), so a test case must let that end before it writes records for another member.
 	all := []kgo.Opt{kgo.SeedBrokers(address), kgo.ShareGroup(group), kgo.ConsumeTopics(topic), kgo.MaxConcurrentFetches(0),
 		kgo.FetchMaxWait(50 * time.Millisecond), kgo.MetadataMinAge(10 * time.Millisecond),
 		kgo.ShareAckCallback(func(_ *kgo.Client, results kgo.ShareAckResults) { s.refused = results.Error() })}
