@@ -82,6 +82,8 @@ def check_options(parser: argparse.ArgumentParser, options: argparse.Namespace) 
                 parser.error(
                     f"the Thalweg binary {binary} is not an executable file; check --binary and --compare-with"
                 )
+    if options.compare_with and options.out.resolve() == PUBLISHED_DIR:
+        parser.error("the published page does not compare Thalweg builds; use another --out with --compare-with")
     options.systems = options.systems.split(",") if options.systems else available
     if unknown := set(options.systems) - set(available):
         parser.error(f"unavailable systems: {', '.join(unknown)}; choose from {', '.join(available)}")

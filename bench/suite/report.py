@@ -7,7 +7,6 @@ from markdown import NOT_MEASURED, case_link, median_and_range, number, paragrap
 from plot import latency_plot
 from results import ROOT, Results
 from sizing import capacity_model
-from targets import target_table
 
 PUBLISHED_DIR = ROOT / "docs/bench"
 GENERATED_FILES = ["docs/bench", "README.md", "docs/book/performance.md", "docs/book/sizing.md"]
@@ -64,10 +63,9 @@ They **cannot** show:
   as those for writeback. **Memory** is the nodes' total anonymous resident memory.
 - **Warm-up.** Kafka's JVMs first run the same workloads, for 120 s unless the command sets `--warm-up`, and stay up for
   all cases. Each case lists Kafka's CPU usage by round, so that you can see whether it was still falling.
-- **Order.** A cluster also keeps memory from earlier cases. The build that `--compare-with` names skips the
-  OpenMessaging and maximum throughput cases, so compare its memory only in the scaling cases.
-- **Build.** Without `--binary`, the command measures the `dist` profile. The published results name a binary instead:
-  both Thalweg builds use the `release` profile, which lacks link-time optimization."""
+- **Order.** A cluster keeps its memory from earlier cases of the same command.
+- **Build.** Without `--binary`, the command measures the `dist` profile. The published results name a binary instead,
+  which uses the `release` profile and lacks link-time optimization."""
 
 
 def labels(results: Results, case: str) -> dict[str, str]:
@@ -120,9 +118,6 @@ def results_page(results: Results) -> str:
     blocks = [INTRODUCTION]
     for case in CASES:
         blocks += case_section(results, case)
-    if targets := target_table(results):
-        note = "The other build is the Thalweg binary that `--compare-with` names. Ratios compare medians."
-        blocks += ["## Scaling targets", note, targets]
     return "\n\n".join(blocks) + "\n"
 
 

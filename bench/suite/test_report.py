@@ -9,7 +9,6 @@ from markdown import median_and_range, replace_block
 from report import PUBLISHED_DIR, render_pages
 from results import PERCENTILES, Results, Run
 from sizing import Load, Model, fit
-from targets import target_table
 
 
 def run_at(commit: str) -> Run:
@@ -37,13 +36,6 @@ class ReportTest(unittest.TestCase):
         self.assertIn("| Throughput, MB/s | 40 | 10 |", page)
         self.assertIn("commit first", page)
         self.assertIn("commit second", page)
-
-    def test_target_is_listed_only_when_measured_and_is_marked_when_missed(self) -> None:
-        self.results.merge("long-link", "thalweg", "", run_at(""), [{"mb_per_second": 20}])
-        self.assertEqual(target_table(self.results), "")
-        for other, row in [(10, "| at least 3 | 2 | **no** |"), (5, "| at least 3 | 4 | yes |")]:
-            self.results.merge("long-link", "other", "", run_at(""), [{"mb_per_second": other}])
-            self.assertIn(row, target_table(self.results))
 
     def test_plot_omits_percentiles_with_too_few_records(self) -> None:
         latencies = {f"{name}_p{rank:g}": rank for name in ("publish", "end_to_end") for rank in PERCENTILES}
