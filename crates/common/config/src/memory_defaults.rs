@@ -13,7 +13,8 @@ const UPLOAD_BYTES: u64 = 12 * MIB;
 /// Returns the names and values that were set.
 ///
 /// The shares add up to less than the whole: an eighth each for requests and responses, a sixteenth each for compaction
-/// and the tiered storage cache, a thirty-second for uploads, a quarter for the HTTP services and a third for SQL.
+/// and the tiered storage cache, a thirty-second for uploads, 1/128 for the tail cache, a quarter for the HTTP services
+/// and a third for SQL.
 pub fn fit_defaults_to_memory(
     properties: &mut Properties,
     memory_bytes: u64,
@@ -43,6 +44,7 @@ pub fn fit_defaults_to_memory(
     };
     for (name, divisor, min_bytes, is_used) in [
         ("log.cleaner.dedupe.buffer.size", 16, 4 * MIB, true),
+        ("thalweg.log.tail.cache.bytes", 128, MIB, true),
         (
             "thalweg.services.memory.max.bytes",
             4,
@@ -122,14 +124,17 @@ mod tests {
         assert_eq!(sizes_mib(256, ""), [32, 32, 16]);
         assert_eq!(sizes_mib(1_024, ""), [100, 128, 64]);
         assert_eq!(
-            fit_defaults_to_memory(&mut Properties::default(), 2_048 * MIB),
+            fit_defaults_to_memory(&mut Properties::default(), 4_096 * MIB),
             []
         );
         let mut with_sql = Properties::parse("thalweg.sql.listen=127.0.0.1:8088");
         let lowered = fit_defaults_to_memory(&mut with_sql, 3_072 * MIB);
         assert_eq!(
             lowered,
-            [("thalweg.sql.memory.max.bytes".to_owned(), 1_024 * MIB)]
+            [
+                ("thalweg.log.tail.cache.bytes".to_owned(), 24 * MIB),
+                ("thalweg.sql.memory.max.bytes".to_owned(), 1_024 * MIB)
+            ]
         );
     }
 

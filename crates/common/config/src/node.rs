@@ -390,6 +390,8 @@ pub const NODE_CONFIG_DEFS: &[ConfigDef] = &[
     ConfigDef { name: "thalweg.log.scrub.interval.ms", config_type: ConfigType::Long, default: Some("604800000"), valid_values_rule: "[0,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     // Thalweg-specific: the size of each log directory's pool of disk sync threads.
     ConfigDef { name: "thalweg.log.sync.threads.per.data.dir", config_type: ConfigType::Int, default: Some("8"), valid_values_rule: "[1,...,64]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
+    // Thalweg-specific: the memory for the newest batches of all partitions.
+    ConfigDef { name: "thalweg.log.tail.cache.bytes", config_type: ConfigType::Long, default: Some("33554432"), valid_values_rule: "[0,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     // Thalweg-specific: HOST:PORT for /metrics, /healthz and /readyz. Empty disables them.
     ConfigDef { name: "thalweg.metrics.listen", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     // Thalweg-specific: the maximum number of per-topic, per-partition and per-group time series that /metrics reports.

@@ -15,6 +15,8 @@ pub struct LogDirChanges {
     pub unflushed: LogSet,
     /// The logs whose high watermark has advanced since [`crate::Log::on_high_watermark_checkpoint`] was called.
     pub advanced: LogSet,
+    /// The logs that have had a commit of many bytes since their last flush began. Each such commit takes the lock.
+    pub(crate) bulk_writers: LogSet,
     are_high_watermarks_invalid: AtomicBool,
 }
 
@@ -43,6 +45,10 @@ impl LogSet {
     #[must_use]
     pub fn to_vec(&self) -> Vec<WriteAheadKey> {
         self.lock().iter().cloned().collect()
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.lock().len()
     }
 
     pub(crate) fn set(&self, key: WriteAheadKey, is_member: bool) {

@@ -54,7 +54,8 @@ pub use dir::{
 };
 pub use disk::{
     DirEntry, Disk, DiskFile, DiskFileWrapper, DiskLock, DiskSpace, DiskWrapper, Inodes, OpenFile,
-    OpenMode, RealDisk, SegmentReader, is_out_of_space, is_same_file_system, segments_open_max,
+    OpenMode, RealDisk, SegmentReader, TailCache, is_out_of_space, is_same_file_system,
+    segments_open_max,
 };
 pub use epochs::{EpochEntry, LeaderEpochs};
 pub use error::{AppendError, DiskError, LogError, ReadError};

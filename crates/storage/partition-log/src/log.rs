@@ -392,6 +392,11 @@ impl Log {
             .last_mut()
             .expect("a log should have at least one segment");
         segment.init_first_append_time(now);
+
+        if let Some((write_ahead, _)) = &self.wal {
+            segment.create_tail(write_ahead.tail_cache(), header.size);
+        }
+
         segment.append(
             self.disk.as_ref(),
             &self.partition_dir,

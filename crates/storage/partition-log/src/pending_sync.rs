@@ -45,6 +45,27 @@ pub struct UnsyncedWrite {
 }
 
 impl UnsyncedWrite {
+    /// Reads the range into `buf`, from memory if possible. Returns the number of bytes read, or `None` if the file was
+    /// deleted with its topic.
+    pub(crate) fn read(
+        &self,
+        disk: &dyn Disk,
+        root: &Path,
+        key: &WriteAheadKey,
+        buf: &mut [u8],
+    ) -> Result<Option<usize>, DiskError> {
+        if self.file.read_from_tail(buf, self.start) {
+            return Ok(Some(buf.len()));
+        }
+
+        let Some(file) = self.get_or_reopen_file(disk, root, Some(key))? else {
+            return Ok(None);
+        };
+        file.read_at(buf, self.start)
+            .map(Some)
+            .map_err(DiskError::context("read a segment in", root))
+    }
+
     /// Returns the file, reopening it under the log directory `root` if it was closed. Returns `None` if it was deleted
     /// with its topic, in which case its data is no longer needed.
     pub(crate) fn get_or_reopen_file(
@@ -86,7 +107,8 @@ pub struct PendingLogSync {
     /// Whether this sync has low priority, because no request is waiting for it and it may be large. Syncs of other
     /// logs on the same device take precedence over it.
     pub is_low_priority: bool,
-    /// Whether the segments must be synced directly, so that this sync runs concurrently with the write-ahead file's.
+    /// Whether the segments must be synced directly: because the data is not worth writing twice, or so that this sync
+    /// runs concurrently with the write-ahead file's.
     pub bypasses_wal: bool,
 }
 
@@ -103,7 +125,7 @@ impl PendingLogSync {
     /// Returns whether the data is too large for the write-ahead file, so that it gains nothing from a group commit.
     #[must_use]
     pub fn is_large(&self) -> bool {
-        self.unsynced_bytes() > MAX_WAL_BYTES_PER_LOG
+        self.bypasses_wal || self.unsynced_bytes() > MAX_WAL_BYTES_PER_LOG
     }
 
     /// Advises the kernel to drop the synced data from the page cache. Applies only to low-priority syncs, which can

@@ -6,7 +6,7 @@
 //! The first segment of a new log gets its index files only when it is first flushed, rolled or truncated. An empty
 //! segment without index files has therefore never been truncated, and startup relies on that to skip its recovery.
 
-use crate::disk::{Disk, DiskFile, OpenFile, OpenMode, SegmentReader};
+use crate::disk::{Disk, DiskFile, OpenFile, OpenMode, SegmentReader, TailCache};
 use crate::error::{DiskError, ReadError};
 use crate::index::{OffsetEntry, SparseIndex, TimeEntry};
 use crate::partition_dir::PartitionDirPath;
@@ -22,7 +22,7 @@ const SCAN_BUFFER_BYTES: usize = 4 * 1024;
 const LARGE_BATCH_BYTES: u64 = 4 * SCAN_BUFFER_BYTES as u64;
 
 /// Number of bytes at the end of the log that are assumed to be in the page cache.
-const CACHED_TAIL_BYTES: u64 = 4 << 20;
+const ASSUMED_PAGE_CACHE_BYTES: u64 = 4 << 20;
 
 /// Maximum size of a buffered batch. Copying a larger one costs more than writing it separately.
 const MAX_BUFFERED_BATCH_BYTES: usize = 16 << 10;
@@ -193,6 +193,63 @@ impl Segment {
         self.get_or_open_file(disk, dir)
     }
 
+    /// Starts to keep the newest batches in memory, of which the next has `batch_bytes`. Does nothing if the file is
+    /// closed or already has a tail.
+    pub(crate) fn create_tail(&self, cache: &Arc<TailCache>, batch_bytes: usize) {
+        if let Some(file) = &self.file {
+            file.create_tail(cache, batch_bytes);
+        }
+    }
+
+    /// Makes reads of the batches so far go to the file. Call this before changing them, or to see corruption there.
+    pub(crate) fn clear_tail(&self) {
+        if let Some(file) = &self.file {
+            file.clear_tail();
+        }
+    }
+
+    /// Reads into `buf` at `position`, from memory if possible. Returns fewer bytes only at the end of the file.
+    fn read_at(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+        buf: &mut [u8],
+        position: u64,
+    ) -> Result<usize, DiskError> {
+        self.write_buffered(disk, dir)?;
+
+        if let Some(file) = &self.file
+            && file.read_from_tail(buf, position)
+        {
+            return Ok(buf.len());
+        }
+
+        self.get_or_open_file(disk, dir)?
+            .read_at(buf, position)
+            .map_err(DiskError::lazy_context("read", || {
+                dir.segment_file_path(self.base, "log")
+            }))
+    }
+
+    /// Writes whole batches to the end of `file`, which is this segment's, and copies them to the tail.
+    fn write_batches(
+        &self,
+        file: &dyn DiskFile,
+        dir: &PartitionDirPath,
+        parts: &[&[u8]],
+        position: u64,
+    ) -> Result<(), DiskError> {
+        file.write_all_at(parts, position)
+            .map_err(DiskError::lazy_context("append to", || {
+                dir.segment_file_path(self.base, "log")
+            }))?;
+
+        if let Some(open_file) = &self.file {
+            open_file.push_to_tail(position, parts);
+        }
+        Ok(())
+    }
+
     /// Writes the buffered batches to the file. After a failure, every later call returns the same error. A write that
     /// fails during a read therefore also fails the next disk sync, which takes the log directory offline.
     pub(crate) fn write_buffered(
@@ -208,10 +265,9 @@ impl Segment {
         }
         let file = self.get_or_open_file(disk, dir)?;
         let bytes = self.buffered_bytes();
-        let written = file.write_all_at(&[bytes], self.size - bytes.len() as u64);
-        let written = written.map_err(DiskError::lazy_context("append to", || {
-            dir.segment_file_path(self.base, "log")
-        }));
+        let position = self.size - bytes.len() as u64;
+
+        let written = self.write_batches(file.as_ref(), dir, &[bytes], position);
         match &written {
             Ok(()) => self.buffered = None,
             Err(error) => self.mark_write_failed(error.clone()),
@@ -361,12 +417,8 @@ impl Segment {
                 .iter()
                 .for_each(|chunk| unwritten.bytes.extend_from_slice(chunk));
         } else if write != WriteMode::DeferredToCaller {
-            let written = self
-                .get_or_open_file(disk, dir)?
-                .write_all_at(bytes, self.size);
-            written.map_err(DiskError::lazy_context("append to", || {
-                dir.segment_file_path(self.base, "log")
-            }))?;
+            let file = self.get_or_open_file(disk, dir)?;
+            self.write_batches(file.as_ref(), dir, bytes, self.size)?;
         }
         self.update_indexes(disk, dir, header, self.size, index_interval)?;
         self.size += header.size as u64;
@@ -384,12 +436,10 @@ impl Segment {
         dir: &PartitionDirPath,
         bytes: &[u8],
     ) -> Result<(), DiskError> {
-        let written = self
-            .get_or_open_file(disk, dir)?
-            .write_all_at(&[bytes], self.size - bytes.len() as u64);
-        written.map_err(DiskError::lazy_context("append to", || {
-            dir.segment_file_path(self.base, "log")
-        }))
+        let file = self.get_or_open_file(disk, dir)?;
+        let position = self.size - bytes.len() as u64;
+
+        self.write_batches(file.as_ref(), dir, &[bytes], position)
     }
 
     /// Returns the time of this process's first append to the segment, recording `now` if there was none.
@@ -408,7 +458,7 @@ impl Segment {
         } else {
             u64::MAX
         };
-        appended.max(self.size.saturating_sub(CACHED_TAIL_BYTES))
+        appended.max(self.size.saturating_sub(ASSUMED_PAGE_CACHE_BYTES))
     }
 
     /// Updates the indexes for a batch at `position`. As in Kafka, adds an entry once more than the index interval has
@@ -509,12 +559,7 @@ impl Segment {
             return Ok(None);
         }
         let mut raw = [0_u8; BATCH_OVERHEAD];
-        let file = self.write_buffered_and_get_file(disk, dir)?;
-        let read = file
-            .read_at(&mut raw, position)
-            .map_err(DiskError::lazy_context("read", || {
-                dir.segment_file_path(self.base, "log")
-            }))?;
+        let read = self.read_at(disk, dir, &mut raw, position)?;
         Ok(Some(self.check_batch_bounds(
             position,
             BatchHeader::parse(&raw[..read])?,
@@ -571,11 +616,7 @@ impl Segment {
                 let read_len = usize::try_from(self.size - position)
                     .unwrap_or(usize::MAX)
                     .min(window.len());
-                let file = self.write_buffered_and_get_file(disk, dir)?;
-                let read = file.read_at(&mut window[..read_len], position);
-                len = read.map_err(DiskError::lazy_context("read", || {
-                    dir.segment_file_path(self.base, "log")
-                }))?;
+                len = self.read_at(disk, dir, &mut window[..read_len], position)?;
                 start = position;
             }
             let inside = usize::try_from(position - start).unwrap_or(usize::MAX);
@@ -686,7 +727,15 @@ impl Segment {
         offset: Offset,
         predicate: impl Fn(&BatchHeader) -> bool,
     ) -> Result<Option<LocatedBatch>, ReadError> {
-        let from = self.indexed_position_for_offset(disk, dir, offset)?;
+        let indexed = self.indexed_position_for_offset(disk, dir, offset)?;
+
+        // The index entry may be older than the tail. Starting there would read the file.
+        let tail_start = self.file.as_ref().and_then(|file| file.tail_start());
+        let from = match tail_start {
+            Some(start) if start.base_offset <= offset => indexed.max(start.position),
+            _ => indexed,
+        };
+
         let mut first = None;
         let found = self.scan_for_batch(disk, dir, from, |header| {
             let base_offset = *first.get_or_insert(header.base_offset);
@@ -888,6 +937,8 @@ impl Segment {
     ) -> Result<(), DiskError> {
         let log = dir.segment_file_path(self.base, "log");
         let file = self.write_buffered_and_get_file(disk, dir)?;
+        self.clear_tail();
+
         // If the sync after this truncation fails, the file may only look empty. The index files make the next startup
         // check its length on the device.
         self.create_missing_index_files(disk, dir)?;

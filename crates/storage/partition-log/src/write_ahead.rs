@@ -24,7 +24,8 @@
 //!
 //! This module also records the log directory's first sync failure, for all threads that sync in it. A later sync can
 //! succeed despite the lost pages, especially on another descriptor of the same file, so a successful sync counts only
-//! if no sync has failed. Because all logs of the directory share it, it holds their [`LogDirChanges`] too.
+//! if no sync has failed. Because all logs of the directory share it, it holds their [`LogDirChanges`] and their
+//! [`TailCache`] too.
 
 mod block;
 mod commits;
@@ -34,7 +35,7 @@ mod restore;
 
 use crate::bulk_sync::{BulkSync, ParallelRunner, sync_dir_if_exists};
 use crate::changes::LogDirChanges;
-use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::disk::{Disk, DiskFile, OpenMode, TailCache};
 use crate::error::DiskError;
 use crate::pending_sync::{PendingLogSync, WriteAheadKey};
 use block::{
@@ -78,6 +79,13 @@ const MAX_REUSED_BUFFER_BYTES: usize = 4 << 20;
 const SEGMENTS_PER_RETIREMENT_INTERVAL: usize = 50;
 /// The maximum number of retirement intervals for which a region stays active.
 const MAX_RETIREMENT_INTERVALS: usize = 12;
+/// The memory limit of the tail cache in bytes, unless [`WriteAheadLog::with_tail_cache_bytes`] sets another.
+const DEFAULT_TAIL_CACHE_BYTES: usize = 1 << 20;
+/// A log's commit of at most this many bytes is always cheaper to write twice than to sync in its segment.
+const SMALL_COMMIT_BYTES: u64 = 32 << 10;
+/// A larger commit uses the file only if a region holds this many such commits per log. Freeing the region syncs each
+/// segment once, so with fewer commits the file would save few syncs.
+const MIN_COMMITS_PER_REGION: u64 = 4;
 
 /// A segment, identified by the name of its partition directory and its base offset.
 type SegmentId = (Arc<str>, Offset);
@@ -109,6 +117,7 @@ pub struct WriteAheadLog {
     /// A commit counts as in progress from the start of its syncs until any resulting error has been recorded.
     commits: CommitTracker,
     changes: LogDirChanges,
+    tail_cache: Arc<TailCache>,
     /// Number of truncations of any log in this directory. Changes only while `inner` is locked.
     truncation_count: AtomicU64,
     /// Number of appends that did not fit in the active region since [`WriteAheadLog::take_overflows`] was called.
@@ -225,6 +234,7 @@ impl WriteAheadLog {
             region_retirement_lock: Mutex::new(()),
             commits: CommitTracker::default(),
             changes: LogDirChanges::default(),
+            tail_cache: Arc::new(TailCache::new(DEFAULT_TAIL_CACHE_BYTES)),
             truncation_count: AtomicU64::new(0),
             overflows: AtomicU64::new(0),
         }
@@ -247,6 +257,21 @@ impl WriteAheadLog {
             runner: Some(runner),
             ..self
         }
+    }
+
+    /// Returns this write-ahead file with a limit of `max_bytes` on the newest batches that its logs keep in memory.
+    #[must_use]
+    pub fn with_tail_cache_bytes(self, max_bytes: usize) -> Self {
+        Self {
+            tail_cache: Arc::new(TailCache::new(max_bytes)),
+            ..self
+        }
+    }
+
+    /// Returns the cache in which the attached logs keep their newest batches.
+    #[must_use]
+    pub fn tail_cache(&self) -> &Arc<TailCache> {
+        &self.tail_cache
     }
 
     /// Returns the way to sync many files of this log directory while the node serves traffic.
@@ -353,6 +378,20 @@ impl WriteAheadLog {
         self.region_bytes / 4
     }
 
+    /// Records that a log commits `bytes`. Returns whether it should sync its segment instead of writing them twice.
+    pub(crate) fn should_bypass(&self, key: &WriteAheadKey, bytes: u64) -> bool {
+        if bytes <= SMALL_COMMIT_BYTES {
+            return false;
+        }
+
+        let bulk_writers = &self.changes.bulk_writers;
+        bulk_writers.set(key.clone(), true);
+
+        let bytes_per_round = bytes * bulk_writers.count() as u64;
+        let bytes_until_retirement = self.region_bytes / 2;
+        bytes_per_round * MIN_COMMITS_PER_REGION > bytes_until_retirement
+    }
+
     /// Copies the segment data listed in `tickets` to the write-ahead file and makes it durable with one sync. Entries
     /// of `tickets` whose `key` is `None` are skipped.
     ///
@@ -397,12 +436,9 @@ impl WriteAheadLog {
         for ticket in tickets {
             let Some(key) = &ticket.key else { continue };
             for write in &ticket.writes {
-                if let Some(file) =
-                    write.get_or_reopen_file(self.disk.as_ref(), &self.root, Some(key))?
-                {
-                    let put = put_data_record(&mut buffer, key, write, file.as_ref());
-                    put.map_err(DiskError::context("read a segment in", &self.root))?;
-                }
+                put_data_record(&mut buffer, key, write, |bytes| {
+                    write.read(self.disk.as_ref(), &self.root, key, bytes)
+                })?;
             }
         }
         if self.block_bytes(buffer.len()) + inner.active.end + TRUNCATION_RESERVE_BYTES

@@ -66,11 +66,17 @@ impl LockedLogDirs {
         check_unique_dir_ids(opened.iter().flatten().map(|(dir, _)| dir))?;
         check_no_duplicate_partitions(opened.iter().flatten())?;
         check_message_formats(environment, opened.iter().flatten())?;
+
+        let tail_bytes = config.get_i64("thalweg.log.tail.cache.bytes");
+        let tail_bytes_per_dir =
+            usize::try_from(tail_bytes).unwrap_or(usize::MAX) / config.log_dirs.len().max(1);
+
         let mut handles = Vec::new();
         for (at, (path, opened)) in paths.iter().zip(opened).enumerate() {
             let handle = |dir: LogDir, rng: &mut SeededRng| {
                 let (disk, area_bytes) = (Arc::clone(dir.disk()), environment.wal_half_bytes);
                 let wal = WriteAheadLog::with_region_bytes(disk, dir.path(), rng, area_bytes)
+                    .with_tail_cache_bytes(tail_bytes_per_dir)
                     .with_runner(Arc::clone(&environment.startup_runner));
                 LogDirHandle::new(
                     dir,

@@ -19,6 +19,10 @@ use types::{MonotonicTime, Timestamp};
 /// crash recovery has to read again.
 const WAL_RETIRE_INTERVAL_MS: i64 = 5_000;
 
+/// How often old batches are dropped from the tail caches. A batch stays for one or two intervals, unless newer ones
+/// displace it.
+const TAIL_EXPIRATION_INTERVAL_MS: i64 = 1_000;
+
 /// How often memory that has been unused for a while is returned to the operating system. This needs a timer, because
 /// the allocator returns memory by itself only while the process is allocating.
 const MEMORY_RELEASE_INTERVAL_MS: i64 = 2_000;
@@ -99,6 +103,7 @@ pub(crate) struct HousekeepingState {
     hw_checkpoint_interval: IntervalTimer,
     recovery_points: IntervalTimer,
     wal_retire_interval: IntervalTimer,
+    tail_expiration_interval: IntervalTimer,
     memory_release_interval: IntervalTimer,
     cache_allowance_interval: IntervalTimer,
     /// The interval at which a leader checks for out-of-sync followers.
@@ -118,6 +123,7 @@ impl HousekeepingState {
             hw_checkpoint_interval: every("replica.high.watermark.checkpoint.interval.ms"),
             recovery_points: every("log.flush.offset.checkpoint.interval.ms"),
             wal_retire_interval: IntervalTimer::new(now, WAL_RETIRE_INTERVAL_MS),
+            tail_expiration_interval: IntervalTimer::new(now, TAIL_EXPIRATION_INTERVAL_MS),
             memory_release_interval: IntervalTimer::new(now, MEMORY_RELEASE_INTERVAL_MS),
             cache_allowance_interval: IntervalTimer::new(now, CACHE_ALLOWANCE_INTERVAL_MS),
             isr_check_interval: IntervalTimer::new(
@@ -186,6 +192,11 @@ impl HousekeepingState {
             self.maybe_snapshot_metadata(wall);
         } else if self.broker.context.quorum.is_repair_due() {
             self.maybe_snapshot_metadata(wall);
+        }
+        if self.tail_expiration_interval.is_due(now) {
+            for handle in self.broker.replica_manager.log_dirs.iter() {
+                handle.wal.tail_cache().expire();
+            }
         }
         if self.memory_release_interval.is_due(now) {
             (self.broker.context.release_memory)(false);

@@ -318,14 +318,14 @@ async fn allocations_and_disk_calls_per_request_do_not_regress() {
         16.1,
         2.1,
     );
-    // Back-to-back produce requests cost two more disk calls each. Every batch is read back from its segment and copied
-    // to the write-ahead log, which is cheaper to sync than the segment.
+    // Back-to-back produce requests cost one more disk call each. Every batch is also written to the write-ahead
+    // log, which is cheaper to sync than the segment.
     let mut busy = HotPathFixture::start("hot-path-busy", "fsync");
     check(
         "produce 1 KiB acks=all, fsync, back to back",
         busy.cost_per_request(&produce(-1, 9)),
         16.1,
-        4.1,
+        3.1,
     );
 }
 

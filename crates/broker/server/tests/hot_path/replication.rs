@@ -76,12 +76,12 @@ impl Cost {
 #[tokio::test(start_paused = true)]
 async fn keyed_records_on_many_partitions() {
     let expected = Cost {
-        disk_reads: 9.3,
+        disk_reads: 0.0,
         disk_writes: 3.05,
         disk_syncs: 0.05,
         write_amplification: 4.36,
         requests: 0.2,
-        allocations: 21.7,
+        allocations: 21.8,
     };
 
     check(&KEYED, &expected).await;
@@ -98,12 +98,12 @@ async fn one_record_per_request() {
         has_fetch_sessions: false,
     };
     let expected = Cost {
-        disk_reads: 9.03,
+        disk_reads: 0.033,
         disk_writes: 4.05,
         disk_syncs: 1.05,
         write_amplification: 2.27,
         requests: 4.0,
-        allocations: 113.0,
+        allocations: 120.0,
     };
 
     check(&workload, &expected).await;
@@ -120,12 +120,12 @@ async fn full_batches() {
         has_fetch_sessions: true,
     };
     let expected = Cost {
-        disk_reads: 9.2,
-        disk_writes: 3.07,
-        disk_syncs: 2.87,
-        write_amplification: 1.07,
+        disk_reads: 9.0,
+        disk_writes: 3.0,
+        disk_syncs: 3.0,
+        write_amplification: 1.0,
         requests: 4.0,
-        allocations: 130.0,
+        allocations: 129.0,
     };
 
     check(&workload, &expected).await;
@@ -204,12 +204,12 @@ async fn committed_request_that_is_not_polled_is_in_the_send_phase() {
 async fn check(workload: &Workload, expected: &Cost) {
     // The nodes' tasks are polled many times without a yield, which would exhaust the budget of the test's task.
     let cost = tokio::task::unconstrained(measure(workload)).await;
-    println!("{}: {cost:.2?}", workload.name);
+    println!("{}: {cost:.3?}", workload.name);
 
     let mut pairs = cost.values().into_iter().zip(expected.values());
     let is_as_expected =
         pairs.all(|(found, expected)| (found - expected).abs() <= expected * TOLERANCE);
-    assert!(is_as_expected, "expected {expected:.2?}");
+    assert!(is_as_expected, "expected {expected:.3?}");
 }
 
 async fn measure(workload: &Workload) -> Cost {

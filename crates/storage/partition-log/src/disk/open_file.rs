@@ -6,12 +6,19 @@
 //! - [`OpenFile::close`] is for a file that stays on disk. It is closed once it has no readers, and reopened on demand.
 //! - [`OpenFile::force_close`] is for a file that is being removed. It is closed immediately, and reads in progress
 //!   fail.
+//!
+//! An open file may also have a copy of its newest batches in memory; see [`TailCache`].
+
+mod tail;
 
 use super::DiskFile;
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tail::{Tail, TailStart};
+
+pub use tail::TailCache;
 
 /// A shared segment file, which may have been closed.
 #[derive(Debug)]
@@ -28,11 +35,21 @@ const NO_FAILED_READ: u64 = u64::MAX;
 #[derive(Debug)]
 struct FileState {
     file: Option<Arc<dyn DiskFile>>,
+    /// Always `None` once the file is closed. Boxed because few files have one.
+    tail: Option<Box<Tail>>,
     /// Number of live [`SegmentReader`]s.
     reader_count: usize,
     /// Whether [`OpenFile::close`] was called while readers remained. If so, the file is closed when the last reader is
     /// dropped.
     is_closing: bool,
+}
+
+impl FileState {
+    /// Detaches the descriptor, which the caller closes after it has released the lock.
+    fn take_file(&mut self) -> Option<Arc<dyn DiskFile>> {
+        self.tail = None;
+        self.file.take()
+    }
 }
 
 impl OpenFile {
@@ -41,6 +58,7 @@ impl OpenFile {
     pub fn new(file: Arc<dyn DiskFile>) -> Arc<OpenFile> {
         let slot = FileState {
             file: Some(file),
+            tail: None,
             reader_count: 0,
             is_closing: false,
         };
@@ -79,7 +97,7 @@ impl OpenFile {
         let mut slot = self.lock_state();
         slot.is_closing = true;
         let closed = if slot.reader_count == 0 {
-            slot.file.take()
+            slot.take_file()
         } else {
             None
         };
@@ -90,7 +108,7 @@ impl OpenFile {
     /// Closes the file immediately, because it is about to be removed from disk. Existing readers get errors from now
     /// on.
     pub fn force_close(&self) {
-        let closed = self.lock_state().file.take();
+        let closed = self.lock_state().take_file();
         drop(closed);
     }
 
@@ -99,6 +117,57 @@ impl OpenFile {
     pub fn is_read(&self) -> bool {
         let slot = self.lock_state();
         slot.reader_count > 0 && slot.file.is_some()
+    }
+
+    /// Gives an open file a tail, if it has none and `cache` can hold a batch of `batch_bytes`.
+    pub(crate) fn create_tail(self: &Arc<Self>, cache: &Arc<TailCache>, batch_bytes: usize) {
+        let mut state = self.lock_state();
+
+        if state.tail.is_none() && state.file.is_some() {
+            state.tail = Tail::new(cache, self, batch_bytes).map(Box::new);
+        }
+    }
+
+    /// Copies whole batches to the tail, if there is one. They have just been written to the file at `position`.
+    pub(crate) fn push_to_tail(&self, position: u64, parts: &[&[u8]]) {
+        if let Some(tail) = &mut self.lock_state().tail {
+            tail.push(position, parts);
+        }
+    }
+
+    /// Fills `buf` with the bytes at `position`, without a system call. Returns false if the tail lacks any of them.
+    pub(crate) fn read_from_tail(&self, buf: &mut [u8], position: u64) -> bool {
+        let state = self.lock_state();
+        let tail = state.tail.as_ref();
+        let Some(bytes) = tail.and_then(|tail| tail.get(position, buf.len())) else {
+            return false;
+        };
+
+        buf.copy_from_slice(bytes);
+        true
+    }
+
+    /// Returns the first batch of the tail, if it has any.
+    pub(crate) fn tail_start(&self) -> Option<TailStart> {
+        self.lock_state().tail.as_ref()?.first_batch()
+    }
+
+    /// Empties the tail.
+    pub(crate) fn clear_tail(&self) {
+        if let Some(tail) = &mut self.lock_state().tail {
+            tail.clear();
+        }
+    }
+
+    /// Drops the tail's old batches, and frees the tail if none are left. Returns whether the file still has a tail.
+    fn expire_tail(&self) -> bool {
+        let mut state = self.lock_state();
+        let has_batches = state.tail.as_mut().is_some_and(|tail| tail.expire());
+
+        if !has_batches {
+            state.tail = None;
+        }
+        has_batches
     }
 
     /// Returns whether the file is closed.
@@ -143,6 +212,10 @@ impl SegmentReader {
     ///
     /// Returns any I/O error, or `NotFound` if the segment was removed.
     pub fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
+        if self.file.read_from_tail(buf, position) {
+            return Ok(buf.len());
+        }
+
         let removed = || {
             io::Error::new(
                 io::ErrorKind::NotFound,
@@ -189,7 +262,7 @@ impl Drop for SegmentReader {
         let mut slot = self.file.lock_state();
         slot.reader_count -= 1;
         let closed = if slot.reader_count == 0 && slot.is_closing {
-            slot.file.take()
+            slot.take_file()
         } else {
             None
         };

@@ -36,12 +36,16 @@ impl Log {
 
     /// Adds the log to its log directory's unflushed logs, or removes it.
     pub(super) fn report_flush_state(&self) {
-        if let Some((write_ahead, topic_id)) = &self.wal {
-            write_ahead
-                .changes()
-                .unflushed
-                .set(self.wal_key(*topic_id), self.has_unflushed_writes);
+        let Some((write_ahead, topic_id)) = &self.wal else {
+            return;
+        };
+        let changes = write_ahead.changes();
+        let key = self.wal_key(*topic_id);
+
+        if !self.has_unflushed_writes {
+            changes.bulk_writers.set(key.clone(), false);
         }
+        changes.unflushed.set(key, self.has_unflushed_writes);
     }
 
     /// Records that the current high watermark is being checkpointed, so that the log reports its next advance again.
@@ -113,6 +117,13 @@ impl Log {
             .wal
             .as_ref()
             .map_or(0, |(write_ahead, _)| write_ahead.truncation_count());
+
+        let bytes = writes.iter().map(|write| write.end - write.start).sum();
+        let bypasses_wal = match (&self.wal, &key) {
+            (Some((write_ahead, _)), Some(key)) => write_ahead.should_bypass(key, bytes),
+            _ => false,
+        };
+
         Ok(Some(PendingLogSync {
             writes,
             dirs,
@@ -121,7 +132,7 @@ impl Log {
             log_dir_truncation_count,
             key,
             is_low_priority: false,
-            bypasses_wal: false,
+            bypasses_wal,
         }))
     }
 

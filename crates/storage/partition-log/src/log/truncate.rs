@@ -205,6 +205,10 @@ impl Log {
             .iter_mut()
             .take_while(|segment| segment.base < offset)
         {
+            // After the truncation, these headers will be read from the file.
+            segment.write_buffered(disk, dir)?;
+            segment.clear_tail();
+
             let scanned = segment
                 .locate_by_offset(disk, dir, from)
                 .and_then(|start| match start {

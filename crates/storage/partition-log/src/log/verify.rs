@@ -492,6 +492,8 @@ impl Log {
             .segment_file_path(corruption.segment, "log");
         let file = self.segments[at]
             .write_buffered_and_get_file(self.disk.as_ref(), &self.partition_dir)?;
+        self.segments[at].clear_tail();
+
         let (mut position, mut next_offset) = (corruption.position, corruption.offset);
         let (mut outcome, mut written) = (PatchOutcome::Mismatch, 0);
         for batch in Batches::new(fetched) {

@@ -2,10 +2,9 @@
 //! block.
 
 use super::ALIGNMENT_BYTES;
-use crate::disk::DiskFile;
+use crate::error::DiskError;
 use crate::pending_sync::{UnsyncedWrite, WriteAheadKey};
 use record::crc32c;
-use std::io;
 use types::{Offset, Uuid};
 
 const BLOCK_MAGIC: &[u8; 8] = b"thalwal1";
@@ -121,24 +120,31 @@ fn put_record_header(
     buffer.extend_from_slice(&position.to_be_bytes());
 }
 
-/// Appends a data record, reading the bytes back from the segment they were just written to.
+/// Appends a data record with the bytes that `read` supplies. `read` works like [`UnsyncedWrite::read`].
 pub(super) fn put_data_record(
     buffer: &mut Vec<u8>,
     key: &WriteAheadKey,
     write: &UnsyncedWrite,
-    file: &dyn DiskFile,
-) -> io::Result<()> {
+    read: impl FnOnce(&mut [u8]) -> Result<Option<usize>, DiskError>,
+) -> Result<(), DiskError> {
+    let record_at = buffer.len();
     put_record_header(buffer, KIND_DATA, key, write.base, write.start);
+
     let len_at = buffer.len();
-    let from = len_at + 4;
-    let len = usize::try_from(write.end - write.start).map_err(io::Error::other)?;
-    buffer.resize(from + len, 0);
+    let bytes_at = len_at + 4;
+    let len = u32::try_from(write.end - write.start).expect("a write should fit in a region");
+    buffer.resize(bytes_at + len as usize, 0);
+
+    let Some(read_len) = read(&mut buffer[bytes_at..])? else {
+        buffer.truncate(record_at);
+        return Ok(());
+    };
+
     // The read returns fewer bytes if the log was truncated after the pending sync was created. This is safe, because
     // the truncation is also recorded in the write-ahead file.
-    let read = file.read_at(&mut buffer[from..], write.start)?;
-    buffer.truncate(from + read);
-    let len = u32::try_from(read).map_err(io::Error::other)?;
-    buffer[len_at..from].copy_from_slice(&len.to_be_bytes());
+    buffer.truncate(bytes_at + read_len);
+    let read_len = u32::try_from(read_len).expect("a read should not exceed its buffer");
+    buffer[len_at..bytes_at].copy_from_slice(&read_len.to_be_bytes());
     Ok(())
 }
 

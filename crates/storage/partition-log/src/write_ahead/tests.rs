@@ -2,6 +2,7 @@ mod background;
 mod corruption;
 mod foreign_writes;
 mod model;
+mod tail;
 
 use super::{FIRST_WAL_REGION_POSITION, WRITE_AHEAD_FILE, WriteAheadLog};
 use crate::mem_disk::DiskFault;
@@ -75,15 +76,23 @@ fn read_values(log: &mut Log) -> Vec<i64> {
 
 /// Creates `count` logs with durable directories and a shared write-ahead file.
 fn create_logs_with_wal(disk: &FaultyMemDisk, count: usize) -> (Arc<WriteAheadLog>, Vec<Log>) {
-    let root = Path::new("/d");
-    disk.create_dir(root).unwrap();
-    let shared: Arc<dyn Disk> = Arc::new(disk.clone());
     let write_ahead = Arc::new(WriteAheadLog::with_region_bytes(
-        Arc::clone(&shared),
-        root,
+        Arc::new(disk.clone()),
+        Path::new("/d"),
         &mut SeededRng::new(7),
         TEST_WAL_REGION_BYTES,
     ));
+
+    let logs = create_logs(disk, &write_ahead, count);
+    (write_ahead, logs)
+}
+
+/// Creates `count` logs with durable directories, and attaches them to `write_ahead`.
+fn create_logs(disk: &FaultyMemDisk, write_ahead: &Arc<WriteAheadLog>, count: usize) -> Vec<Log> {
+    let root = Path::new("/d");
+    disk.create_dir(root).unwrap();
+
+    let shared: Arc<dyn Disk> = Arc::new(disk.clone());
     let open = |at: usize| {
         let mut log = Log::create(
             Arc::clone(&shared),
@@ -91,13 +100,13 @@ fn create_logs_with_wal(disk: &FaultyMemDisk, count: usize) -> (Arc<WriteAheadLo
         )
         .unwrap();
         log.write_topic_id(Uuid(at as u128 + 1)).unwrap();
-        log.attach_wal(Arc::clone(&write_ahead), Uuid(at as u128 + 1));
+        log.attach_wal(Arc::clone(write_ahead), Uuid(at as u128 + 1));
         log
     };
     let mut logs: Vec<Log> = (0..count).map(open).collect();
     pending_syncs(&mut logs);
     disk.sync_filesystem(root).unwrap();
-    (write_ahead, logs)
+    logs
 }
 
 fn append_to_each_log(logs: &mut [Log], size: usize) {

@@ -10,6 +10,8 @@ use std::io::{Seek, SeekFrom, Write};
 use std::path::PathBuf;
 
 const RECORDS: u32 = 6;
+/// Makes a node read new batches from its files, where a test can corrupt them.
+pub(super) const NO_TAIL_CACHE: (&str, &str) = ("thalweg.log.tail.cache.bytes", "0");
 
 /// Creates a topic with one partition on `replicas`, and writes [`RECORDS`] batches of equal size to it.
 pub(super) async fn create_filled_topic(cluster: &Cluster, name: &str, replicas: &[i32]) {
@@ -213,7 +215,7 @@ async fn follower_replaces_a_recovered_batch_with_a_corrupt_leader_epoch() {
 /// Regression test: a new replica stopped for good at a batch that was corrupt on the leader.
 #[tokio::test]
 async fn leader_repairs_a_batch_that_a_follower_cannot_replicate() {
-    let cluster = Cluster::start_with("corrupt-leader", 3, 1, &[]);
+    let cluster = Cluster::start_with("corrupt-leader", 3, 1, &[NO_TAIL_CACHE]);
     cluster.wait_ready().await;
     create_filled_topic(&cluster, "t", &[1, 2]).await;
     let intact = segment_bytes(&cluster, 1, "t");
@@ -234,7 +236,7 @@ async fn health_reports_damage_that_cannot_be_repaired() {
         "unrepairable",
         3,
         1,
-        &[("thalweg.metrics.listen", "127.0.0.1:0")],
+        &[("thalweg.metrics.listen", "127.0.0.1:0"), NO_TAIL_CACHE],
     );
     cluster.wait_ready().await;
     create_filled_topic(&cluster, "unreadable", &[2]).await;

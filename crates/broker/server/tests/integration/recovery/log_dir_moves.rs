@@ -368,6 +368,10 @@ async fn move_waits_for_the_repair_of_a_corrupt_batch() {
         let (mut fixture, to) = start_move(&disk);
         let target = directory_id(usize::from(to == "/d2"));
 
+        // Let the batches expire from the tail cache, so that the move reads them from the file.
+        fixture.advance_millis(1_000);
+        fixture.advance_millis(1_000);
+
         let segment = Path::new(&partition_dirs(&disk)[0]).join("00000000000000000000.log");
         let bytes = disk.read(&segment).expect("the read should succeed");
         let position = corrupt_byte(bytes.expect("the segment exists").len());

@@ -1,7 +1,7 @@
 //! Promotion, failover and failback.
 
 use super::{FIRST_SEGMENT, Site, mirrored_pair};
-use crate::cluster::damage::stray_dirs;
+use crate::cluster::damage::{NO_TAIL_CACHE, stray_dirs};
 use crate::cluster::metadata_loss::recover_metadata;
 use crate::cluster::nodes::{Cluster, SINGLE_NODE_CONFIGS, wait_until};
 use crate::cluster::tiered_storage::{create_tiered_topic, produce_range, tiered_storage_configs};
@@ -59,7 +59,7 @@ async fn promotion_waits_for_open_transactions_and_then_uses_other_producer_ids(
 /// transaction 3 has started. Returns the committed values of each partition, and the offset of their group.
 async fn fail_over_during_transactions(name: &str, kind: CutoverKind) -> (Vec<Vec<u32>>, i64) {
     let (mut source, mut destination) = (
-        Site::source(name, 1, &[]).await,
+        Site::source(name, 1, &[NO_TAIL_CACHE]).await,
         Site::destination(name, 3, &[]).await,
     );
     source
