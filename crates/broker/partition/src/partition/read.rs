@@ -511,7 +511,7 @@ pub struct PartitionView {
     pub last_stable_offset: Offset,
     /// The high watermark, which bounds all consumers.
     pub high_watermark: Offset,
-    /// The leader epoch of the last committed record, or `None` if that record has been deleted.
+    /// The leader epoch of the last committed record, or `None` if that record is deleted or in a missing segment.
     pub committed_epoch: Option<LeaderEpoch>,
     /// The offset that the next record gets.
     pub log_end: Offset,
@@ -535,8 +535,11 @@ impl Partition {
     /// Returns a snapshot of the partition's state.
     pub fn view(&self, topic_id: Uuid) -> PartitionView {
         let state = self.lock();
+        let is_missing =
+            |offset: &Offset| state.log.missing_segments().any(|gap| gap.contains(offset));
         let last_committed = Some(Offset(state.replica.high_watermark().0 - 1))
-            .filter(|last| *last >= state.log.log_start());
+            .filter(|last| *last >= state.log.log_start() && !is_missing(last));
+
         PartitionView {
             partition: self.tp.clone(),
             topic_id,

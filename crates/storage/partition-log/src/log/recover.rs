@@ -11,6 +11,7 @@ use super::{Log, corruption_error};
 use crate::batch_scan::{InvalidBatchReason, ScanBuffer};
 use crate::commit::sync_file_if_exists;
 use crate::disk::{DiskFile, OpenMode};
+use crate::epochs::LeaderEpochs;
 use crate::error::{DiskError, LogError, ReadError};
 use crate::index::{OffsetEntry, SparseIndex, TimeEntry};
 use crate::removal::{RemovalReason, log_removal};
@@ -134,11 +135,14 @@ impl Log {
         };
         // Rebuild the leader epochs from the scanned batches, because the checkpoint may list epochs whose records were
         // lost.
+        let checkpointed_epochs = self.epochs.clone();
         self.epochs.truncate_from_end(start_offset);
+
         let mut at = from;
         while at < self.segments.len() {
             // The segments after a missing one are intact, so the gap is no reason to remove them.
             if self.segments[at].is_missing {
+                self.restore_epochs_of_missing_segment(at, &checkpointed_epochs);
                 at += 1;
                 continue;
             }
@@ -166,6 +170,23 @@ impl Log {
             }
         }
         Ok(untrusted)
+    }
+
+    /// Adds the epochs of `checkpointed` that start in the missing segment at index `at`. No batch is left to show them.
+    /// An epoch that was not checkpointed yet seems to start after the segment.
+    fn restore_epochs_of_missing_segment(&mut self, at: usize, checkpointed: &LeaderEpochs) {
+        let Some(next) = self.segments.get(at + 1) else {
+            return;
+        };
+        let missing_offsets = self.segments[at].base..next.base;
+
+        for entry in checkpointed.entries() {
+            let is_newer = self.epochs.latest() < Some(entry.epoch);
+
+            if is_newer && missing_offsets.contains(&entry.start) {
+                self.epochs.assign(entry.epoch, entry.start);
+            }
+        }
     }
 
     /// Returns whether compaction may have left an offset gap that ends at `next`.

@@ -232,3 +232,28 @@ fn segments_before_the_damage_stay_in_place() {
             > 0
     );
 }
+
+/// Regression test for a bug found by the simulator. Recovery moved the start of an epoch past the missing segment.
+#[test]
+fn recovery_keeps_the_epochs_that_start_in_a_missing_segment() {
+    for removed in 0..3 {
+        let disk = FaultyMemDisk::new(1);
+        let mut log = new_log(&disk);
+
+        // A segment holds four batches, so most epochs start inside one.
+        for index in 0..18 {
+            let bytes = build_batch(log.log_end().0, 2, 200);
+            let batch = ValidBatch::from_internal_batch(&bytes).unwrap();
+            log.append(Timestamp(5_000), &batch, LeaderEpoch(index / 3))
+                .unwrap();
+        }
+        sync_log(&disk, &mut log);
+
+        let base = log.segments[removed].base;
+        disk.remove_file(&segment_path(base)).unwrap();
+
+        let (recovered, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
+        assert_eq!(missing_bases(&recovered), [base]);
+        assert_eq!(recovered.epochs(), log.epochs());
+    }
+}
