@@ -52,6 +52,8 @@ pub(crate) struct SimClientContext<'a> {
     pub(crate) has_late_requests: bool,
     /// Whether there are several nodes. Leaders and coordinators can then move, and a node's metadata may be stale.
     pub(crate) is_cluster: bool,
+    /// The index of the machine whose response the client is handling, if any.
+    pub(crate) responder: Option<usize>,
     /// Whether topics use tiered storage.
     pub(crate) is_tiered: bool,
     /// The bug that is deliberately injected in this run, if any, to check that the simulator detects it. Some of these

@@ -402,6 +402,11 @@ impl ExpectedStateModel {
         self.replicas.leader_epoch(key)
     }
 
+    /// Returns whether the replica on machine `at` is in the ISR or ELR of the newest metadata.
+    pub(crate) fn is_leader_candidate(&self, at: usize, key: PartitionKey) -> bool {
+        self.candidates.is_candidate(at, key)
+    }
+
     pub(crate) fn check_offset_order(&mut self, view: &PartitionView) {
         let PartitionView {
             log_start,

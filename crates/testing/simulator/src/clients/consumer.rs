@@ -276,6 +276,15 @@ impl Consumer {
                 ));
             }
         }
+
+        // Any replica serves consumers (KIP-392), but DeleteRecords does not wait for those outside the ISR.
+        let is_outside_isr = |at| !cx.model.is_leader_candidate(at, key);
+        let floor = if cx.is_cluster && cx.responder.is_some_and(is_outside_isr) {
+            floor.with_any_log_start()
+        } else {
+            floor
+        };
+
         let records = match &data.records {
             Records::Bytes(bytes) => parse_records_from(bytes, position),
             Records::Null | Records::FileRegionLen(_) => Ok(Vec::new()),

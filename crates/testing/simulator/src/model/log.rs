@@ -23,6 +23,16 @@ pub(crate) struct OffsetLowerBounds {
     sent_at: Tick,
 }
 
+impl OffsetLowerBounds {
+    /// Returns these bounds without the one for the log start offset.
+    pub(crate) fn with_any_log_start(self) -> Self {
+        Self {
+            log_start: 0,
+            ..self
+        }
+    }
+}
+
 /// A partition's log as its clients know it.
 #[derive(Debug, Default)]
 pub(crate) struct LogModel {

@@ -423,6 +423,7 @@ impl Simulation {
                 .iter()
                 .any(|abandoned| abandoned.client == client),
             is_cluster: self.machines.len() > 1,
+            responder: None,
             is_tiered: self.store.is_some(),
             control: self.options.control,
         };
@@ -465,11 +466,16 @@ impl Simulation {
     }
 
     fn receive_response(&mut self, client: usize) {
+        let responder = self.connections[client].next_ready_node();
+
         match self.connections[client].receive() {
             Some(frame) => {
                 self.trace
                     .record("receive", [client as i64, frame.len() as i64, 0, 0]);
-                self.with_client(client, |client, cx| client.on_response(cx, &frame));
+                self.with_client(client, |client, cx| {
+                    cx.responder = responder;
+                    client.on_response(cx, &frame);
+                });
                 self.observations.schedule_checks();
             }
             None if self.connections[client].has_closed_connection() => {
