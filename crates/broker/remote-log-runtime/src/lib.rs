@@ -98,6 +98,8 @@ struct RemoteMetadataCache {
     /// The topic definitions (partition count, replication factor and configs) read from the metadata records, as JSON.
     /// They are used to restore deleted topics.
     topic_definitions: BTreeMap<PartitionKey, Box<str>>,
+    /// The followers that have yet to replicate a remote segment, each with the end offset of that segment.
+    lagging_followers: BTreeMap<PartitionKey, Offset>,
     /// The metadata partitions that are fully loaded, meaning that they have been read up to the end offset they had
     /// when reading started.
     complete: BTreeSet<i32>,
@@ -248,7 +250,9 @@ impl RemoteLogManager {
     /// Tells a partition which remote segments it has. Does nothing if its remote log metadata has not been fully
     /// loaded yet.
     fn update_partition(&self, key: PartitionKey, partition: &Partition) {
-        let known = self.metadata_cache.lock();
+        let mut known = self.metadata_cache.lock();
+        known.lagging_followers.remove(&key);
+
         if partition.is_tiered() && known.is_complete(key) {
             let none = RemoteLog::default();
             let deleted_end = known
@@ -260,7 +264,25 @@ impl RemoteLogManager {
 
             let is_store_readable = self.is_store_readable.load(Ordering::Relaxed);
             let may_delete_local = is_store_readable && !self.is_metadata_outdated();
-            partition.on_remote_log_update(log, deleted_end, may_delete_local);
+            if let Some(end) = partition.on_remote_log_update(log, deleted_end, may_delete_local) {
+                known.lagging_followers.insert(key, end);
+            }
+        }
+    }
+
+    /// Updates the followers that have meanwhile replicated the remote segment that they lacked. No event does that.
+    fn update_lagging_followers(&self, manager: &ReplicaManager) {
+        let lagging = self.metadata_cache.lock().lagging_followers.clone();
+
+        for (key, awaited_end) in lagging {
+            let Some(partition) = manager.partitions.get(key.0, key.1) else {
+                self.metadata_cache.lock().lagging_followers.remove(&key);
+                continue;
+            };
+
+            if partition.replicated_end_offset() >= awaited_end {
+                self.update_partition(key, &partition);
+            }
         }
     }
 

@@ -189,6 +189,8 @@ pub(super) async fn consume_metadata(
             was_outdated = true;
         }
 
+        remote_logs.update_lagging_followers(&manager);
+
         if let Err(error) = assign_metadata_partitions(
             &manager,
             &remote_logs,

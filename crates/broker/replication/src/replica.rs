@@ -869,7 +869,8 @@ impl Replica {
 
     /// Returns the offset below which this replica's records count toward the high watermark: the durable end offset
     /// with fsync durability, and the log end offset otherwise.
-    fn committable_end_offset(&self) -> Offset {
+    #[must_use]
+    pub fn committable_end_offset(&self) -> Offset {
         if self.requires_fsync && !self.disabled_checks.skip_durable_high_watermark.is_active() {
             self.durable_end_offset
         } else {

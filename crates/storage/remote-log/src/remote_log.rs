@@ -228,6 +228,28 @@ impl RemoteLog {
             .map_or(from, |last| last.end_offset())
     }
 
+    /// Works like [`RemoteLog::contiguous_end_offset`] for a follower that has the committed records below `end`, and
+    /// counts only the segments that it has replicated in full. Also returns the end offset of the next one, if any.
+    ///
+    /// If that follower were elected, its epoch would start inside the next segment, and make all of it unreadable.
+    #[must_use]
+    pub fn replicated_end_offset(
+        &self,
+        from: Offset,
+        end: Offset,
+        epoch_history: &LeaderEpochHistory,
+    ) -> (Offset, Option<Offset>) {
+        let mut replicated_end = from;
+
+        for segment in self.covering_segments(from, epoch_history) {
+            if segment.end_offset() > end {
+                return (replicated_end, Some(segment.end_offset()));
+            }
+            replicated_end = segment.end_offset();
+        }
+        (replicated_end, None)
+    }
+
     /// Returns the start of the gap-free range of offsets in remote storage that ends just before `to`. The result is
     /// never below `from`. Returns `to` if remote storage does not hold the record at `to - 1`.
     #[must_use]

@@ -15,6 +15,11 @@ impl LockedPartitionState {
         self.awaits_remote_state && self.log.log_end() == Offset::ZERO
     }
 
+    fn replicated_end_offset(&self) -> Offset {
+        let high_watermark = self.replica.high_watermark();
+        high_watermark.min(self.replica.committable_end_offset())
+    }
+
     fn epoch_history(&self) -> LeaderEpochHistory {
         LeaderEpochHistory::new(
             self.log
@@ -32,6 +37,11 @@ impl Partition {
     pub fn remote_end_offset(&self) -> Offset {
         self.latest_tiered_offset(types::LeaderEpoch::NONE)
             .map_or(Offset::ZERO, |found| Offset(found.offset + 1))
+    }
+
+    /// Returns the offset below which the records are committed, and as durable on this replica as the topic requires.
+    pub fn replicated_end_offset(&self) -> Offset {
+        self.lock().replicated_end_offset()
     }
 
     /// Returns whether the topic is tiered.
@@ -111,12 +121,16 @@ impl Partition {
     /// The log start offset advances past every remote segment that the metadata records as deleted, even if a former
     /// leader deleted it. It does not advance past records whose remote metadata is merely missing. Reading such
     /// records fails until the metadata is restored or the records are deleted.
+    ///
+    /// A follower ignores the remote segments that it has not replicated in full. If there are any, returns the offset
+    /// that [`Partition::replicated_end_offset`] must reach before another call is useful.
+    #[must_use]
     pub fn on_remote_log_update(
         &self,
         remote: &RemoteLog,
         deleted_end: Offset,
         may_delete_local: bool,
-    ) {
+    ) -> Option<Offset> {
         let mut state = self.lock();
         let (start, local, epochs) = (
             state.log.log_start(),
@@ -136,7 +150,12 @@ impl Partition {
                 remote_log::METADATA_TOPIC
             );
         }
-        let to = remote.contiguous_end_offset(local, &epochs);
+
+        let (to, awaited_end) = if state.replica.is_leader() {
+            (remote.contiguous_end_offset(local, &epochs), None)
+        } else {
+            remote.replicated_end_offset(local, state.replicated_end_offset(), &epochs)
+        };
         state.log.set_tiered(from, to);
         state.log.keep_uploaded_segments(!may_delete_local);
         state.are_remote_segments_known = true;
@@ -150,6 +169,8 @@ impl Partition {
         };
         drop(state);
         wake_all(woken);
+
+        awaited_end
     }
 
     /// Requests that the log start offset advance to `start`, because retention of the combined local and remote log

@@ -105,6 +105,27 @@ fn segments_with_divergent_epochs_are_not_read() {
     );
 }
 
+/// Regression test for a bug found by the simulator. A follower deleted records, and could not read them as the leader.
+#[test]
+fn follower_relies_only_on_segments_that_stay_readable_if_it_is_elected() {
+    let log = uploaded_log([
+        segment(1, (0, 19), &[(0, 0)]),
+        segment(2, (20, 46), &[(0, 20)]),
+    ]);
+
+    for (follower_end, awaited_end) in [(19, Some(20)), (20, Some(47)), (46, Some(47)), (47, None)]
+    {
+        let as_follower = epoch_history(&[(0, 0)]);
+        let as_leader = epoch_history(&[(0, 0), (1, follower_end)]);
+        let readable_end = log.contiguous_end_offset(Offset(0), &as_leader);
+
+        assert_eq!(
+            log.replicated_end_offset(Offset(0), Offset(follower_end), &as_follower),
+            (readable_end, awaited_end.map(Offset))
+        );
+    }
+}
+
 #[test]
 fn covering_segments_picks_fewest_segments_among_overlapping_ones() {
     let epochs = &[(0, 0)];
