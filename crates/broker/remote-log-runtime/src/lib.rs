@@ -264,7 +264,9 @@ impl RemoteLogManager {
 
             let is_store_readable = self.is_store_readable.load(Ordering::Relaxed);
             let may_delete_local = is_store_readable && !self.is_metadata_outdated();
-            if let Some(end) = partition.on_remote_log_update(log, deleted_end, may_delete_local) {
+            let awaited_end = partition.on_remote_log_update(log, deleted_end, may_delete_local);
+
+            if let Some(end) = awaited_end {
                 known.lagging_followers.insert(key, end);
             }
         }

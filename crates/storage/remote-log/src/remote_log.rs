@@ -15,6 +15,15 @@ pub struct RemoteLog {
     deleted_end: Offset,
 }
 
+/// The result of [`RemoteLog::coverage_below`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RemoteCoverage {
+    /// The end offset of the segments within the limit.
+    pub end: Offset,
+    /// The end offset of the first segment that exceeds the limit, if there is one.
+    pub next_end: Option<Offset>,
+}
+
 impl RemoteLog {
     /// Applies an event. Invalid transitions are ignored, because a slow node may report on a segment that others have
     /// already deleted.
@@ -228,26 +237,31 @@ impl RemoteLog {
             .map_or(from, |last| last.end_offset())
     }
 
-    /// Works like [`RemoteLog::contiguous_end_offset`] for a follower that has the committed records below `end`, and
-    /// counts only the segments that it has replicated in full. Also returns the end offset of the next one, if any.
+    /// Works like [`RemoteLog::contiguous_end_offset`], but counts only the segments that end at or before `limit`.
     ///
-    /// If that follower were elected, its epoch would start inside the next segment, and make all of it unreadable.
+    /// A replica whose log ends at `limit` must not rely on a longer segment. If it were elected, its epoch would start
+    /// inside that segment, and make all of it unreadable.
     #[must_use]
-    pub fn replicated_end_offset(
+    pub fn coverage_below(
         &self,
         from: Offset,
-        end: Offset,
+        limit: Offset,
         epoch_history: &LeaderEpochHistory,
-    ) -> (Offset, Option<Offset>) {
-        let mut replicated_end = from;
+    ) -> RemoteCoverage {
+        let mut end = from;
 
         for segment in self.covering_segments(from, epoch_history) {
-            if segment.end_offset() > end {
-                return (replicated_end, Some(segment.end_offset()));
+            if segment.end_offset() > limit {
+                let next_end = Some(segment.end_offset());
+                return RemoteCoverage { end, next_end };
             }
-            replicated_end = segment.end_offset();
+            end = segment.end_offset();
         }
-        (replicated_end, None)
+
+        RemoteCoverage {
+            end,
+            next_end: None,
+        }
     }
 
     /// Returns the start of the gap-free range of offsets in remote storage that ends just before `to`. The result is

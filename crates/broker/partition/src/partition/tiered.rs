@@ -122,8 +122,8 @@ impl Partition {
     /// leader deleted it. It does not advance past records whose remote metadata is merely missing. Reading such
     /// records fails until the metadata is restored or the records are deleted.
     ///
-    /// A follower ignores the remote segments that it has not replicated in full. If there are any, returns the offset
-    /// that [`Partition::replicated_end_offset`] must reach before another call is useful.
+    /// A follower or mirror ignores the remote segments that it has not replicated in full. If there are any, returns
+    /// the offset that [`Partition::replicated_end_offset`] must reach before another call is useful.
     #[must_use]
     pub fn on_remote_log_update(
         &self,
@@ -151,12 +151,16 @@ impl Partition {
             );
         }
 
-        let (to, awaited_end) = if state.replica.is_leader() {
-            (remote.contiguous_end_offset(local, &epochs), None)
+        // No matching segment reaches past the start of a leader's own epoch. A mirror's leader has no such epoch.
+        let has_own_epoch = state.replica.is_leader() && !state.is_mirrored;
+        let limit = if has_own_epoch {
+            Offset(i64::MAX)
         } else {
-            remote.replicated_end_offset(local, state.replicated_end_offset(), &epochs)
+            state.replicated_end_offset()
         };
-        state.log.set_tiered(from, to);
+
+        let coverage = remote.coverage_below(local, limit, &epochs);
+        state.log.set_tiered(from, coverage.end);
         state.log.keep_uploaded_segments(!may_delete_local);
         state.are_remote_segments_known = true;
 
@@ -170,7 +174,7 @@ impl Partition {
         drop(state);
         wake_all(woken);
 
-        awaited_end
+        coverage.next_end
     }
 
     /// Requests that the log start offset advance to `start`, because retention of the combined local and remote log

@@ -19,7 +19,7 @@ use crate::segment::Segment;
 use record::BatchHeader;
 use std::path::Path;
 use std::sync::Arc;
-use types::{Offset, Timestamp};
+use types::{LeaderEpoch, Offset, Timestamp};
 
 /// Statistics of the recovery done while opening a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -142,7 +142,7 @@ impl Log {
         while at < self.segments.len() {
             // The segments after a missing one are intact, so the gap is no reason to remove them.
             if self.segments[at].is_missing {
-                self.restore_epochs_of_missing_segment(at, &checkpointed_epochs);
+                self.restore_epochs_of_missing_segment(at, &checkpointed_epochs)?;
                 at += 1;
                 continue;
             }
@@ -174,18 +174,41 @@ impl Log {
 
     /// Adds the epochs of `checkpointed` that start in the missing segment at index `at`. No batch is left to show them.
     /// An epoch that was not checkpointed yet seems to start after the segment.
-    fn restore_epochs_of_missing_segment(&mut self, at: usize, checkpointed: &LeaderEpochs) {
+    fn restore_epochs_of_missing_segment(
+        &mut self,
+        at: usize,
+        checkpointed: &LeaderEpochs,
+    ) -> Result<(), DiskError> {
         let Some(next) = self.segments.get(at + 1) else {
-            return;
+            return Ok(());
         };
         let missing_offsets = self.segments[at].base..next.base;
+        let following_epoch = self.first_epoch_after_segment(at)?;
 
         for entry in checkpointed.entries() {
             let is_newer = self.epochs.latest() < Some(entry.epoch);
+            // The checkpoint may still list an epoch in which this replica led, but appended nothing.
+            let is_abandoned = following_epoch.is_some_and(|following| following < entry.epoch);
 
-            if is_newer && missing_offsets.contains(&entry.start) {
+            if is_newer && !is_abandoned && missing_offsets.contains(&entry.start) {
                 self.epochs.assign(entry.epoch, entry.start);
             }
+        }
+        Ok(())
+    }
+
+    /// Returns the epoch of the first batch after the segment at index `at`, if there is one and it is readable.
+    fn first_epoch_after_segment(&mut self, at: usize) -> Result<Option<LeaderEpoch>, DiskError> {
+        let mut later = self.segments[at + 1..].iter_mut();
+        let Some(segment) = later.find(|segment| segment.size > 0) else {
+            return Ok(None);
+        };
+
+        match segment.scan_for_batch(self.disk.as_ref(), &self.partition_dir, 0, |_| true) {
+            Ok(first) => Ok(first.map(|batch| batch.header.leader_epoch)),
+            Err(ReadError::Disk(error)) => Err(error),
+            // The scan of that segment reports or removes the corrupt batch.
+            Err(_) => Ok(None),
         }
     }
 

@@ -90,6 +90,14 @@ impl Log {
         }
     }
 
+    /// Forgets what was uploaded if a truncation has removed part of it. The records that follow will differ from the
+    /// uploaded ones, and retention must keep them. The next call of [`Log::set_tiered`] restores what is still valid.
+    pub(super) fn forget_uploads_past_log_end(&mut self) {
+        if self.remote_end_offset > self.log_end {
+            self.remote_end_offset = Offset::ZERO;
+        }
+    }
+
     /// Sets whether retention keeps the local copies of uploaded segments. Segments below the log start offset are
     /// deleted in either case.
     pub fn keep_uploaded_segments(&mut self, keep: bool) {

@@ -289,6 +289,7 @@ impl Log {
         self.recovery_point = self.recovery_point.min(self.log_end);
         self.log_start = self.log_start.min(self.log_end);
         self.first_dirty_offset = self.first_dirty_offset.min(self.log_end);
+        self.forget_uploads_past_log_end();
         self.limit_tombstone_removal_offset()?;
         if self.epochs.truncate_from_end(self.log_end) {
             self.epochs
@@ -363,6 +364,7 @@ impl Log {
         self.recovery_point = offset;
         self.tiered_start = None;
         self.first_dirty_offset = Offset::ZERO;
+        self.forget_uploads_past_log_end();
         self.producers = ProducerStates::default();
         self.epochs = LeaderEpochs::default();
 

@@ -119,10 +119,9 @@ fn follower_relies_only_on_segments_that_stay_readable_if_it_is_elected() {
         let as_leader = epoch_history(&[(0, 0), (1, follower_end)]);
         let readable_end = log.contiguous_end_offset(Offset(0), &as_leader);
 
-        assert_eq!(
-            log.replicated_end_offset(Offset(0), Offset(follower_end), &as_follower),
-            (readable_end, awaited_end.map(Offset))
-        );
+        let coverage = log.coverage_below(Offset(0), Offset(follower_end), &as_follower);
+        assert_eq!(coverage.end, readable_end);
+        assert_eq!(coverage.next_end, awaited_end.map(Offset));
     }
 }
 

@@ -278,8 +278,8 @@ impl Consumer {
         }
 
         // Any replica serves consumers (KIP-392), but DeleteRecords does not wait for those outside the ISR.
-        let is_outside_isr = |at| !cx.model.is_leader_candidate(at, key);
-        let floor = if cx.is_cluster && cx.responder.is_some_and(is_outside_isr) {
+        let may_lag = |at| !cx.model.is_leader_candidate(at, key);
+        let floor = if cx.is_cluster && cx.responder.is_some_and(may_lag) {
             floor.with_any_log_start()
         } else {
             floor

@@ -257,3 +257,17 @@ fn recovery_keeps_the_epochs_that_start_in_a_missing_segment() {
         assert_eq!(recovered.epochs(), log.epochs());
     }
 }
+
+#[test]
+fn recovery_does_not_restore_an_abandoned_epoch_in_a_missing_segment() {
+    let disk = FaultyMemDisk::new(1);
+    let (log, bases) = filled_log(&disk);
+
+    let mut outdated = log.epochs().clone();
+    outdated.assign(LeaderEpoch(1), bases[2]);
+    outdated.store(&disk, Path::new(PARTITION_DIR)).unwrap();
+    disk.remove_file(&segment_path(bases[2])).unwrap();
+
+    let (recovered, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
+    assert_eq!(recovered.epochs(), log.epochs());
+}

@@ -81,6 +81,22 @@ fn only_segments_in_tiered_storage_are_deleted_locally() {
     );
 }
 
+#[test]
+fn records_that_replace_uploaded_ones_are_not_deleted() {
+    let disk = FaultyMemDisk::new(1);
+    let mut log = populated_tiered_log(&disk);
+    let uploaded_end = log.log_end();
+    log.set_tiered(Offset::ZERO, uploaded_end);
+
+    log.truncate_to(Offset(3)).unwrap();
+    while log.log_end() < uploaded_end {
+        append_batch(&mut log, 3, 20);
+    }
+
+    apply_retention(&mut log);
+    assert_eq!(log.local_start(), Offset::ZERO);
+}
+
 /// Regression test: the log opened without epochs, and so hid all of its remote segments.
 #[test]
 fn log_with_remote_records_does_not_open_without_its_leader_epochs() {
