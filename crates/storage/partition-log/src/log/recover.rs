@@ -172,8 +172,8 @@ impl Log {
         Ok(untrusted)
     }
 
-    /// Adds the epochs of `checkpointed` that start in the missing segment at index `at`. No batch is left to show them.
-    /// An epoch that was not checkpointed yet seems to start after the segment.
+    /// Adds the epochs of `checkpointed` that start in the missing segment at index `at`. No batch is left to show
+    /// them. An epoch that was not checkpointed yet seems to start after the segment.
     fn restore_epochs_of_missing_segment(
         &mut self,
         at: usize,
