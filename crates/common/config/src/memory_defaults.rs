@@ -13,8 +13,8 @@ const UPLOAD_BYTES: u64 = 12 * MIB;
 /// Returns the names and values that were set.
 ///
 /// The shares add up to less than the whole: an eighth each for requests and responses, a sixteenth each for compaction
-/// and the tiered storage cache, a thirty-second for uploads, 1/128 for the tail cache, a quarter for the HTTP services
-/// and a third for SQL.
+/// and the tiered storage cache, a thirty-second for uploads, 1/128 for the tail cache, a quarter for the HTTP
+/// services and a third for SQL.
 pub fn fit_defaults_to_memory(
     properties: &mut Properties,
     memory_bytes: u64,

@@ -105,7 +105,7 @@ fn segments_with_divergent_epochs_are_not_read() {
     );
 }
 
-/// Regression test for a bug found by the simulator. A follower deleted records, and could not read them as the leader.
+/// Regression test for a bug found by the simulator. A follower deleted records that it needed as the leader.
 #[test]
 fn follower_relies_only_on_segments_that_stay_readable_if_it_is_elected() {
     let log = uploaded_log([
