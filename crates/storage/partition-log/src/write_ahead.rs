@@ -28,6 +28,7 @@
 //! [`TailCache`] too.
 
 mod block;
+mod bulk_commits;
 mod commits;
 mod live_blocks;
 mod replay;
@@ -81,11 +82,6 @@ const SEGMENTS_PER_RETIREMENT_INTERVAL: usize = 50;
 const MAX_RETIREMENT_INTERVALS: usize = 12;
 /// The memory limit of the tail cache in bytes, unless [`WriteAheadLog::with_tail_cache_bytes`] sets another.
 const DEFAULT_TAIL_CACHE_BYTES: usize = 1 << 20;
-/// A log's commit of at most this many bytes is always cheaper to write twice than to sync in its segment.
-const SMALL_COMMIT_BYTES: u64 = 32 << 10;
-/// A larger commit uses the file only if a region holds this many such commits per log. Freeing the region syncs each
-/// segment once, so with fewer commits the file would save few syncs.
-const MIN_COMMITS_PER_REGION: u64 = 4;
 
 /// A segment, identified by the name of its partition directory and its base offset.
 type SegmentId = (Arc<str>, Offset);
@@ -376,20 +372,6 @@ impl WriteAheadLog {
     #[must_use]
     pub fn max_commit_bytes(&self) -> u64 {
         self.region_bytes / 4
-    }
-
-    /// Records that a log commits `bytes`. Returns whether it should sync its segment instead of writing them twice.
-    pub(crate) fn should_bypass(&self, key: &WriteAheadKey, bytes: u64) -> bool {
-        if bytes <= SMALL_COMMIT_BYTES {
-            return false;
-        }
-
-        let bulk_writers = &self.changes.bulk_writers;
-        bulk_writers.set(key.clone(), true);
-
-        let bytes_per_round = bytes * bulk_writers.count() as u64;
-        let bytes_until_retirement = self.region_bytes / 2;
-        bytes_per_round * MIN_COMMITS_PER_REGION > bytes_until_retirement
     }
 
     /// Copies the segment data listed in `tickets` to the write-ahead file and makes it durable with one sync. Entries
