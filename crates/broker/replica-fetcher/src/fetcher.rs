@@ -38,7 +38,7 @@ use protocol::replica_status::ReplicaCondition;
 use protocol::wire::Records;
 use record::BatchHeader;
 use remote_restart::PendingRestart;
-use replication::{FetchPurpose, ResponseLimit};
+use replication::{FetchPurpose, FetchRotation, FetchTurn, ResponseLimit};
 use requests::send_and_forget;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -142,6 +142,8 @@ pub(super) struct Fetcher {
     /// When the current series of pipelined fetches started.
     pipelining_since: Option<Instant>,
     session: SessionState,
+    /// The order of the partitions while the leader denies a session. Within a session, the leader rotates them.
+    rotation: FetchRotation<PartitionKey>,
     /// Whether the last request left out partitions because of [`MAX_ADDED_PARTITIONS`].
     has_more_to_add: bool,
     /// The size of the records in the last response.
@@ -201,6 +203,7 @@ impl Fetcher {
             awaited_checkpoints: BTreeMap::new(),
             pipelining_since: None,
             session: SessionState::default(),
+            rotation: FetchRotation::default(),
             has_more_to_add: false,
             last_response_bytes: 0,
             unsynced_bytes: 0,
@@ -425,6 +428,9 @@ impl Fetcher {
             self.pipelined_partitions
                 .extend(to_fetch.iter().map(|(key, _)| key));
         }
+        if self.session.is_denied {
+            self.rotation.apply(&mut to_fetch, |(key, _)| key);
+        }
         to_fetch
     }
 
@@ -560,9 +566,28 @@ impl Fetcher {
             }
         }
         if self.session.id == 0 {
+            self.rotate_partitions(response);
             self.reset_session();
         }
         Ok(())
+    }
+
+    /// Chooses the first partition of the fetch that follows a response without a session.
+    fn rotate_partitions(&mut self, response: &FetchResponse<'_>) {
+        self.rotation.begin_response();
+
+        for topic in &response.responses {
+            for data in &topic.partitions {
+                // A response does not contain the leader's log end offset, so any partition may have more records.
+                let turn = match &data.records {
+                    Records::Bytes(bytes) if !bytes.is_empty() => FetchTurn::Served,
+                    _ => FetchTurn::Empty,
+                };
+
+                let key = (topic.topic_id, data.partition_index);
+                self.rotation.record(&key, turn);
+            }
+        }
     }
 
     fn process_partition(

@@ -7,6 +7,7 @@
 
 mod cache;
 
+use crate::fetch_rotation::{FetchRotation, FetchTurn};
 use crate::{FetchPurpose, FollowerIdentity, Isolation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -99,6 +100,18 @@ pub struct PartitionResponseSummary {
     pub is_idle: bool,
 }
 
+impl PartitionResponseSummary {
+    fn turn(self) -> FetchTurn {
+        if self.must_respond {
+            FetchTurn::Served
+        } else if self.is_idle {
+            FetchTurn::CaughtUp
+        } else {
+            FetchTurn::Empty
+        }
+    }
+}
+
 struct CachedPartition {
     key: PartitionKey,
     request: PartitionRequest,
@@ -116,9 +129,8 @@ pub struct FetchSession {
     /// the others stay valid. At most half of the entries are `None`.
     partitions: Vec<Option<CachedPartition>>,
     tokens: BTreeMap<PartitionKey, usize>,
-    /// The token of the partition that the next response starts with. It rotates so that busy partitions do not starve
-    /// others.
-    start: usize,
+    /// The token at which the next response starts.
+    rotation: FetchRotation<usize>,
     /// The tokens of the partitions that are not idle.
     active: BTreeSet<usize>,
 }
@@ -134,7 +146,7 @@ impl FetchSession {
             context,
             partitions,
             tokens,
-            start: 0,
+            rotation: FetchRotation::default(),
             active,
         }
     }
@@ -186,6 +198,7 @@ impl FetchSession {
         } else {
             self.epoch + 1
         };
+        self.rotation.begin_response();
         let removed = self.remove_partitions(request.forgotten_partitions);
         for (key, partition) in request.partitions {
             self.add_partition(key, partition);
@@ -251,7 +264,8 @@ impl FetchSession {
             .enumerate()
             .map(|(token, cached)| (cached.key.clone(), token))
             .collect();
-        (self.start, self.active) = (0, (0..self.partitions.len()).collect());
+        self.rotation = FetchRotation::default();
+        self.active = (0..self.partitions.len()).collect();
     }
 
     fn to_read(&self, token: usize) -> Option<PartitionToRead> {
@@ -266,10 +280,9 @@ impl FetchSession {
     /// Returns the partitions that are not idle, in the order in which a fetch must read them.
     #[must_use]
     pub fn active_partitions(&self) -> Vec<PartitionToRead> {
-        let tokens = self
-            .active
-            .range(self.start..)
-            .chain(self.active.range(..self.start));
+        let start = self.rotation.start_after().map_or(0, |token| token + 1);
+
+        let tokens = self.active.range(start..).chain(self.active.range(..start));
         tokens.filter_map(|token| self.to_read(*token)).collect()
     }
 
@@ -298,9 +311,9 @@ impl FetchSession {
         } else {
             (fetched.high_watermark, fetched.log_start)
         };
-        if fetched.must_respond {
-            self.start = (token + 1) % self.partitions.len();
-        }
+
+        self.rotation.record(&token, fetched.turn());
+
         // A full fetch can list a partition twice. The last entry decides, because the session stores its request.
         match fetched.is_idle {
             true => self.active.remove(&token),

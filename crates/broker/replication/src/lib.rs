@@ -3,11 +3,13 @@
 //! high watermark and the errors to return.
 
 mod commit_batching;
+mod fetch_rotation;
 mod fetch_sessions;
 mod replica;
 mod response_limit;
 
 pub use commit_batching::CommitBatchingPolicy;
+pub use fetch_rotation::{FetchRotation, FetchTurn};
 pub use fetch_sessions::{
     FetchClient, FetchContext, FetchSession, FetchSessionCache, PartitionKey, PartitionRequest,
     PartitionResponseSummary, PartitionToRead, SessionCounters, SessionRequest, SessionTopic,

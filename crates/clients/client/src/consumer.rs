@@ -175,8 +175,8 @@ pub struct Consumer {
     assigned: BTreeMap<TopicPartitionKey, AssignedPartition>,
     in_flight_fetches: JoinSet<CompletedFetch>,
     nodes_with_pending_fetch: BTreeSet<i32>,
-    /// For each broker, the number of fetch responses that came close to the size limit. Later fetches rotate their
-    /// partition order by this count, so that a full response does not always leave out the same partitions.
+    /// For each broker, the number of fetch responses that came close to the size limit or left out a partition's
+    /// records. Later fetches rotate their partition order by this count, so that each partition comes first in turn.
     size_limited_response_counts: BTreeMap<i32, usize>,
     /// Brokers whose last response had no records.
     idle_nodes: BTreeSet<i32>,
@@ -570,12 +570,8 @@ impl Consumer {
             }
             Err(error) => return Err(error),
         };
-        if frame.body().len() >= self.options.max_bytes.unsigned_abs() as usize / 2 {
-            *self
-                .size_limited_response_counts
-                .entry(fetched.node)
-                .or_default() += 1;
-        }
+        let mut is_size_limited =
+            frame.body().len() >= self.options.max_bytes.unsigned_abs() as usize / 2;
         let response = frame.decode()?;
         if response.error_code != 0 {
             let error = Error::broker(
@@ -600,6 +596,7 @@ impl Consumer {
                 let Some(&requested) = fetched.requested.get(&key) else {
                     continue;
                 };
+                is_size_limited |= has_omitted_records(data, requested.position);
                 if self
                     .assigned
                     .get(&key)
@@ -611,6 +608,12 @@ impl Consumer {
                     self.ready.extend(records);
                 }
             }
+        }
+        if is_size_limited {
+            *self
+                .size_limited_response_counts
+                .entry(fetched.node)
+                .or_default() += 1;
         }
         if self.ready.len() == before {
             self.idle_nodes.insert(fetched.node);
@@ -735,6 +738,14 @@ pub(crate) fn fetch_topics(
         }
     }
     (topics, ids)
+}
+
+/// Returns whether a partition has records at `position` but the response contains none. A broker omits a batch that
+/// exceeds the partition's size limit, unless it is the first batch of the response (KIP-74).
+fn has_omitted_records(data: &PartitionData<'_>, position: i64) -> bool {
+    let has_records = matches!(&data.records, Records::Bytes(bytes) if !bytes.is_empty());
+
+    !has_records && position < data.high_watermark
 }
 
 /// Rotates the order of topics and partitions in a fetch request by `rotation` steps. A broker fills its response in

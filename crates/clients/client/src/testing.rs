@@ -290,6 +290,7 @@ impl MockBroker {
                     let bytes = partition.read_from(
                         requested.fetch_offset,
                         requested.partition_max_bytes as usize,
+                        !something,
                     );
                     something |= !bytes.is_empty();
                     data.records = Records::Bytes(bytes.into());
@@ -354,12 +355,16 @@ impl MockPartition {
     }
 
     /// Returns the batches starting with the one that contains `offset`. Like a broker, truncates at `bytes_max` but
-    /// never within the first batch.
-    fn read_from(&self, offset: i64, bytes_max: usize) -> Vec<u8> {
+    /// never within the first batch. A larger first batch is returned only if it is the first of the response.
+    fn read_from(&self, offset: i64, bytes_max: usize, is_first: bool) -> Vec<u8> {
         let mut position = 0;
         for batch in Batches::new(&self.log) {
             let header = batch.expect("the batch header should parse").header;
             if header.last_offset().0 >= offset {
+                if header.size > bytes_max && !is_first {
+                    break;
+                }
+
                 let len = bytes_max.max(header.size).min(self.log.len() - position);
                 return self.log[position..position + len].to_vec();
             }

@@ -12,7 +12,7 @@ use partition::partition::{CommitGroup, Partition, WakeupSignal};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic};
 use protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use protocol::wire::Records;
-use replication::ResponseLimit;
+use replication::{FetchRotation, FetchTurn, ResponseLimit};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -97,8 +97,8 @@ struct Fetcher {
     changed: BTreeSet<SessionKey>,
     /// The session's ID, and the epoch of the next request. Epoch 0 asks for a new session.
     session: (i32, i32),
-    /// The last partition that had records. Without a session, the next request starts after it, so none is starved.
-    last_served: Option<SessionKey>,
+    /// The order of the partitions in a request. Within a session, the source rotates them instead.
+    rotation: FetchRotation<SessionKey>,
     pruned_at: Instant,
     response_limit: ResponseLimit,
     window_bytes: usize,
@@ -124,7 +124,7 @@ impl Fetcher {
             partitions: BTreeMap::new(),
             changed: BTreeSet::new(),
             session: (0, 0),
-            last_served: None,
+            rotation: FetchRotation::default(),
             pruned_at: Instant::now(),
             window_bytes: 0,
             window_start: Vec::new(),
@@ -244,8 +244,7 @@ impl Fetcher {
         } else {
             changed.iter().collect()
         };
-        let served = keys.partition_point(|key| Some(*key) <= self.last_served.as_ref());
-        keys.rotate_left(served);
+        self.rotation.apply(&mut keys, |key| *key);
         let (mut topics, mut forgotten_topics_data) = (Vec::new(), Vec::new());
         for of_topic in keys.chunk_by(|a, b| (a.0, &a.1) == (b.0, &b.1)) {
             let (mut topic, mut removed) = (None, Vec::new());
@@ -308,6 +307,7 @@ impl Fetcher {
             },
         );
         let (mut bytes, now) = (0, self.shared.manager.replicas.context.clock.wall_time());
+        self.rotation.begin_response();
         for topic in &response.responses {
             let name: Arc<str> = (*topic.topic).into();
             for data in &topic.partitions {
@@ -320,6 +320,7 @@ impl Fetcher {
                 };
                 let before = *offset;
                 bytes += records.len();
+                self.rotation.record(&key, turn_of(data, before));
                 if assignment.is_current() {
                     let checked = check_code("Fetch", data.error_code).map_err(Problem::from);
                     match checked.and_then(|()| {
@@ -336,7 +337,6 @@ impl Fetcher {
                 } else if *offset == before {
                     continue;
                 }
-                self.last_served = Some(key.clone());
                 self.changed.insert(key);
             }
         }
@@ -406,6 +406,17 @@ pub(super) fn fetch_partition(
         fetch_offset: offset.0,
         partition_max_bytes: bytes_max as i32,
         ..FetchPartition::default()
+    }
+}
+
+/// Classifies the response to a fetch from `offset`.
+fn turn_of(data: &PartitionData<'_>, offset: Offset) -> FetchTurn {
+    if !records_of(data).is_empty() || data.error_code != ErrorCode::None.code() {
+        FetchTurn::Served
+    } else if offset < Offset(data.high_watermark) {
+        FetchTurn::Empty
+    } else {
+        FetchTurn::CaughtUp
     }
 }
 

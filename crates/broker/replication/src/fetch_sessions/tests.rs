@@ -144,6 +144,18 @@ fn busy_partitions_do_not_starve_the_others() {
 }
 
 #[test]
+fn partition_whose_batch_did_not_fit_between_busy_ones_comes_first() {
+    let mut session = open_session(3, UNCHANGED);
+    fetch(&mut session, request(1, &[], &[]));
+
+    session.record_response(0, WITH_RECORDS);
+    session.record_response(1, UNCHANGED);
+    session.record_response(2, WITH_RECORDS);
+
+    assert_eq!(fetch(&mut session, request(2, &[], &[])), [1, 2, 0]);
+}
+
+#[test]
 fn idle_partition_is_skipped_until_it_changes_or_is_requested() {
     let mut session = open_session(4, IDLE);
     assert_eq!(fetch(&mut session, request(1, &[3], &[])), [3]);

@@ -436,6 +436,39 @@ async fn idle_consumers_share_one_fetch() {
     .await;
 }
 
+#[tokio::test]
+async fn oversized_batch_does_not_wait_for_a_busy_partition() {
+    const BUSY_BATCHES: i64 = 20;
+
+    let prepare = |state: &mut MockBrokerState| {
+        for _ in 0..BUSY_BATCHES {
+            state.partitions[0].push(&build_batch(BatchOptions::default(), &["small"]));
+        }
+
+        let large = "x".repeat(1_000);
+        state.partitions[1].push(&build_batch(BatchOptions::default(), &[&large]));
+    };
+
+    with_broker(2, prepare, async |client, _| {
+        let options = ConsumerOptions {
+            partition_bytes: 100,
+            ..ConsumerOptions::default()
+        };
+        let mut consumer = Consumer::new(client, options);
+        for partition in 0..2 {
+            let assigned = consumer.assign(TOPIC, partition, Start::Earliest).await;
+            assigned.expect("the partition should be assigned");
+        }
+
+        while consumer.position(TOPIC, 1) != Some(1) {
+            consumer.poll().await.expect("reads");
+        }
+
+        assert!(consumer.position(TOPIC, 0) < Some(BUSY_BATCHES));
+    })
+    .await;
+}
+
 #[test]
 fn fetch_rotation_gives_each_partition_a_turn_at_the_front() {
     let topic = |(name, count): (&'static str, i32)| FetchTopic {
