@@ -5,7 +5,7 @@ use crate::checkpoint_delta::apply_delta;
 use crate::disk::{Disk, DiskLock};
 use crate::error::{DiskError, LogError};
 use crate::partition_dir::PartitionDirPath;
-use crate::write_ahead::{WalReplayStats, replay};
+use crate::write_ahead::{WalReplayStats, replay, skip_replay};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use types::{TopicPartition, Uuid};
@@ -326,25 +326,20 @@ impl LogDir {
             .take();
     }
 
-    /// Durably replays the write-ahead file into the segments after an unclean shutdown. Call this after removing the
-    /// clean shutdown marker and before opening any log.
+    /// Durably replays the write-ahead file into the segments. Call this before opening any log. `state` is what
+    /// [`LogDir::open`] has found.
+    ///
+    /// A clean shutdown removes the file. If it exists nevertheless, another program has since used the directory and
+    /// closed its logs. The file is then not replayed, but kept as [`crate::STALE_WAL_FILE`] and reported as skipped.
     ///
     /// # Errors
     ///
     /// Fails on a disk error or if the write-ahead file is corrupt.
-    pub fn replay_wal(&self) -> Result<WalReplayStats, LogError> {
-        replay(self.disk.as_ref(), &self.path)
-    }
-
-    /// Removes a write-ahead file that was found together with a clean shutdown marker. Such a file is stale: the
-    /// marker shows that another program has since used the directory and closed its logs. Returns whether the file
-    /// existed.
-    ///
-    /// # Errors
-    ///
-    /// Fails on a disk error.
-    pub fn remove_stale_wal(&self) -> Result<bool, DiskError> {
-        crate::write_ahead::remove_wal_file(self.disk.as_ref(), &self.path)
+    pub fn recover_wal(&self, state: &LogDirState) -> Result<WalReplayStats, LogError> {
+        match state.clean_shutdown {
+            None => replay(self.disk.as_ref(), &self.path),
+            Some(_) => Ok(skip_replay(self.disk.as_ref(), &self.path)?),
+        }
     }
 
     /// Returns the directory's path.

@@ -50,6 +50,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use types::{MonotonicTime, Offset, SeededRng};
 
+pub(crate) use replay::skip_replay;
 pub use replay::{STALE_WAL_FILE, WalReplayStats, replay};
 
 /// Name of the write-ahead file in a log directory. Kafka ignores it, because it reads only directories and its own

@@ -1,8 +1,8 @@
 //! Tests migration between Thalweg and Kafka after a crash, on a broker with two log directories. The running broker is
 //! killed under load, and the other implementation starts from its files.
 //!
-//! Both brokers write a record at least to the page cache before acknowledging it, so acknowledged records survive the
-//! kill. After each migration, the test verifies:
+//! Acknowledged records survive the kill: Kafka has written them to its segments, and Thalweg at least to its
+//! write-ahead log, which is replayed before Kafka starts. After each migration, the test verifies:
 //! - All records acknowledged to a producer.
 //! - A compacted topic, in which Kafka's compaction has left offset gaps.
 //! - Configs and committed offsets.
@@ -12,10 +12,11 @@ use super::crash::end_load;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::{BrokerKind, LaunchConfig, Node};
-use conformance::process::{CLIENT_DEADLINE, now};
+use conformance::process::{CLIENT_DEADLINE, now, run};
 use conformance::table_peer::TablePeer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// The number of migrations between the two broker implementations. Two migrations make a round trip.
 const MIGRATION_COUNT: usize = 2;
@@ -87,7 +88,12 @@ pub(super) fn migrates_after_kill_under_load(
         context.with_shared_jvm(|java| {
             java.run_java_client_command(&["load-await", &(300 + 373 * round).to_string(), "240"])
         })?;
+        let killed_kind = node.kind;
         node.kill()?;
+        if killed_kind == BrokerKind::Thalweg {
+            replay_write_ahead_logs(&plan)?;
+        }
+
         seen.check_log_dirs(&plan)?;
         let kind = if round % 2 == 0 {
             BrokerKind::Kafka
@@ -113,6 +119,14 @@ pub(super) fn migrates_after_kill_under_load(
     ensure(dirs.len() == 2, || {
         format!("expected both log dirs to be used: {:?}", seen.log_dirs)
     })
+}
+
+fn replay_write_ahead_logs(plan: &LaunchConfig) -> Result<(), TestError> {
+    let mut command = Command::new(conformance::external_tools::thalweg_binary()?);
+    command.args(["storage", "replay-wal"]);
+    command.arg(&plan.data).args(&plan.second_log_dir);
+
+    run(&mut command, CLIENT_DEADLINE).map(drop)
 }
 
 /// The query results and each partition's log directory, as recorded before the most recent migration.

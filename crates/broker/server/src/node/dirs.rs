@@ -408,25 +408,19 @@ fn prepare_log_dir(
     // Mark the directory as in use before recovery starts, so that the next startup runs recovery after any crash,
     // including a crash during this recovery.
     dir.mark_in_use()?;
-    replay_wal(dir, state.clean_shutdown.is_some())
+    replay_wal(dir, state)
 }
 
 /// Replays a log directory's write-ahead log: records that are missing from their segments are written back to those
 /// segments.
-fn replay_wal(dir: &LogDir, clean: bool) -> Result<(), LogError> {
+fn replay_wal(dir: &LogDir, state: &LogDirState) -> Result<(), LogError> {
     let dir_path = dir.path().display();
-    if clean {
-        if dir.remove_stale_wal()? {
-            tracing::warn!(dir = %dir_path, "discarded a stale write-ahead file: another process shut this log directory down cleanly after it was written");
-        }
-        return Ok(());
-    }
     let partition_log::WalReplayStats {
         block_count,
         bytes,
         segments,
         skipped_segments,
-    } = dir.replay_wal()?;
+    } = dir.recover_wal(state)?;
     if block_count > 0 {
         tracing::info!(dir = %dir_path, block_count, bytes, segments, "recovered records from the write-ahead file");
     }
@@ -435,7 +429,7 @@ fn replay_wal(dir: &LogDir, clean: bool) -> Result<(), LogError> {
     }
     if !skipped_segments.is_empty() {
         let file = dir.path().join(partition_log::STALE_WAL_FILE);
-        tracing::error!(segments = skipped_segments.len(), file = %file.display(), "keeping the write-ahead file because it holds acknowledged records that were not recovered");
+        tracing::error!(file = %file.display(), "keeping the write-ahead file because it may hold acknowledged records that were not recovered");
     }
     Ok(())
 }

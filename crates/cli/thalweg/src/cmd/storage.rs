@@ -10,6 +10,7 @@ mod recover_metadata;
 mod salvage;
 mod schema;
 mod verify;
+mod write_ahead;
 
 use crate::cmd::environment::Environment;
 use clap::Subcommand;
@@ -71,6 +72,19 @@ pub(crate) enum StorageCommand {
         #[arg(long, short, value_enum, default_value_t = OutputFormat::Text)]
         output: OutputFormat,
     },
+    /// Write the records that only thalweg.wal has to their segments, after a node was killed or lost power
+    ///
+    /// A node does this itself when it starts. Run this command before Apache Kafka or another program reads the log
+    /// directories of a node that did not shut down cleanly.
+    #[command(after_help = examples!("thalweg storage replay-wal thalweg-data"))]
+    ReplayWal {
+        /// The node's log directories. The node must be stopped
+        #[arg(required = true)]
+        dir: Vec<PathBuf>,
+        /// Output format
+        #[arg(long, short, value_enum, default_value_t = OutputFormat::Text)]
+        output: OutputFormat,
+    },
     /// Convert records from before Kafka 0.11 (message formats v0 and v1) to the current format, keeping their offsets
     #[command(after_help = examples!("thalweg storage convert --dry-run thalweg-data"))]
     Convert {
@@ -121,6 +135,7 @@ pub(crate) fn run(command: StorageCommand) -> Result<(), Failure> {
             output,
         } => dump::run(&file, records, decode_as, output),
         StorageCommand::Verify { path, output } => verify::run(&path, output),
+        StorageCommand::ReplayWal { dir, output } => write_ahead::run(&dir, output),
         StorageCommand::Convert {
             dir,
             dry_run,

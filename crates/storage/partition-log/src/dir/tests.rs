@@ -1,7 +1,7 @@
 use super::{
     CleanShutdownMarker, LogDir, MetaProperties, PartitionDir, is_empty_dir, parse_partition_dir,
 };
-use crate::{Disk, FaultyMemDisk, OpenMode};
+use crate::{Disk, FaultyMemDisk, OpenMode, STALE_WAL_FILE, WRITE_AHEAD_FILE};
 use std::path::Path;
 use std::sync::Arc;
 use types::{TopicPartition, Uuid};
@@ -31,6 +31,27 @@ fn meta_properties_round_trip() {
     );
     assert!(MetaProperties::parse("version=0\nbroker.id=1\n").is_err());
     assert!(MetaProperties::parse("version=1\ncluster.id=x\n").is_err());
+}
+
+#[test]
+fn write_ahead_file_is_kept_if_another_program_has_shut_down_cleanly() {
+    let (disk, _) = formatted_disk();
+    let root = Path::new("/d");
+    let (dir, _) = LogDir::open(Arc::clone(&disk), root).unwrap();
+    dir.mark_clean_shutdown(CleanShutdownMarker { broker_epoch: 42 })
+        .unwrap();
+    drop(dir);
+
+    let (dir, state) = LogDir::open(Arc::clone(&disk), root).unwrap();
+    assert!(dir.recover_wal(&state).unwrap().skipped_segments.is_empty());
+
+    disk.replace_atomically(&root.join(WRITE_AHEAD_FILE), b"records")
+        .unwrap();
+    assert_eq!(dir.recover_wal(&state).unwrap().skipped_segments.len(), 1);
+
+    let kept = disk.read(&root.join(STALE_WAL_FILE)).unwrap();
+    assert_eq!(kept.as_deref(), Some(&b"records"[..]));
+    assert_eq!(disk.read(&root.join(WRITE_AHEAD_FILE)).unwrap(), None);
 }
 
 #[test]

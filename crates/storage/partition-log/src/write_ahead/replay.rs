@@ -48,6 +48,35 @@ pub fn replay(disk: &dyn Disk, root: &Path) -> Result<WalReplayStats, LogError> 
     replay_with_optional_checks(disk, root, true)
 }
 
+/// Sets aside the write-ahead file, if there is one, of a log directory that another program has shut down cleanly.
+pub(crate) fn skip_replay(disk: &dyn Disk, root: &Path) -> Result<WalReplayStats, DiskError> {
+    let file = root.join(WRITE_AHEAD_FILE);
+    match disk.file_len(&file) {
+        Ok(_) => {}
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            return Ok(WalReplayStats::default());
+        }
+        Err(error) => return Err(DiskError::context("measure", &file)(error)),
+    }
+
+    keep_as_stale(disk, root)?;
+
+    let reason = "another program has used this log directory since the file was written";
+    Ok(WalReplayStats {
+        skipped_segments: vec![reason.to_owned()],
+        ..WalReplayStats::default()
+    })
+}
+
+fn keep_as_stale(disk: &dyn Disk, root: &Path) -> Result<(), DiskError> {
+    let file = root.join(WRITE_AHEAD_FILE);
+
+    disk.rename(&file, &root.join(STALE_WAL_FILE))
+        .map_err(DiskError::context("rename", &file))?;
+    disk.sync_dir(root)
+        .map_err(DiskError::context("sync", root))
+}
+
 /// Drops a file from the page cache, which after a failed sync can hold data that a power loss would discard.
 fn evict_from_cache(disk: &dyn Disk, file: &Path) -> Result<(), DiskError> {
     let forgotten = disk
@@ -98,11 +127,7 @@ pub(super) fn replay_with_optional_checks(
     if !replayed.skipped_segments.is_empty() {
         // The write-ahead file holds acknowledged records that were not replayed, so keep it under another name instead
         // of removing it.
-        let stale_path = root.join(STALE_WAL_FILE);
-        disk.rename(&file, &stale_path)
-            .map_err(DiskError::context("rename", &file))?;
-        disk.sync_dir(root)
-            .map_err(DiskError::context("sync", root))?;
+        keep_as_stale(disk, root)?;
     } else {
         remove_wal_file(disk, root)?;
     }

@@ -4,18 +4,15 @@
 //! legacy message is copied unchanged.
 
 use super::path_error;
+use super::write_ahead::{lock_log_dir, warn_if_not_replayed};
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_thousands};
-use partition_log::{
-    LogDir, LogDirState, RealDisk, WRITE_AHEAD_FILE, parse_file_name, parse_partition_dir,
-};
+use partition_log::{parse_file_name, parse_partition_dir};
 use record::{BATCH_OVERHEAD, BatchHeader, LegacyMessage};
 use serde_json::json;
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 /// The largest segment whose positions fit in an offset index, in bytes.
 const MAX_SEGMENT_BYTES: u64 = i32::MAX as u64;
@@ -39,7 +36,10 @@ struct SegmentSummary {
 
 pub(super) fn run(log_dir: &Path, mode: Mode, format: OutputFormat) -> Result<(), Failure> {
     let _lock = match mode {
-        Mode::DryRun => None,
+        Mode::DryRun => {
+            warn_if_not_replayed(&[log_dir]);
+            None
+        }
         Mode::Convert => Some(lock_log_dir(log_dir)?),
     };
 
@@ -86,29 +86,6 @@ pub(super) fn run(log_dir: &Path, mode: Mode, format: OutputFormat) -> Result<()
             "{failure_count} other segments cannot be converted"
         ))),
     }
-}
-
-/// Locks the log directory, so that no node can use it while its files are changed.
-pub(super) fn lock_log_dir(path: &Path) -> Result<(LogDir, LogDirState), Failure> {
-    let owner = fs::metadata(path).map_err(path_error(path))?.uid();
-    if owner != 0 && rustix::process::geteuid().is_root() {
-        return Err(Failure::msg(format!(
-            "run this command as user {owner}, who owns {}: the node could not write to files that root creates",
-            path.display()
-        )));
-    }
-
-    let (dir, state) = LogDir::open(Arc::new(RealDisk::default()), path).map_err(Failure::msg)?;
-
-    // The write-ahead file refers to byte positions, which change when a segment is rewritten.
-    if state.clean_shutdown.is_none() && path.join(WRITE_AHEAD_FILE).exists() {
-        let replayed = dir.replay_wal().map_err(Failure::msg)?;
-        for reason in replayed.skipped_segments {
-            eprintln!("thalweg: could not recover records from the write-ahead file: {reason}");
-        }
-    }
-
-    Ok((dir, state))
 }
 
 fn list_segments(log_dir: &Path) -> Result<Vec<PathBuf>, Failure> {

@@ -22,6 +22,8 @@ pub(super) fn run(
     decode_as: Option<RecordKind>,
     format: OutputFormat,
 ) -> Result<(), Failure> {
+    super::write_ahead::warn_if_not_replayed(files);
+
     let schemas = MessageSchemas::new();
     for (i, file) in files.iter().enumerate() {
         if files.len() > 1 && format == OutputFormat::Text {

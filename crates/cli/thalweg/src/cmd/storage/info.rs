@@ -43,6 +43,8 @@ pub(super) fn run(
             ));
         }
     };
+    super::write_ahead::warn_if_not_replayed(&paths);
+
     let mut problems = Vec::new();
     let mut dirs = Vec::new();
     for path in paths {

@@ -4,7 +4,7 @@
 
 mod segment;
 
-use super::convert::lock_log_dir;
+use super::write_ahead::{lock_log_dir, warn_if_not_replayed};
 use super::{format, load_config, path_error};
 use cli_common::confirm::ConfirmArgs;
 use cli_common::options::OutputFormat;
@@ -76,13 +76,14 @@ pub(super) fn run(args: &SalvageArgs) -> Result<(), Failure> {
     }
 
     let lock = if args.dry_run {
+        warn_if_not_replayed(&[log_dir]);
         None
     } else {
         Some(lock_log_dir(log_dir)?)
     };
     let mut log = DamagedLog::load(log_dir, &tp)?;
-    if let Some((_, state)) = &lock
-        && let Some(high_watermark) = state.high_watermarks.0.get(&tp)
+    if let Some(locked) = &lock
+        && let Some(high_watermark) = locked.state.high_watermarks.0.get(&tp)
     {
         log.known_end = log.known_end.max(*high_watermark);
     }
@@ -98,7 +99,7 @@ pub(super) fn run(args: &SalvageArgs) -> Result<(), Failure> {
     });
 
     let description = plan.describe(&tp);
-    let Some((locked_dir, _)) = lock.as_ref().filter(|_| !plan.damaged.is_empty()) else {
+    let Some(locked) = lock.as_ref().filter(|_| !plan.damaged.is_empty()) else {
         let text = format!("{description}\nnothing has changed");
         return output::print_result(args.output, result, &text);
     };
@@ -107,7 +108,9 @@ pub(super) fn run(args: &SalvageArgs) -> Result<(), Failure> {
     args.confirm
         .ask("salvage", "partition", &[tp.to_string()])?;
     let stray_dir =
-        locked_dir.suffixed_path(&tp, Uuid::random(&mut format::os_seeded_rng()?), "stray");
+        locked
+            .dir
+            .suffixed_path(&tp, Uuid::random(&mut format::os_seeded_rng()?), "stray");
     log.replace_segments(&plan.damaged, &stray_dir)?;
 
     result["old_files"] = json!(stray_dir.display().to_string());

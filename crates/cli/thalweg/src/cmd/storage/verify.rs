@@ -26,6 +26,8 @@ struct VerifyReport {
 }
 
 pub(super) fn run(path: &Path, format: OutputFormat) -> Result<(), Failure> {
+    super::write_ahead::warn_if_not_replayed(&[path]);
+
     let dirs = dirs_to_verify(path)?;
     let progress = Some(Progress::bytes("verifying", estimate_bytes(path, &dirs)));
     let mut found = VerifyReport {
