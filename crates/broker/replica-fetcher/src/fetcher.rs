@@ -581,7 +581,7 @@ impl Fetcher {
                 // A response does not contain the leader's log end offset, so any partition may have more records.
                 let turn = match &data.records {
                     Records::Bytes(bytes) if !bytes.is_empty() => FetchTurn::Served,
-                    _ => FetchTurn::Empty,
+                    _ => FetchTurn::Omitted,
                 };
 
                 let key = (topic.topic_id, data.partition_index);

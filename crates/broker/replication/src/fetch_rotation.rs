@@ -11,9 +11,9 @@ pub enum FetchTurn {
     /// It had records or an error.
     Served,
     /// It had no records, but may have some that did not fit.
+    Omitted,
+    /// It had no records, and coming first would not have changed that.
     Empty,
-    /// It had no records, because the client has all of them.
-    CaughtUp,
 }
 
 /// What the current response has contained so far.
@@ -21,7 +21,7 @@ pub enum FetchTurn {
 enum Phase {
     NoneServed,
     SomeServed,
-    /// A partition was left empty after another one had been served. It comes first in the next fetch.
+    /// A partition's records were omitted after another one had been served. It comes first in the next fetch.
     PartitionSkipped,
 }
 
@@ -54,10 +54,10 @@ impl<K: Clone + Ord> FetchRotation<K> {
                 self.last_served = Some(key.clone());
                 self.phase = Phase::SomeServed;
             }
-            (Phase::SomeServed, FetchTurn::Empty) => self.phase = Phase::PartitionSkipped,
+            (Phase::SomeServed, FetchTurn::Omitted) => self.phase = Phase::PartitionSkipped,
             // No limit applied to this partition, so it has had its turn.
-            (Phase::NoneServed, FetchTurn::Empty) => {}
-            (Phase::PartitionSkipped, _) | (_, FetchTurn::CaughtUp) => {}
+            (Phase::NoneServed, FetchTurn::Omitted) => {}
+            (Phase::PartitionSkipped, _) | (_, FetchTurn::Empty) => {}
         }
     }
 
@@ -85,7 +85,7 @@ mod tests {
         Busy,
         /// Has a batch that exceeds the size limits.
         Oversized,
-        /// Has records, but gets none even if it comes first.
+        /// Gets no records even if it comes first, but the client cannot know that.
         Throttled,
         Idle,
     }
@@ -113,8 +113,8 @@ mod tests {
             let turn = match traffic[index] {
                 Traffic::Busy if served.len() < capacity => FetchTurn::Served,
                 Traffic::Oversized if served.is_empty() => FetchTurn::Served,
-                Traffic::Busy | Traffic::Oversized | Traffic::Throttled => FetchTurn::Empty,
-                Traffic::Idle => FetchTurn::CaughtUp,
+                Traffic::Busy | Traffic::Oversized | Traffic::Throttled => FetchTurn::Omitted,
+                Traffic::Idle => FetchTurn::Empty,
             };
 
             rotation.record(&index, turn);

@@ -93,6 +93,8 @@ pub struct PartitionResponseSummary {
     pub tombstone_removal_offset: i64,
     /// Whether the partition has records, an error or anything else that must be sent.
     pub must_respond: bool,
+    /// Whether the partition has records for the client, of which none fit in the response.
+    pub has_omitted_records: bool,
     /// Whether the client cannot use the offsets in this partition's response, for example because of an error. The
     /// partition is then included in the next response too.
     pub failed: bool,
@@ -104,8 +106,8 @@ impl PartitionResponseSummary {
     fn turn(self) -> FetchTurn {
         if self.must_respond {
             FetchTurn::Served
-        } else if self.is_idle {
-            FetchTurn::CaughtUp
+        } else if self.has_omitted_records {
+            FetchTurn::Omitted
         } else {
             FetchTurn::Empty
         }

@@ -570,8 +570,6 @@ impl Consumer {
             }
             Err(error) => return Err(error),
         };
-        let mut is_size_limited =
-            frame.body().len() >= self.options.max_bytes.unsigned_abs() as usize / 2;
         let response = frame.decode()?;
         if response.error_code != 0 {
             let error = Error::broker(
@@ -585,6 +583,8 @@ impl Consumer {
             self.back_off_partitions(fetched.requested.keys());
             return Ok(());
         }
+
+        let mut has_omissions = false;
         for topic in &response.responses {
             let name: Option<Arc<str>> = match topic.topic.is_empty() {
                 true => fetched.ids.get(&topic.topic_id).cloned(),
@@ -596,7 +596,7 @@ impl Consumer {
                 let Some(&requested) = fetched.requested.get(&key) else {
                     continue;
                 };
-                is_size_limited |= has_omitted_records(data, requested.position);
+                has_omissions |= has_omitted_records(data, requested.position);
                 if self
                     .assigned
                     .get(&key)
@@ -609,12 +609,16 @@ impl Consumer {
                 }
             }
         }
-        if is_size_limited {
+
+        let is_nearly_full =
+            frame.body().len() >= self.options.max_bytes.unsigned_abs() as usize / 2;
+        if is_nearly_full || has_omissions {
             *self
                 .size_limited_response_counts
                 .entry(fetched.node)
                 .or_default() += 1;
         }
+
         if self.ready.len() == before {
             self.idle_nodes.insert(fetched.node);
         }

@@ -414,9 +414,9 @@ fn turn_of(data: &PartitionData<'_>, offset: Offset) -> FetchTurn {
     if !records_of(data).is_empty() || data.error_code != ErrorCode::None.code() {
         FetchTurn::Served
     } else if offset < Offset(data.high_watermark) {
-        FetchTurn::Empty
+        FetchTurn::Omitted
     } else {
-        FetchTurn::CaughtUp
+        FetchTurn::Empty
     }
 }
 

@@ -81,6 +81,8 @@ pub struct ReadOutcome {
     pub log_start: Offset,
     /// The batches, as a range of a segment.
     pub slice: Option<SegmentSlice>,
+    /// Whether there are records to read, but the first batch exceeds [`ReadRequest::bytes_max`].
+    pub has_omitted_records: bool,
     /// Whether the requested records exist only in tiered storage and must be fetched from there.
     pub is_tiered: bool,
     /// The records fetched from tiered storage.
@@ -298,6 +300,7 @@ impl super::PartitionGuard<'_> {
             slice
         };
 
+        outcome.has_omitted_records = slice.len == 0;
         outcome.slice = (slice.len > 0).then_some(slice);
         Ok(())
     }
@@ -380,6 +383,7 @@ impl LockedPartitionState {
             last_stable_offset: self.last_stable_offset(),
             log_start: self.log.log_start(),
             slice: None,
+            has_omitted_records: false,
             is_tiered: false,
             fetched: None,
             has_unsynced_records: request.follower.is_none()

@@ -15,11 +15,16 @@ const UNCHANGED: PartitionResponseSummary = PartitionResponseSummary {
     log_start: 0,
     tombstone_removal_offset: -1,
     must_respond: false,
+    has_omitted_records: false,
     failed: false,
     is_idle: false,
 };
 const IDLE: PartitionResponseSummary = PartitionResponseSummary {
     is_idle: true,
+    ..UNCHANGED
+};
+const OMITTED: PartitionResponseSummary = PartitionResponseSummary {
+    has_omitted_records: true,
     ..UNCHANGED
 };
 const WITH_RECORDS: PartitionResponseSummary = PartitionResponseSummary {
@@ -145,14 +150,15 @@ fn busy_partitions_do_not_starve_the_others() {
 
 #[test]
 fn partition_whose_batch_did_not_fit_between_busy_ones_comes_first() {
-    let mut session = open_session(3, UNCHANGED);
+    let mut session = open_session(5, UNCHANGED);
     fetch(&mut session, request(1, &[], &[]));
 
-    session.record_response(0, WITH_RECORDS);
-    session.record_response(1, UNCHANGED);
-    session.record_response(2, WITH_RECORDS);
+    let responses = [WITH_RECORDS, UNCHANGED, WITH_RECORDS, OMITTED, WITH_RECORDS];
+    for (token, response) in responses.into_iter().enumerate() {
+        session.record_response(token, response);
+    }
 
-    assert_eq!(fetch(&mut session, request(2, &[], &[])), [1, 2, 0]);
+    assert_eq!(fetch(&mut session, request(2, &[], &[])), [3, 4, 0, 1, 2]);
 }
 
 #[test]

@@ -261,10 +261,12 @@ impl<'a> PartitionReader<'a> {
             token: target.token,
             bytes_wanted,
         };
-        let read = partition.read_and_watch(
+        let mut read = partition.read_and_watch(
             &request,
             (bytes_wanted > 0 || plan.session.id() != 0).then_some(watch),
         )?;
+        // A partition that is held back gains nothing from coming first in the next response.
+        read.has_omitted_records &= !is_held_back;
         if delay.is_some() {
             throttle.record_bytes(ReplicationRole::Leader, now, read.len());
         }

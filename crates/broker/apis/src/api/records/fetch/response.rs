@@ -124,6 +124,7 @@ fn summarize_outcome(outcome: &Result<ReadOutcome, ApiError>) -> PartitionRespon
                 || read.fetched.is_some()
                 || read.diverging.is_some()
                 || read.preferred_read_replica.is_some(),
+            has_omitted_records: read.has_omitted_records || read.is_tiered,
             // When reporting divergence, do not record the high watermark as sent, because the follower ignores it
             // until it has truncated its log. Kafka does record it as sent, which leaves a Kafka follower with a stale
             // high watermark until the next record arrives.
@@ -135,6 +136,7 @@ fn summarize_outcome(outcome: &Result<ReadOutcome, ApiError>) -> PartitionRespon
             log_start: -1,
             tombstone_removal_offset: -1,
             must_respond: true,
+            has_omitted_records: false,
             failed: true,
             is_idle: false,
         },
