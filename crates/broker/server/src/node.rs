@@ -592,8 +592,7 @@ fn close_logs_cleanly(broker: &Arc<Broker>) -> Result<(), StartError> {
     failed.map_or(Ok(()), |error| Err(error.into()))
 }
 
-/// Closes all logs of one log directory with a single sync. Then deletes the directory's write-ahead file, because all
-/// of its records are now durable in the logs.
+/// Closes all logs of one log directory with a single sync. Then deletes the directory's write-ahead file.
 fn close_logs(
     broker: &Broker,
     at: usize,

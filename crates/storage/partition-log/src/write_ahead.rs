@@ -650,6 +650,10 @@ impl WriteAheadLog {
     ///
     /// Fails on a disk error, which must not be retried.
     pub fn sync_and_retire_region(&self) -> Result<bool, DiskError> {
+        self.retire_region(self.bulk_sync())
+    }
+
+    fn retire_region(&self, method: BulkSync<'_>) -> Result<bool, DiskError> {
         let _one_at_a_time = self
             .region_retirement_lock
             .lock()
@@ -673,11 +677,10 @@ impl WriteAheadLog {
         let Some((generation, segments)) = started else {
             return Ok(false);
         };
-        self.bulk_sync()
-            .run(self.disk.as_ref(), &segments, |(id, from)| {
-                self.sync_segment(id, *from)
-                    .inspect_err(|error| self.mark_failed(error))
-            })?;
+        method.run(self.disk.as_ref(), &segments, |(id, from)| {
+            self.sync_segment(id, *from)
+                .inspect_err(|error| self.mark_failed(error))
+        })?;
         self.await_commit_and_check_failure()?;
         self.run_unless_failed(|this, inner| {
             this.write_control(inner, generation + 1)?;
@@ -734,12 +737,15 @@ impl WriteAheadLog {
         Ok(())
     }
 
-    /// Removes the file during a clean shutdown, after all segments are synced.
+    /// Removes the file during a clean shutdown. First syncs the segments that it covers, because the shutdown does not
+    /// flush a log that is suspended.
     ///
     /// # Errors
     ///
     /// Fails on a disk error.
     pub fn remove(&self) -> Result<(), DiskError> {
+        self.retire_region(BulkSync::FileSystem(&self.root))?;
+
         self.run_unless_failed(|this, inner| {
             inner.file = None;
             remove_wal_file(this.disk.as_ref(), &this.root)?;

@@ -562,3 +562,24 @@ fn replay_does_not_restore_old_records_into_recreated_log() {
     assert!((0..20).all(|seed| survives(seed, true)));
     assert!(!(0..20).all(|seed| survives(seed, false)));
 }
+
+/// A shutdown does not flush a log that is suspended.
+#[test]
+fn removing_the_file_makes_the_records_of_unflushed_logs_durable() {
+    for seed in 0..10 {
+        let disk = FaultyMemDisk::new(seed);
+        let (write_ahead, mut logs) = create_logs_with_wal(&disk, 3);
+        append_to_each_log(&mut logs, 10);
+        let method = commit_logs(&disk, &write_ahead, &mut logs).unwrap();
+        assert_eq!(method, SyncMethod::WalSynced);
+
+        write_ahead.remove().unwrap();
+
+        let crashed = Arc::new(disk.crash());
+        for log in &logs {
+            let options = log_options(log.partition_dir().path(), Offset::ZERO, false);
+            let (mut recovered, _) = Log::open(crashed.clone(), options).unwrap();
+            assert_eq!(read_values(&mut recovered), [0]);
+        }
+    }
+}
