@@ -20,6 +20,8 @@ const QUORUM_WAIT: Duration = Duration::from_secs(5);
 /// A controller is reported as lagging if it has not been caught up for this many milliseconds. A healthy controller
 /// fetches twice a second.
 const LAG_MAX_MS: i64 = 3_000;
+/// The time between two descriptions of the quorum while a broker has not reached a new controller yet.
+const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How serious a health problem is. The most serious sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -138,9 +140,7 @@ impl Admin {
         };
         if let Some(quorum) = &quorum {
             problems.extend(lagging_voter_problems(quorum));
-            for (node, _) in cluster.brokers.iter().filter(|(_, is_fenced)| !is_fenced) {
-                problems.extend(stale_broker_problem(quorum, node.id));
-            }
+            problems.extend(self.stale_broker_problems(quorum, &cluster.brokers).await);
         }
         let (fenced, facts) = tokio::join!(
             self.probe_fenced_brokers(&cluster.brokers),
@@ -184,6 +184,35 @@ impl Admin {
             partitions,
             quorum,
         })
+    }
+
+    /// Reports the unfenced `brokers` that do not keep up with the metadata log. After an election, a broker has
+    /// [`LAG_MAX_MS`] to find the new controller, so this may wait that long.
+    async fn stale_broker_problems(
+        &self,
+        quorum: &QuorumDescription,
+        brokers: &[(BrokerNode, bool)],
+    ) -> Vec<HealthProblem> {
+        let unfenced = brokers.iter().filter(|(_, is_fenced)| !is_fenced);
+        let ids: Vec<i32> = unfenced.map(|(node, _)| node.id).collect();
+
+        let mut latest = quorum.clone();
+        let wait_for_brokers = async {
+            while !ids.iter().all(|id| is_replica(&latest, *id)) {
+                tokio::time::sleep(QUORUM_POLL_INTERVAL).await;
+
+                // After an error, the previous description is still the best evidence.
+                if let Ok(described) = self.describe_quorum().await {
+                    latest = described;
+                }
+            }
+        };
+        let max_wait = Duration::from_millis(LAG_MAX_MS.unsigned_abs());
+        let _timed_out = tokio::time::timeout(max_wait, wait_for_brokers).await;
+
+        ids.iter()
+            .filter_map(|id| stale_broker_problem(&latest, *id))
+            .collect()
     }
 
     /// Checks mirrors in addition to [`Admin::check_health`]. Their problems often originate in another cluster, so
@@ -286,6 +315,13 @@ fn slow_disk_problem(broker: i32, path: &str) -> HealthProblem {
     )
 }
 
+/// Returns whether `node` is a voter, or has fetched the metadata log from the current leader.
+fn is_replica(quorum: &QuorumDescription, node: i32) -> bool {
+    let mut replicas = quorum.voters.iter().chain(&quorum.observers);
+
+    replicas.any(|replica| replica.node_id == node)
+}
+
 /// Reports an unfenced broker that no longer keeps up with the metadata log. Its heartbeats may still succeed, for
 /// example while the only controller's disk hangs, and its view of the partitions may then be out of date.
 fn stale_broker_problem(quorum: &QuorumDescription, broker: i32) -> Option<HealthProblem> {
@@ -297,6 +333,20 @@ fn stale_broker_problem(quorum: &QuorumDescription, broker: i32) -> Option<Healt
         .iter()
         .find(|voter| voter.node_id == quorum.leader_id)?;
 
+    let fix = format!(
+        "check the logs and disks of broker {broker} and controller {}, and the network between them",
+        quorum.leader_id
+    );
+    let problem = |severity, reason: String| {
+        HealthProblem::new(severity, format!("broker {broker}"), reason, fix)
+    };
+
+    // A leader does not list a broker whose fetches still have the epoch of its predecessor.
+    if !is_replica(quorum, broker) {
+        let reason = "has not fetched the metadata log from the active controller".to_owned();
+        return Some(problem(HealthSeverity::Degraded, reason));
+    }
+
     // A broker whose disk was replaced is listed with both directories for a while.
     let observer = quorum
         .observers
@@ -306,28 +356,18 @@ fn stale_broker_problem(quorum: &QuorumDescription, broker: i32) -> Option<Healt
 
     let silence_ms = leader.last_caught_up_ms - observer.last_fetch_ms;
     let lag_ms = leader.last_caught_up_ms - observer.last_caught_up_ms;
-    let (severity, reason) = if silence_ms > LAG_MAX_MS {
+
+    if silence_ms > LAG_MAX_MS {
         let seconds = silence_ms / 1_000;
         let reason = format!("has not fetched the metadata log for {seconds} s");
-        (HealthSeverity::Degraded, reason)
+        Some(problem(HealthSeverity::Degraded, reason))
     } else if lag_ms > LAG_MAX_MS {
         // Its requests arrive, but the responses may not.
         let reason = "is behind the metadata log".to_owned();
-        (HealthSeverity::Recovering, reason)
+        Some(problem(HealthSeverity::Recovering, reason))
     } else {
-        return None;
-    };
-
-    let fix = format!(
-        "check the logs and disks of broker {broker} and controller {}, and the network between them",
-        quorum.leader_id
-    );
-    Some(HealthProblem::new(
-        severity,
-        format!("broker {broker}"),
-        reason,
-        fix,
-    ))
+        None
+    }
 }
 
 fn lagging_voter_problems(quorum: &QuorumDescription) -> Vec<HealthProblem> {

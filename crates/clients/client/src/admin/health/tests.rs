@@ -300,4 +300,7 @@ fn broker_that_receives_no_metadata_is_reported() {
     assert_eq!(severity(1), None);
     assert_eq!(severity(2), Some(HealthSeverity::Recovering));
     assert_eq!(severity(3), Some(HealthSeverity::Degraded));
+
+    // Broker 4 has not learned of the election, so the leader does not list it.
+    assert_eq!(severity(4), Some(HealthSeverity::Degraded));
 }
