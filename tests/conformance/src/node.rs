@@ -310,6 +310,15 @@ impl LaunchConfig {
             .to_owned()
     }
 
+    /// Completes the segments of a Thalweg node that was killed, so that Kafka finds all of its records.
+    pub fn replay_write_ahead_logs(&self) -> Result<(), TestError> {
+        let mut command = Command::new(external_tools::thalweg_binary()?);
+        command.args(["storage", "replay-wal"]);
+        command.arg(&self.data).args(&self.second_log_dir);
+
+        run(&mut command, CLIENT_DEADLINE).map(drop)
+    }
+
     /// Formats the data directory with the broker's own storage tool, passing `further` as additional arguments.
     pub fn format_storage(
         &self,

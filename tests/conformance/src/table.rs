@@ -20,7 +20,7 @@
 
 use conformance::batches::Batch;
 use conformance::error::{TestError, ensure, fail};
-use conformance::process::now;
+use conformance::process::{now, poll_until};
 use conformance::table_peer::{CLIENT_LIBRARIES, TablePeer};
 use conformance::wire;
 use std::fmt::Display;
@@ -306,9 +306,7 @@ impl ScenarioRow {
         let until = now() + STEP_RETRY_TIMEOUT;
         loop {
             let actual = match step.kind {
-                StepKind::Check => {
-                    check_stored_batches(&command, &site.data).map(|()| Vec::new())?
-                }
+                StepKind::Check => await_stored_batches(&command, site).map(|()| Vec::new())?,
                 _ => peer.run_command(&command)?,
             };
             if actual == ["created"] {
@@ -328,6 +326,15 @@ impl ScenarioRow {
             }
         }
     }
+}
+
+/// Runs a check of the segment files until it passes. Thalweg writes small batches to their segments up to a second
+/// after it has acknowledged them.
+fn await_stored_batches(command: &str, site: &TargetNodes) -> Result<(), TestError> {
+    let check = || check_stored_batches(command, &site.data);
+
+    // After the timeout, check once more, for the message that says what is wrong.
+    poll_until(STEP_RETRY_TIMEOUT, String::new, || Ok(check().ok())).or_else(|_| check())
 }
 
 /// Waits until all partitions of a new topic have a leader. Partitions become available one at a time. If an idempotent

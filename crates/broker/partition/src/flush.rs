@@ -88,6 +88,9 @@ fn try_flush(
     if tasks.reclaim_wal {
         handle.wal.sync_and_retire_region()?;
     }
+    if tasks.write_tails {
+        handle.wal.tail_cache().write_all()?;
+    }
     if tasks.probe {
         handle.probe_sync_latency();
     }

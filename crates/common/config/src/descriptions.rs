@@ -437,7 +437,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("thalweg.log.scrub.bytes.per.second", "The maximum rate in bytes per second at which a node reads its logs to verify their checksums."),
     ("thalweg.log.scrub.interval.ms", "The interval in ms at which a node starts verifying the checksums of all its logs. Corrupt batches are repaired from other replicas. 0 disables the periodic verification."),
     ("thalweg.log.sync.threads.per.data.dir", "The maximum number of threads per log directory that sync records to disk. All but one start only when the load needs them."),
-    ("thalweg.log.tail.cache.bytes", "The memory in bytes for copies of the newest small batches, which saves reading them from the segments. The log directories get equal shares. 0 disables the cache. The default is at most 1/128 of the node's memory."),
+    ("thalweg.log.tail.cache.bytes", "The memory in bytes for the newest small batches, which saves reading them from the segments and writing them one by one. The log directories get equal shares. 0 disables the cache. The default is at most 1/128 of the node's memory."),
     ("thalweg.metrics.listen", "HOST:PORT of the HTTP endpoint for metrics and health checks. Empty disables it."),
     ("thalweg.metrics.series.max", "The maximum number of topic, partition and group series in the metrics. `thalweg_dropped_series` reports how many are omitted."),
     ("thalweg.remote.log.deleted.topic.retention.ms", "The time in ms that a deleted topic's records remain in tiered storage, so that `thalweg topic undelete` can restore the topic. 0 deletes them immediately, as Kafka does."),

@@ -21,6 +21,8 @@ pub const FLUSH_BATCH_LOGS: usize = 64;
 pub struct FlushTasks {
     /// Reclaim space in the write-ahead file.
     pub reclaim_wal: bool,
+    /// Write the batches that only the tail cache has to their segments.
+    pub write_tails: bool,
     /// Start a pass that advances and checkpoints the recovery points, unless one is in progress.
     pub checkpoint: bool,
     /// Flush the next batch of the pass in progress.
@@ -74,6 +76,12 @@ impl Flusher {
     /// Requests that space in the write-ahead file be reclaimed.
     pub fn request_wal_reclaim(&self) {
         self.state.lock().tasks.reclaim_wal = true;
+        self.wakeup.notify_one();
+    }
+
+    /// Requests [`FlushTasks::write_tails`].
+    pub fn request_tail_write(&self) {
+        self.state.lock().tasks.write_tails = true;
         self.wakeup.notify_one();
     }
 

@@ -126,6 +126,12 @@ impl LogDirHandle {
     /// in-flight request to another node may still hold a reference to it.
     pub fn release_without_flush(&self) {
         self.committer.drop_queued_members();
+
+        // A log that is dropped later must not write its tail, because its files may then belong to the next node.
+        let released = std::io::Error::other("the log directory was released");
+        self.wal
+            .mark_failed(&DiskError::context("write to", self.dir.path())(released));
+
         self.dir.release_lock();
     }
 
@@ -313,7 +319,13 @@ impl LogDirHandle {
         if let Err(error) = self.dir.check_exists() {
             return self.report_failure(&error);
         }
-        if let Some(space) = self.disk_space() {
+
+        // Count these first. A batch that is written in between is then subtracted twice, rather than not at all.
+        let unwritten_bytes = self.wal.tail_cache().unwritten_bytes() as u64;
+
+        if let Some(mut space) = self.disk_space() {
+            space.usable_bytes = space.usable_bytes.saturating_sub(unwritten_bytes);
+
             let now = self.clock.monotonic();
             self.space_monitor
                 .lock()

@@ -20,20 +20,26 @@ impl SendFile for SegmentFile {
         &self,
         send: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>,
     ) -> Option<io::Result<usize>> {
-        self.file.file_if_open()?.fd().map(send)
+        match self.file.file_if_open() {
+            Ok(file) => file?.fd().map(send),
+            Err(error) => Some(Err(error)),
+        }
     }
 
     fn is_in_memory(&self, position: u64, len: usize) -> bool {
-        // Report a removed file as being in memory. There is nothing to prefetch, and the send will fail immediately.
-        position >= self.page_cache_start_position
-            || self
-                .file
-                .file_if_open()
-                .is_none_or(|file| file.is_in_page_cache(position, len))
+        if position >= self.page_cache_start_position {
+            return true;
+        }
+
+        match self.file.file_if_open() {
+            Ok(Some(file)) => file.is_in_page_cache(position, len),
+            // A removed or failed file has nothing to prefetch, and the send will fail immediately.
+            Ok(None) | Err(_) => true,
+        }
     }
 
     fn read_ahead(&self, position: u64, len: usize) {
-        let Some(file) = self.file.file_if_open() else {
+        let Ok(Some(file)) = self.file.file_if_open() else {
             return;
         };
 
@@ -48,7 +54,7 @@ impl SendFile for SegmentFile {
     }
 
     fn evict_from_cache(&self, position: u64, len: usize) {
-        if let Some(file) = self.file.file_if_open() {
+        if let Ok(Some(file)) = self.file.file_if_open() {
             file.evict_from_cache(position, len);
         }
     }

@@ -10,6 +10,7 @@ use types::Timestamp;
 mod open_file;
 mod real;
 mod wrapper;
+pub(crate) use open_file::OwnedFile;
 pub use open_file::{OpenFile, SegmentReader, TailCache};
 pub use real::{RealDisk, is_same_file_system, segments_open_max};
 pub use wrapper::{DiskFileWrapper, DiskWrapper};

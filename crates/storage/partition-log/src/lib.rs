@@ -80,6 +80,7 @@ pub use producers::{
     ProducerBatch, ProducerEntry, ProducerStateError, ProducerStates, TxnVerificationGuard,
 };
 pub use removal::{RemovalReason, log_remote_removal};
+pub use segment::WriteMode;
 pub use topic_id::{PartitionDirOwner, read_dir_owner, topic_id};
 pub use write_ahead::{
     STALE_WAL_FILE, WAL_REGION_BYTES, WRITE_AHEAD_FILE, WalGrowthLimit, WalReplayStats,

@@ -37,7 +37,7 @@ use crate::error::{AppendError, DiskError, LogError};
 use crate::log_config::LogConfig;
 use crate::partition_dir::PartitionDirPath;
 use crate::producers::{ProducerStates, SNAPSHOT};
-use crate::segment::{Segment, WriteMode};
+use crate::segment::{BatchWrite, Segment, WriteMode};
 use crate::write_ahead::WriteAheadLog;
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView, TimestampType, ValidBatch};
 use std::path::PathBuf;
@@ -256,10 +256,10 @@ impl Log {
         self.append_as_leader(now, batch, epoch, WriteMode::Immediate)
     }
 
-    /// Appends like [`Log::append`], but may buffer the batch in memory so that many small batches need only one write.
-    /// The buffer is written when the log is read or [`Log::prepare_sync`] is called.
+    /// Appends like [`Log::append`], but may keep the batch in the segment's tail, so that many small batches need only
+    /// one write. Until that write, only the write-ahead file can make the batch survive the end of the process.
     ///
-    /// Do not acknowledge the batch until it has been synced to disk or [`Log::write_buffered`] has been called.
+    /// Do not acknowledge the batch until it has been committed or [`Log::write_buffered`] has been called.
     ///
     /// # Errors
     ///
@@ -273,12 +273,12 @@ impl Log {
         self.append_as_leader(now, batch, epoch, WriteMode::Buffered)
     }
 
-    /// Returns whether batches from [`Log::append_buffered`] are still buffered.
+    /// Returns whether batches from [`Log::append_buffered`] are still buffered, or have failed to be written.
     #[must_use]
     pub fn has_buffered_batches(&self) -> bool {
         self.segments
             .last()
-            .is_some_and(|segment| !segment.buffered_bytes().is_empty())
+            .is_some_and(Segment::has_buffered_batches)
     }
 
     /// Writes the batches buffered by [`Log::append_buffered`].
@@ -289,10 +289,10 @@ impl Log {
     pub fn write_buffered(&mut self) -> Result<(), DiskError> {
         let segment = self
             .segments
-            .last_mut()
+            .last()
             .expect("a log should have at least one segment");
         segment
-            .write_buffered(self.disk.as_ref(), &self.partition_dir)
+            .write_buffered()
             .inspect_err(|error| self.mark_offline(error.clone()))
     }
 
@@ -324,7 +324,8 @@ impl Log {
             leader_epoch: epoch,
             ..*batch.header()
         };
-        self.write_batch(now, &[&stamped, batch.payload()], &header, write)?;
+        let parts = [&stamped, batch.payload()];
+        self.write_batch(now, &parts, &header, BatchWrite::ByAppend(write))?;
         Ok(AppendInfo {
             first_offset,
             last_offset: header.last_offset(),
@@ -346,7 +347,7 @@ impl Log {
         now: Timestamp,
         bytes: &[&[u8]],
         header: &BatchHeader,
-        write: WriteMode,
+        write: BatchWrite,
     ) -> Result<(), AppendError> {
         self.mark_offline_on_error(|log| log.roll_and_write_batch(now, bytes, header, write))
     }
@@ -367,7 +368,7 @@ impl Log {
         now: Timestamp,
         bytes: &[&[u8]],
         header: &BatchHeader,
-        write: WriteMode,
+        write: BatchWrite,
     ) -> Result<(), DiskError> {
         if self.should_roll(now, header)? {
             self.roll_at(self.log_end)?;
@@ -394,7 +395,7 @@ impl Log {
         segment.init_first_append_time(now);
 
         if let Some((write_ahead, _)) = &self.wal {
-            segment.create_tail(write_ahead.tail_cache(), header.size);
+            segment.create_tail(write_ahead.tail_cache(), &self.partition_dir, header.size);
         }
 
         segment.append(
@@ -562,9 +563,7 @@ impl Log {
         if may_have_holes {
             // Sync this segment before creating the next one. Otherwise, a power loss could keep the next segment but
             // lose the end of this one, and recovery could not tell that offset gap from one left by compaction.
-            let synced = segment
-                .write_buffered_and_get_file(disk.as_ref(), partition_dir)?
-                .sync_data();
+            let synced = segment.file(disk.as_ref(), partition_dir)?.sync_data();
             synced.map_err(DiskError::lazy_context("sync", || {
                 partition_dir.segment_file_path(rolled, "log")
             }))?;

@@ -52,6 +52,8 @@ struct DiskState {
     locked_paths: BTreeSet<PathBuf>,
     /// Number of operations left before every write and sync fails. `None` means never.
     ops_until_failure: Option<u64>,
+    /// Whether writes are discarded; see [`FaultyMemDisk::kill_process`].
+    is_process_dead: bool,
     /// Faults that have not triggered yet. Each is paired with the number of operations of its kind that must still
     /// succeed before it triggers.
     faults: Vec<(DiskFault, u64)>,
@@ -111,6 +113,7 @@ impl DiskState {
             names: DirectoryTree::new(),
             locked_paths: BTreeSet::new(),
             ops_until_failure: None,
+            is_process_dead: false,
             faults: Vec::new(),
             faults_triggered: 0,
             operations: 0,
@@ -178,6 +181,10 @@ impl DiskState {
     }
 
     fn write(&mut self, number: usize, bufs: &[&[u8]], position: u64) -> io::Result<()> {
+        if self.is_process_dead {
+            return Ok(());
+        }
+
         self.count_operation()?;
         let at = usize::try_from(position).map_err(io::Error::other)?;
         let bytes = bufs.concat();
@@ -243,6 +250,13 @@ impl FaultyMemDisk {
     /// Lets `operations` more writes and syncs succeed and fails all later ones. `None` clears the failure.
     pub fn fail_after_operations(&self, operations: Option<u64>) {
         lock_unpoisoned(&self.shared).ops_until_failure = operations;
+    }
+
+    /// Drops `process`, the owner of the open files, as `kill -9` would: what its destructors write is lost.
+    pub fn kill_process<T>(&self, process: T) {
+        lock_unpoisoned(&self.shared).is_process_dead = true;
+        drop(process);
+        lock_unpoisoned(&self.shared).is_process_dead = false;
     }
 
     /// Makes one operation fail with `fault`, after letting `operations` more operations of that kind succeed.

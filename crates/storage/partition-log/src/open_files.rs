@@ -7,8 +7,8 @@
 //! The limiter holds only weak references. A file is closed when its log is dropped or the file is removed, regardless
 //! of recent use.
 //!
-//! A file with unsynced data can be closed too. The kernel already has that data, and a commit or flush reopens the
-//! file to sync it.
+//! A file with unsynced data can be closed too, because a commit or flush reopens it. Closing a file writes its tail,
+//! possibly to a slow disk that the caller does not otherwise use, so such a file is evicted only as a last resort.
 
 mod shortage;
 
@@ -48,12 +48,12 @@ impl ClockEvictionRing {
         (self.clock_hand, self.opens_since_purge) = (0, 0);
     }
 
-    /// Returns whether the file that the CLOCK algorithm is currently examining is already closed or has not been used
-    /// recently. Clears the file's "accessed" flag.
+    /// Returns whether the file that the CLOCK algorithm is currently examining is already closed, or has not been used
+    /// recently and needs no write. Clears the file's "accessed" flag.
     fn is_evictable(&self) -> bool {
-        self.files[self.clock_hand]
-            .upgrade()
-            .is_none_or(|file| file.is_closed() || !file.take_accessed_flag())
+        self.files[self.clock_hand].upgrade().is_none_or(|file| {
+            file.is_closed() || !(file.take_accessed_flag() || file.has_unwritten_batches())
+        })
     }
 }
 
@@ -95,8 +95,7 @@ impl FileLimitedDisk {
             clock.files.push(file);
             return;
         }
-        // One pass over the files is enough to find one to evict, because the pass clears each "accessed" flag and only
-        // a concurrent access sets it again.
+        // After one pass, no file has been accessed recently. The next one is then evicted, whatever its state.
         for _ in 0..clock.files.len() {
             if clock.is_evictable() {
                 break;

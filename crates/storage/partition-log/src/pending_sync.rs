@@ -30,7 +30,7 @@ impl WriteAheadKey {
     }
 }
 
-/// A byte range of a segment that is written but not yet durable.
+/// A byte range of a segment that is not yet durable. Its end may exist only in the file's tail.
 #[derive(Clone, Debug)]
 pub struct UnsyncedWrite {
     /// The segment's `.log` file. The file may be closed before it is synced, in which case it is reopened for the
@@ -74,7 +74,7 @@ impl UnsyncedWrite {
         root: &Path,
         key: Option<&WriteAheadKey>,
     ) -> Result<Option<Arc<dyn DiskFile>>, DiskError> {
-        if let Some(file) = self.file.file_if_open() {
+        if let Some(file) = self.file.file_if_open()? {
             return Ok(Some(file));
         }
         let key = key.expect("a log without a write-ahead key should keep its file open");
@@ -132,7 +132,7 @@ impl PendingLogSync {
     /// cover gigabytes of old records that would otherwise displace the recent records of other partitions.
     pub fn evict_from_cache(&self) {
         for write in self.writes.iter().filter(|_| self.is_low_priority) {
-            if let Some(file) = write.file.file_if_open() {
+            if let Ok(Some(file)) = write.file.file_if_open() {
                 file.evict_from_cache(
                     write.start,
                     usize::try_from(write.end - write.start).unwrap_or(usize::MAX),

@@ -6,11 +6,12 @@
 //! The first segment of a new log gets its index files only when it is first flushed, rolled or truncated. An empty
 //! segment without index files has therefore never been truncated, and startup relies on that to skip its recovery.
 
-use crate::disk::{Disk, DiskFile, OpenFile, OpenMode, SegmentReader, TailCache};
+mod file;
+
+use crate::disk::{Disk, OpenMode, OwnedFile};
 use crate::error::{DiskError, ReadError};
 use crate::index::{OffsetEntry, SparseIndex, TimeEntry};
 use crate::partition_dir::PartitionDirPath;
-use crate::pending_sync::UnsyncedWrite;
 use record::{BATCH_OVERHEAD, BatchError, BatchHeader};
 use std::sync::Arc;
 use types::{Offset, Timestamp};
@@ -24,25 +25,23 @@ const LARGE_BATCH_BYTES: u64 = 4 * SCAN_BUFFER_BYTES as u64;
 /// Number of bytes at the end of the log that are assumed to be in the page cache.
 const ASSUMED_PAGE_CACHE_BYTES: u64 = 4 << 20;
 
-/// Maximum size of a buffered batch. Copying a larger one costs more than writing it separately.
-const MAX_BUFFERED_BATCH_BYTES: usize = 16 << 10;
-/// Maximum size of the write buffer in bytes.
-const BUFFER_BYTES_MAX: usize = 64 << 10;
-/// Initial capacity of the write buffer, as a multiple of the size of the first buffered batch. A producer has up to
-/// five batches in flight, and the first is usually written without buffering.
-const INITIAL_BUFFER_BATCHES: usize = 4;
-
 /// When the bytes of an append are written to the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum WriteMode {
-    /// The batch is written before the append returns. A small batch is written in the same call as any buffered
-    /// batches.
+pub enum WriteMode {
+    /// The batch and all earlier ones are in the file when the append returns.
     Immediate,
-    /// The batch is buffered, and is written together with later batches no later than the next read or sync.
+    /// The batch may stay in the segment's tail, and is then written together with later ones.
     Buffered,
-    /// The caller writes the batch later with [`Segment::write_deferred`], or abandons it with
+}
+
+/// Who writes an appended batch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum BatchWrite {
+    /// The append writes its batch.
+    ByAppend(WriteMode),
+    /// The caller writes the batch later with [`Segment::write_appended`], or abandons it with
     /// [`Segment::mark_write_failed`]. One of the two must be called before any other use of the file.
-    DeferredToCaller,
+    ByCaller,
 }
 
 /// A batch header and its position in a segment.
@@ -52,21 +51,13 @@ pub(crate) struct LocatedBatch {
     pub(crate) header: BatchHeader,
 }
 
-/// The segment's last batches, which are not written to its file yet.
-#[derive(Debug, Default)]
-struct BufferedBatches {
-    bytes: Vec<u8>,
-    /// The error from writing the batches. A failed write is never retried.
-    failure: Option<DiskError>,
-}
-
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub(crate) base: Offset,
-    /// Size in bytes of all complete batches, in the `.log` file and in `buffered`.
+    /// Size in bytes of all complete batches, including those that only the file's tail has.
     pub(crate) size: u64,
-    /// Buffered batches, written before any other use of the file. Boxed because few segments have any.
-    buffered: Option<Box<BufferedBatches>>,
+    /// Why the file lacks batches that were appended with [`BatchWrite::ByCaller`]. Boxed because it is rare.
+    write_failure: Option<Box<DiskError>>,
     pub(crate) offsets: SparseIndex<OffsetEntry>,
     pub(crate) time_index: SparseIndex<TimeEntry>,
     bytes_since_index_entry: u64,
@@ -78,7 +69,7 @@ pub(crate) struct Segment {
     /// The time at which this process first appended to the segment, or `NONE` if it has not. Used to compute the
     /// segment's age if the first batch has no timestamp.
     first_append_time: Timestamp,
-    file: Option<Arc<OpenFile>>,
+    file: Option<OwnedFile>,
     /// Position of the first batch appended since the segment was opened, or `u64::MAX` if there is none.
     first_append_position: u64,
     /// Position of the first written byte that has not yet been included in a `PendingLogSync`.
@@ -118,7 +109,7 @@ impl Segment {
                 .map_err(DiskError::context("create", &index))?;
         }
         Ok(Segment {
-            file: Some(Arc::clone(file.shared_file())),
+            file: Some(OwnedFile(Arc::clone(file.shared_file()))),
             max_timestamp: Some((Timestamp::NONE, base)),
             ..Segment::from_dir_listing(base, 0)
         })
@@ -157,7 +148,7 @@ impl Segment {
         Segment {
             base,
             size,
-            buffered: None,
+            write_failure: None,
             offsets: SparseIndex::empty(),
             time_index: SparseIndex::empty(),
             bytes_since_index_entry: 0,
@@ -182,264 +173,30 @@ impl Segment {
         }
     }
 
-    /// Returns the segment's file. The caller must finish using it before the next operation on the log; use `reader`
-    /// for longer access.
-    pub(crate) fn write_buffered_and_get_file(
-        &mut self,
-        disk: &dyn Disk,
-        dir: &PartitionDirPath,
-    ) -> Result<Arc<dyn DiskFile>, DiskError> {
-        self.write_buffered(disk, dir)?;
-        self.get_or_open_file(disk, dir)
-    }
-
-    /// Starts to keep the newest batches in memory, of which the next has `batch_bytes`. Does nothing if the file is
-    /// closed or already has a tail.
-    pub(crate) fn create_tail(&self, cache: &Arc<TailCache>, batch_bytes: usize) {
-        if let Some(file) = &self.file {
-            file.create_tail(cache, batch_bytes);
-        }
-    }
-
-    /// Makes reads of the batches so far go to the file. Call this before changing them, or to see corruption there.
-    pub(crate) fn clear_tail(&self) {
-        if let Some(file) = &self.file {
-            file.clear_tail();
-        }
-    }
-
-    /// Reads into `buf` at `position`, from memory if possible. Returns fewer bytes only at the end of the file.
-    fn read_at(
-        &mut self,
-        disk: &dyn Disk,
-        dir: &PartitionDirPath,
-        buf: &mut [u8],
-        position: u64,
-    ) -> Result<usize, DiskError> {
-        self.write_buffered(disk, dir)?;
-
-        if let Some(file) = &self.file
-            && file.read_from_tail(buf, position)
-        {
-            return Ok(buf.len());
-        }
-
-        self.get_or_open_file(disk, dir)?
-            .read_at(buf, position)
-            .map_err(DiskError::lazy_context("read", || {
-                dir.segment_file_path(self.base, "log")
-            }))
-    }
-
-    /// Writes whole batches to the end of `file`, which is this segment's, and copies them to the tail.
-    fn write_batches(
-        &self,
-        file: &dyn DiskFile,
-        dir: &PartitionDirPath,
-        parts: &[&[u8]],
-        position: u64,
-    ) -> Result<(), DiskError> {
-        file.write_all_at(parts, position)
-            .map_err(DiskError::lazy_context("append to", || {
-                dir.segment_file_path(self.base, "log")
-            }))?;
-
-        if let Some(open_file) = &self.file {
-            open_file.push_to_tail(position, parts);
-        }
-        Ok(())
-    }
-
-    /// Writes the buffered batches to the file. After a failure, every later call returns the same error. A write that
-    /// fails during a read therefore also fails the next disk sync, which takes the log directory offline.
-    pub(crate) fn write_buffered(
-        &mut self,
-        disk: &dyn Disk,
-        dir: &PartitionDirPath,
-    ) -> Result<(), DiskError> {
-        let Some(unwritten) = &self.buffered else {
-            return Ok(());
-        };
-        if let Some(failure) = &unwritten.failure {
-            return Err(failure.clone());
-        }
-        let file = self.get_or_open_file(disk, dir)?;
-        let bytes = self.buffered_bytes();
-        let position = self.size - bytes.len() as u64;
-
-        let written = self.write_batches(file.as_ref(), dir, &[bytes], position);
-        match &written {
-            Ok(()) => self.buffered = None,
-            Err(error) => self.mark_write_failed(error.clone()),
-        }
-        written
-    }
-
-    /// Records that the last batches could not be written. Every later use of the file returns `error`.
-    pub(crate) fn mark_write_failed(&mut self, error: DiskError) {
-        self.buffered.get_or_insert_default().failure = Some(error);
-    }
-
-    /// Returns the buffered batches.
-    pub(crate) fn buffered_bytes(&self) -> &[u8] {
-        self.buffered
-            .as_deref()
-            .map_or(&[], |unwritten| &unwritten.bytes)
-    }
-
-    fn get_or_open_file(
-        &mut self,
-        disk: &dyn Disk,
-        dir: &PartitionDirPath,
-    ) -> Result<Arc<dyn DiskFile>, DiskError> {
-        match self.file.as_ref().and_then(|file| file.file_if_open()) {
-            Some(file) => Ok(file),
-            None => Ok(self
-                .open_reader(disk, dir)?
-                .file_if_open()
-                .expect("a newly opened file should still be open")),
-        }
-    }
-
-    /// Returns a reader that stays usable during other operations on the log.
-    pub(crate) fn reader(
-        &mut self,
-        disk: &dyn Disk,
-        dir: &PartitionDirPath,
-    ) -> Result<SegmentReader, DiskError> {
-        self.write_buffered(disk, dir)?;
-        match self.file.as_ref().and_then(OpenFile::new_reader) {
-            Some(reader) => Ok(reader),
-            None => self.open_reader(disk, dir),
-        }
-    }
-
-    fn open_reader(
-        &mut self,
-        disk: &dyn Disk,
-        dir: &PartitionDirPath,
-    ) -> Result<SegmentReader, DiskError> {
-        let log = dir.segment_file_path(self.base, "log");
-        // Never create the file here: if the topic was recreated, this directory now belongs to another log.
-        let reader = disk
-            .open_segment(&log, OpenMode::Existing)
-            .map_err(DiskError::context("open", &log))?;
-        self.file = Some(Arc::clone(reader.shared_file()));
-        Ok(reader)
-    }
-
-    /// Releases the file and the cached index pages. They are loaded again on demand.
-    pub(crate) fn release_resources(&mut self) {
-        self.offsets.drop_cached_page();
-        self.time_index.drop_cached_page();
-        // A log that takes no part in group commits keeps its dirty position. Only a flush syncs its data.
-        if self.first_dirty_position.is_none() || !self.is_unflushed {
-            self.file.iter().for_each(|file| file.close());
-            // If readers still have the file open, keep the handle, so that the file can be force-closed if the segment
-            // is deleted before they finish.
-            self.file = self.file.take().filter(|file| !file.is_closed());
-        }
-    }
-
-    /// Detaches and returns the open file of a deleted segment, and discards the segment's buffered batches.
-    pub(crate) fn take_file(&mut self) -> Option<Arc<OpenFile>> {
-        self.buffered = None;
-        self.file.take()
-    }
-
-    /// Returns whether the segment has data, all of which has already been included in a `PendingLogSync`.
-    pub(crate) fn is_sync_requested(&self) -> bool {
-        self.size > 0 && self.first_dirty_position.is_none()
-    }
-
-    /// Returns the byte range that was written since the previous call and must be synced to disk.
-    ///
-    /// The returned value normally does not keep the file open, because one group commit (shared disk sync) can cover
-    /// 10,000 logs. Set `keep_open` if the caller cannot reopen the file.
-    pub(crate) fn take_unsynced_range(
-        &mut self,
-        disk: &dyn Disk,
-        dir: &PartitionDirPath,
-        keep_open: bool,
-    ) -> Result<Option<UnsyncedWrite>, DiskError> {
-        self.write_buffered(disk, dir)?;
-        let Some(start) = self
-            .first_dirty_position
-            .take()
-            .filter(|start| *start < self.size)
-        else {
-            return Ok(None);
-        };
-        let file = match &self.file {
-            Some(open) if !keep_open => Arc::clone(open),
-            _ => OpenFile::new(self.write_buffered_and_get_file(disk, dir)?),
-        };
-        Ok(Some(UnsyncedWrite {
-            file,
-            base: self.base,
-            start,
-            end: self.size,
-        }))
-    }
-
     /// Appends a batch.
     pub(crate) fn append(
         &mut self,
         disk: &dyn Disk,
         dir: &PartitionDirPath,
         bytes: &[&[u8]],
-        write: WriteMode,
+        write: BatchWrite,
         header: &BatchHeader,
         index_interval: u64,
     ) -> Result<(), DiskError> {
         self.load_max_timestamp(disk, dir)?;
-        // Do not buffer the first batch after a disk sync, because it is often the only batch before the next sync.
-        // Buffering it would only move the write to the disk sync thread, which would then have to write the batches of
-        // all partitions one after another.
-        let may_wait = write == WriteMode::Buffered && self.first_dirty_position.is_some();
-        let ends_buffer = write == WriteMode::Immediate && !self.buffered_bytes().is_empty();
-        let is_buffered = (may_wait || ends_buffer) && header.size <= MAX_BUFFERED_BATCH_BYTES;
-        if !is_buffered || self.buffered_bytes().len() + header.size > BUFFER_BYTES_MAX {
-            self.write_buffered(disk, dir)?;
-        }
+
         // Mark the segment dirty first, because a failed write may have written part of the data.
         self.first_dirty_position.get_or_insert(self.size);
         self.is_unflushed = true;
         self.first_append_position = self.first_append_position.min(self.size);
-        if is_buffered {
-            let unwritten = self.buffered.get_or_insert_default();
-            if unwritten.bytes.is_empty() {
-                unwritten
-                    .bytes
-                    .reserve(INITIAL_BUFFER_BATCHES * header.size);
-            }
-            bytes
-                .iter()
-                .for_each(|chunk| unwritten.bytes.extend_from_slice(chunk));
-        } else if write != WriteMode::DeferredToCaller {
-            let file = self.get_or_open_file(disk, dir)?;
-            self.write_batches(file.as_ref(), dir, bytes, self.size)?;
+
+        if let BatchWrite::ByAppend(mode) = write {
+            self.write_batches(disk, dir, bytes, self.size, mode)?;
         }
+
         self.update_indexes(disk, dir, header, self.size, index_interval)?;
         self.size += header.size as u64;
-        if ends_buffer {
-            self.write_buffered(disk, dir)
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Writes the batches appended with [`WriteMode::DeferredToCaller`]. `bytes` must contain all of them.
-    pub(crate) fn write_deferred(
-        &mut self,
-        disk: &dyn Disk,
-        dir: &PartitionDirPath,
-        bytes: &[u8],
-    ) -> Result<(), DiskError> {
-        let file = self.get_or_open_file(disk, dir)?;
-        let position = self.size - bytes.len() as u64;
-
-        self.write_batches(file.as_ref(), dir, &[bytes], position)
+        Ok(())
     }
 
     /// Returns the time of this process's first append to the segment, recording `now` if there was none.
@@ -522,7 +279,7 @@ impl Segment {
         dir: &PartitionDirPath,
         last: bool,
     ) -> Result<(), DiskError> {
-        self.write_buffered(disk, dir)?;
+        self.write_buffered()?;
         self.create_missing_index_files(disk, dir)?;
         if last {
             self.append_time_entry(disk, dir)?;
@@ -730,7 +487,7 @@ impl Segment {
         let indexed = self.indexed_position_for_offset(disk, dir, offset)?;
 
         // The index entry may be older than the tail. Starting there would read the file.
-        let tail_start = self.file.as_ref().and_then(|file| file.tail_start());
+        let tail_start = self.open_file().and_then(|file| file.tail_start());
         let from = match tail_start {
             Some(start) if start.base_offset <= offset => indexed.max(start.position),
             _ => indexed,
@@ -936,8 +693,8 @@ impl Segment {
         size: u64,
     ) -> Result<(), DiskError> {
         let log = dir.segment_file_path(self.base, "log");
-        let file = self.write_buffered_and_get_file(disk, dir)?;
-        self.clear_tail();
+        let file = self.file(disk, dir)?;
+        self.clear_tail()?;
 
         // If the sync after this truncation fails, the file may only look empty. The index files make the next startup
         // check its length on the device.

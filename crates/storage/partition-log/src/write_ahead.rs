@@ -19,6 +19,7 @@
 //!
 //! - Every durable byte of a log is either synced in its segment or in a block of a generation that the control record
 //!   marks as live.
+//! - Before a generation is retired, the tails of its segments are written and the segments are synced.
 //! - A block is written only after all earlier blocks are durable, so only the last block of a region can be torn.
 //! - A sector that holds durable data is not rewritten until its generation is retired.
 //!
@@ -36,18 +37,19 @@ mod restore;
 
 use crate::bulk_sync::{BulkSync, ParallelRunner, sync_dir_if_exists};
 use crate::changes::LogDirChanges;
-use crate::disk::{Disk, DiskFile, OpenMode, TailCache};
+use crate::disk::{Disk, DiskFile, OpenFile, OpenMode, TailCache};
 use crate::error::DiskError;
-use crate::pending_sync::{PendingLogSync, WriteAheadKey};
+use crate::pending_sync::{PendingLogSync, UnsyncedWrite, WriteAheadKey};
 use block::{
     CONTROL_SLOT_POSITIONS, WalControlRecord, put_data_record, put_prev_block_count,
     put_truncation, seal_block,
 };
 use commits::CommitTracker;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use types::{MonotonicTime, Offset, SeededRng};
 
 pub(crate) use replay::skip_replay;
@@ -106,8 +108,8 @@ pub struct WriteAheadLog {
     runner: Option<Arc<dyn ParallelRunner>>,
     /// Held while a block is written and synced.
     inner: Mutex<WalState>,
-    /// The first error, after which nothing is appended or synced.
-    failure: OnceLock<DiskError>,
+    /// The first error, after which nothing is appended or synced. The tail cache records its errors here too.
+    failure: Arc<OnceLock<DiskError>>,
     /// Held while the segments of a region are synced to free that region, so that only one thread frees space at a
     /// time.
     region_retirement_lock: Mutex<()>,
@@ -145,10 +147,19 @@ struct WalFileRegion {
     block_count: u64,
     /// Position of the next block, relative to the start of the region.
     end: u64,
-    /// Segments that have data in this region and may not be synced yet, each with the position of its first such data.
-    segments: BTreeMap<SegmentId, u64>,
+    /// Segments that have data in this region and may not be synced yet.
+    segments: BTreeMap<SegmentId, CoveredSegment>,
     /// The number of retirement intervals that have ended since the first block was written.
     intervals: usize,
+}
+
+/// A segment that has data in a region.
+#[derive(Clone, Debug)]
+struct CoveredSegment {
+    /// The position of the first such data.
+    from: u64,
+    /// The file whose tail may hold some of that data. A file that the segment had opened earlier has written its tail.
+    file: Weak<OpenFile>,
 }
 
 impl WalFileRegion {
@@ -180,6 +191,20 @@ impl WalFileRegion {
             put_prev_block_count(&mut buffer, self.prev_region_block_count);
         }
         buffer
+    }
+
+    /// Records that a block of this region contains `write`, which belongs to the log `key`.
+    fn cover(&mut self, key: &WriteAheadKey, write: &UnsyncedWrite) {
+        let id = (Arc::clone(&key.dir_name), write.base);
+        let file = Arc::downgrade(&write.file);
+
+        match self.segments.entry(id) {
+            Entry::Occupied(mut known) => known.get_mut().file = file,
+            Entry::Vacant(new) => {
+                let from = write.start;
+                new.insert(CoveredSegment { from, file });
+            }
+        }
     }
 
     fn has_data_for(&self, dir: &Arc<str>) -> bool {
@@ -220,6 +245,7 @@ impl WriteAheadLog {
             retiring_region: None,
             buffer: Vec::new(),
         };
+        let failure = Arc::default();
         Self {
             disk,
             root: root.to_owned(),
@@ -227,11 +253,11 @@ impl WriteAheadLog {
             growth_limit: None,
             runner: None,
             inner: Mutex::new(inner),
-            failure: OnceLock::new(),
             region_retirement_lock: Mutex::new(()),
             commits: CommitTracker::default(),
             changes: LogDirChanges::default(),
-            tail_cache: Arc::new(TailCache::new(DEFAULT_TAIL_CACHE_BYTES)),
+            tail_cache: Arc::new(TailCache::new(DEFAULT_TAIL_CACHE_BYTES, &failure)),
+            failure,
             truncation_count: AtomicU64::new(0),
             overflows: AtomicU64::new(0),
         }
@@ -260,7 +286,7 @@ impl WriteAheadLog {
     #[must_use]
     pub fn with_tail_cache_bytes(self, max_bytes: usize) -> Self {
         Self {
-            tail_cache: Arc::new(TailCache::new(max_bytes)),
+            tail_cache: Arc::new(TailCache::new(max_bytes, &self.failure)),
             ..self
         }
     }
@@ -306,7 +332,7 @@ impl WriteAheadLog {
         work(self, &mut inner).inspect_err(|error| self.mark_failed(error))
     }
 
-    /// Records a sync failure in the log directory. Nothing is appended or synced afterward.
+    /// Records a failure of the log directory. Nothing is appended or synced afterward, and no tail is written.
     pub fn mark_failed(&self, error: &DiskError) {
         self.failure.get_or_init(|| error.clone());
     }
@@ -438,11 +464,7 @@ impl WriteAheadLog {
         for ticket in tickets {
             let Some(key) = &ticket.key else { continue };
             for write in &ticket.writes {
-                inner
-                    .active
-                    .segments
-                    .entry((Arc::clone(&key.dir_name), write.base))
-                    .or_insert(write.start);
+                inner.active.cover(key, write);
             }
         }
         buffer.clear();
@@ -635,6 +657,15 @@ impl WriteAheadLog {
         self.lock().active.segments.clear();
     }
 
+    /// Lets the region be freed without writing the tails of its segments. Used only by tests, to prove that they
+    /// detect the resulting data loss.
+    #[cfg(test)]
+    fn assume_tails_written(&self) {
+        for segment in self.lock().active.segments.values_mut() {
+            segment.file = Weak::new();
+        }
+    }
+
     /// Returns whether all data in the write-ahead file has also been synced in the segments, so that nothing would
     /// need replaying.
     #[cfg(test)]
@@ -665,11 +696,7 @@ impl WriteAheadLog {
             inner.buffer = Vec::new();
             let next = inner.active.next();
             let full = std::mem::replace(&mut inner.active, next);
-            let segments: Vec<(SegmentId, u64)> = full
-                .segments
-                .iter()
-                .map(|(id, from)| (id.clone(), *from))
-                .collect();
+            let segments = Vec::from_iter(full.segments.clone());
             let found = (full.generation, segments);
             inner.retiring_region = Some(full);
             Ok(Some(found))
@@ -677,8 +704,15 @@ impl WriteAheadLog {
         let Some((generation, segments)) = started else {
             return Ok(false);
         };
-        method.run(self.disk.as_ref(), &segments, |(id, from)| {
-            self.sync_segment(id, *from)
+
+        for (_, segment) in &segments {
+            if let Some(file) = segment.file.upgrade() {
+                file.write_tail()?;
+            }
+        }
+
+        method.run(self.disk.as_ref(), &segments, |(id, segment)| {
+            self.sync_segment(id, segment.from)
                 .inspect_err(|error| self.mark_failed(error))
         })?;
         self.await_commit_and_check_failure()?;

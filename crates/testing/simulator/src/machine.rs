@@ -304,9 +304,9 @@ impl Machine {
         Some(*stage)
     }
 
-    /// Kills the process. Its writes remain in the page cache.
+    /// Kills the process. Its writes remain in the page cache, but the batches in its tails are lost.
     pub(crate) fn kill(&mut self) {
-        self.node = None;
+        self.disk.kill_process(self.node.take());
         self.process = Arc::default();
         self.shutdown_deadline = None;
     }

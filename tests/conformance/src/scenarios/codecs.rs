@@ -81,6 +81,10 @@ fn check_all_client_pairs(context: &ScenarioContext<'_>, codec: &str) -> Result<
             })?;
         }
     }
+
+    // A clean shutdown completes the segments.
+    node.stop()?;
+
     for topic in clients.iter().map(|(producer, _)| topic(producer)) {
         let log = plan
             .data
@@ -104,7 +108,7 @@ fn check_all_client_pairs(context: &ScenarioContext<'_>, codec: &str) -> Result<
             format!("{topic} is not stored as {codec}: {}", last_lines(&dumped))
         })?;
     }
-    node.stop()
+    Ok(())
 }
 
 fn first_difference(got: &[u8], expected: &[u8]) -> String {

@@ -12,11 +12,10 @@ use super::crash::end_load;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::{BrokerKind, LaunchConfig, Node};
-use conformance::process::{CLIENT_DEADLINE, now, run};
+use conformance::process::{CLIENT_DEADLINE, now};
 use conformance::table_peer::TablePeer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 /// The number of migrations between the two broker implementations. Two migrations make a round trip.
 const MIGRATION_COUNT: usize = 2;
@@ -91,7 +90,7 @@ pub(super) fn migrates_after_kill_under_load(
         let killed_kind = node.kind;
         node.kill()?;
         if killed_kind == BrokerKind::Thalweg {
-            replay_write_ahead_logs(&plan)?;
+            plan.replay_write_ahead_logs()?;
         }
 
         seen.check_log_dirs(&plan)?;
@@ -119,14 +118,6 @@ pub(super) fn migrates_after_kill_under_load(
     ensure(dirs.len() == 2, || {
         format!("expected both log dirs to be used: {:?}", seen.log_dirs)
     })
-}
-
-fn replay_write_ahead_logs(plan: &LaunchConfig) -> Result<(), TestError> {
-    let mut command = Command::new(conformance::external_tools::thalweg_binary()?);
-    command.args(["storage", "replay-wal"]);
-    command.arg(&plan.data).args(&plan.second_log_dir);
-
-    run(&mut command, CLIENT_DEADLINE).map(drop)
 }
 
 /// The query results and each partition's log directory, as recorded before the most recent migration.

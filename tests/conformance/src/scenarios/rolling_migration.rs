@@ -244,7 +244,11 @@ pub(super) fn migrate_and_roll_back_under_load(
         } else {
             BrokerKind::Kafka
         };
+        let is_rollback = node.kind == BrokerKind::Thalweg && kind == BrokerKind::Kafka;
         node.kill()?;
+        if is_rollback {
+            cluster.launch_configs[id - 1].replay_write_ahead_logs()?;
+        }
         cluster.restart_as(id, kind)?;
         // Vary the number of records, so that the next kill occurs at a different point of the node's recovery.
         cluster.await_client_progress(&(1 + 37 * (kill % 7)).to_string())?;

@@ -8,7 +8,7 @@ use super::follower::{append_batches, complete_batches_len};
 use super::{CommitQueueStatus, LockedPartitionState, Partition, offline_error, wake_all};
 use coordinator_core::{TransactionEnd, TransactionOutcome};
 use log_dirs::DiskWriter;
-use partition_log::AppendError;
+use partition_log::{AppendError, WriteMode};
 use protocol::messages::restore_partition_response::RestorePartitionResponse;
 use record::{BATCH_OVERHEAD, BatchHeader, Batches};
 use std::sync::Arc;
@@ -273,7 +273,7 @@ impl Partition {
         self.request_isr_check(&mut state);
         // The leader's own epoch starts after the restored batches.
         state.log.remove_empty_epoch();
-        let appended = append_batches(&mut state.log, now, batches);
+        let appended = append_batches(&mut state.log, now, batches, WriteMode::Immediate);
         if let Err(AppendError::Offline(error)) = &appended {
             drop(state);
             self.dir_context.load().committer.report_failure(error);

@@ -2,7 +2,7 @@
 
 use super::{CommitQueueStatus, Partition, VerificationExtent, offline_error, wake_all};
 use log_dirs::GroupCommitMember;
-use partition_log::{AppendError, DiskError, Log, LogError};
+use partition_log::{AppendError, DiskError, Log, LogError, WriteMode};
 use record::{BatchError, BatchHeader, Batches};
 use std::sync::Arc;
 use types::{ApiError, ErrorCode, LeaderEpoch, Offset, Timestamp};
@@ -72,7 +72,15 @@ impl Partition {
             self.request_isr_check(&mut state);
         }
         let (plausible, implausible) = split_at_implausible_batch(bytes, before, epoch);
-        let invalid = match append_batches(&mut state.log, now, plausible) {
+
+        // With `fsync` durability, the follower acknowledges records only after a commit.
+        let mode = if state.replica.requires_fsync() {
+            WriteMode::Buffered
+        } else {
+            WriteMode::Immediate
+        };
+
+        let invalid = match append_batches(&mut state.log, now, plausible, mode) {
             Err(AppendError::Offline(error)) => {
                 drop(state);
                 self.dir_context.load().committer.report_failure(&error);
@@ -235,6 +243,7 @@ pub(super) fn append_batches(
     log: &mut Log,
     now: Timestamp,
     bytes: &[u8],
+    mode: WriteMode,
 ) -> Result<(), AppendError> {
     let is_empty = log.log_start() >= log.log_end();
     let first = Batches::new(bytes)
@@ -248,7 +257,7 @@ pub(super) fn append_batches(
         log.rewind_below_log_start(first.base_offset)
             .map_err(AppendError::Offline)?;
     }
-    log.append_with_gaps(now, &bytes[..complete_batches_len(bytes)])
+    log.append_with_gaps(now, &bytes[..complete_batches_len(bytes)], mode)
 }
 
 /// Checks the fields of `bytes` that no CRC covers. Returns the batches before the first implausible one, and what is

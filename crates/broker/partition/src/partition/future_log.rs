@@ -9,6 +9,7 @@ use super::{LogDirContext, Partition, offline_error};
 use log_dirs::{Committer, LogDirHandle};
 use partition_log::{
     AppendError, DiskError, Log, LogConfig, PartitionDirPath, ProducerStates, ReleasedFiles,
+    WriteMode,
 };
 use record::Batches;
 use std::sync::Arc;
@@ -163,7 +164,9 @@ impl Partition {
 
         // The next chunk starts at a batch that is left out here, and reports it if it is corrupt.
         let (rest, _) = split_at_implausible_batch(&rest, end, LeaderEpoch(i32::MAX));
-        if let Err(AppendError::Offline(error)) = append_batches(&mut copy, now, rest) {
+        if let Err(AppendError::Offline(error)) =
+            append_batches(&mut copy, now, rest, WriteMode::Immediate)
+        {
             return Err((LogDirMoveError::Failed(error), Box::new(copy)));
         }
         if copy.log_end() != log_end {
@@ -213,7 +216,7 @@ impl Partition {
 /// # Errors
 /// Fails at a corrupt batch, or with a storage error, after which the future log is offline.
 pub fn append_chunk(copy: &mut Log, now: Timestamp, chunk: &BatchChunk) -> Result<(), ApiError> {
-    append_batches(copy, now, &chunk.bytes).map_err(map_append_error)
+    append_batches(copy, now, &chunk.bytes, WriteMode::Immediate).map_err(map_append_error)
 }
 
 /// Returns the complete batches in `bytes`. `at` is the offset from which the bytes were read, and `upper` is the

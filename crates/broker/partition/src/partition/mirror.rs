@@ -8,7 +8,7 @@ use super::follower::append_batches;
 use super::{CommitQueueStatus, LockedPartitionState, Partition, offline_error, wake_all};
 use coordinator_core::{TransactionEnd, TransactionOutcome};
 use log_dirs::DiskWriter;
-use partition_log::{AppendError, LeaderEpochs};
+use partition_log::{AppendError, LeaderEpochs, WriteMode};
 use protocol::messages::sync_mirror_replicas_response::TransactionFragment;
 use std::sync::Arc;
 use types::{ApiError, ErrorCode, LeaderEpoch, Offset, Timestamp};
@@ -149,7 +149,7 @@ impl Partition {
         state.replica.check_min_isr()?;
         self.request_isr_check(&mut state);
         let before = state.log.log_end();
-        let appended = append_batches(&mut state.log, now, bytes);
+        let appended = append_batches(&mut state.log, now, bytes, WriteMode::Immediate);
         if let Err(AppendError::Offline(error)) = &appended {
             drop(state);
             self.dir_context.load().committer.report_failure(error);

@@ -195,7 +195,12 @@ impl HousekeepingState {
         }
         if self.tail_expiration_interval.is_due(now) {
             for handle in self.broker.replica_manager.log_dirs.iter() {
-                handle.wal.tail_cache().expire();
+                let tails = handle.wal.tail_cache();
+                tails.expire();
+
+                if tails.unwritten_bytes() > 0 {
+                    handle.flusher.request_tail_write();
+                }
             }
         }
         if self.memory_release_interval.is_due(now) {

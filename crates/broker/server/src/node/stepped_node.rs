@@ -21,7 +21,7 @@ use config::NodeConfig;
 use coordinator_runtime::coordinators::{
     CoordinatorStateMachine, GroupCoordinator, TransactionCoordinator,
 };
-use log_dirs::{GroupCommit, LogDirHandle, RecoveryProgress};
+use log_dirs::{FlushTasks, GroupCommit, LogDirHandle, RecoveryProgress};
 use metadata::MetadataImage;
 use network::{
     ClientSoftware, ConnectionContext, ConnectionInfo, ConnectionThrottle, PrefetchFuture, Reply,
@@ -338,6 +338,18 @@ impl SteppedNode {
     #[must_use]
     pub fn committers(&self) -> usize {
         self.pending_commits.len()
+    }
+
+    /// Writes the batches that only memory and the write-ahead log have, so that the segment files are complete.
+    pub fn write_tails(&self) {
+        let tasks = FlushTasks {
+            write_tails: true,
+            ..FlushTasks::default()
+        };
+
+        for dir in 0..self.log_dirs() {
+            flush::run_flush(&self.broker.replica_manager, dir, tasks);
+        }
     }
 
     /// Runs step 1 of a group commit (one fsync shared by several logs): collects the logs' pending writes. Returns

@@ -77,7 +77,7 @@ impl Cost {
 async fn keyed_records_on_many_partitions() {
     let expected = Cost {
         disk_reads: 0.0,
-        disk_writes: 3.05,
+        disk_writes: 0.2,
         disk_syncs: 0.05,
         write_amplification: 4.36,
         requests: 0.2,
@@ -103,7 +103,7 @@ async fn one_record_per_request() {
         disk_syncs: 1.05,
         write_amplification: 2.27,
         requests: 4.0,
-        allocations: 120.0,
+        allocations: 122.5,
     };
 
     check(&workload, &expected).await;
@@ -242,7 +242,12 @@ async fn measure(workload: &Workload) -> Cost {
     }
 }
 
+/// Returns the counters once the tails are written, so that a measurement includes the writes that it has deferred.
 fn read_counters(cluster: &SteppedCluster) -> [u64; 6] {
+    for node in cluster.nodes() {
+        node.write_tails();
+    }
+
     [
         cluster.disk.reads.load(Ordering::Relaxed),
         cluster.disk.writes.load(Ordering::Relaxed),

@@ -7,23 +7,31 @@
 //! - [`OpenFile::force_close`] is for a file that is being removed. It is closed immediately, and reads in progress
 //!   fail.
 //!
-//! An open file may also have a copy of its newest batches in memory; see [`TailCache`].
+//! An open file may also hold its newest batches in memory, in a *tail*; see [`TailCache`]. The file on disk can lack
+//! the end of the tail. [`OpenFile::file_if_open`] is the only way to the descriptor, and writes those batches first, so
+//! no read, write, sync or truncation sees an incomplete file.
 
 mod tail;
 
 use super::DiskFile;
+use crate::error::DiskError;
+use crate::partition_dir::PartitionDirPath;
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tail::{Tail, TailStart};
+use tail::{Tail, TailStart, TailWrite};
+use types::Offset;
 
 pub use tail::TailCache;
 
 /// A shared segment file, which may have been closed.
 #[derive(Debug)]
 pub struct OpenFile {
+    /// Never held during I/O.
     state: Mutex<FileState>,
+    /// Held while the tail is written to the file. Taken before `state`.
+    tail_writer: Mutex<()>,
     /// Whether the file was accessed since the last call to [`OpenFile::take_accessed_flag`].
     was_accessed: AtomicBool,
     /// The position of the latest read that failed outside the partition's lock, or [`NO_FAILED_READ`].
@@ -37,6 +45,8 @@ struct FileState {
     file: Option<Arc<dyn DiskFile>>,
     /// Always `None` once the file is closed. Boxed because few files have one.
     tail: Option<Box<Tail>>,
+    /// The error from writing the tail. The write is never retried, so every later use of the file fails.
+    write_failure: Option<Box<DiskError>>,
     /// Number of live [`SegmentReader`]s.
     reader_count: usize,
     /// Whether [`OpenFile::close`] was called while readers remained. If so, the file is closed when the last reader is
@@ -50,6 +60,50 @@ impl FileState {
         self.tail = None;
         self.file.take()
     }
+
+    /// Returns the unwritten batches, if there are any.
+    fn start_tail_write(&mut self) -> Result<Option<TailWrite>, DiskError> {
+        if let Some(failure) = &self.write_failure {
+            return Err(failure.as_ref().clone());
+        }
+
+        let Some(tail) = &self.tail else {
+            return Ok(None);
+        };
+        let file = self.file.as_ref().expect("a tail's file should be open");
+        tail.start_write(file).map_err(|error| self.fail(error))
+    }
+
+    /// Records the result of [`TailWrite::run`].
+    fn finish_tail_write(&mut self, result: io::Result<usize>) -> Result<(), DiskError> {
+        // The file has been removed meanwhile, so its contents no longer matter.
+        let Some(tail) = &mut self.tail else {
+            return Ok(());
+        };
+
+        match result {
+            Ok(len) => {
+                tail.on_written(len);
+                Ok(())
+            }
+            Err(error) => {
+                let error = tail.on_write_failed(error);
+                Err(self.fail(error))
+            }
+        }
+    }
+
+    /// Gives up the tail's batches. The write-ahead file has those that were acknowledged.
+    fn fail(&mut self, error: DiskError) -> DiskError {
+        self.tail = None;
+        self.write_failure = Some(Box::new(error.clone()));
+        error
+    }
+
+    /// Returns whether the tail may take new batches. A closing file has written its tail for the last time.
+    fn accepts_batches(&self) -> bool {
+        self.file.is_some() && !self.is_closing && self.write_failure.is_none()
+    }
 }
 
 impl OpenFile {
@@ -59,24 +113,36 @@ impl OpenFile {
         let slot = FileState {
             file: Some(file),
             tail: None,
+            write_failure: None,
             reader_count: 0,
             is_closing: false,
         };
         Arc::new(OpenFile {
             state: Mutex::new(slot),
+            tail_writer: Mutex::new(()),
             was_accessed: AtomicBool::new(true),
             failed_read_position: AtomicU64::new(NO_FAILED_READ),
         })
     }
 
-    /// Returns the file if it is open. Hold the returned handle for only one system call, because it keeps the
-    /// descriptor open even after [`OpenFile::close`] or [`OpenFile::force_close`].
-    #[must_use]
-    pub fn file_if_open(&self) -> Option<Arc<dyn DiskFile>> {
+    /// Returns the file if it is open, with all of the segment's batches written to it. Hold the returned handle for
+    /// only one system call, because it keeps the descriptor open even after [`OpenFile::close`] or
+    /// [`OpenFile::force_close`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the tail cannot be written, now or in an earlier attempt.
+    pub fn file_if_open(&self) -> Result<Option<Arc<dyn DiskFile>>, DiskError> {
+        self.mark_accessed();
+        self.write_tail()?;
+
+        Ok(self.lock_state().file.clone())
+    }
+
+    fn mark_accessed(&self) {
         if !self.was_accessed.load(Ordering::Relaxed) {
             self.was_accessed.store(true, Ordering::Relaxed);
         }
-        self.lock_state().file.clone()
     }
 
     /// Returns a new reader, or `None` if the file is closed.
@@ -92,16 +158,29 @@ impl OpenFile {
         })
     }
 
-    /// Closes the file now, or when its last reader is dropped.
+    /// Writes the tail, and closes the file now or when its last reader is dropped. If the tail cannot be written, every
+    /// later use of the file fails.
     pub fn close(&self) {
-        let mut slot = self.lock_state();
-        slot.is_closing = true;
-        let closed = if slot.reader_count == 0 {
-            slot.take_file()
+        let mut state = self.lock_state();
+        state.is_closing = true;
+        // Count as a reader, so that no other reader closes the file before the tail is written.
+        state.reader_count += 1;
+        drop(state);
+
+        self.write_tail_or_fail_log_dir();
+        self.release_reader();
+    }
+
+    fn release_reader(&self) {
+        let mut state = self.lock_state();
+        state.reader_count -= 1;
+
+        let closed = if state.reader_count == 0 && state.is_closing {
+            state.take_file()
         } else {
             None
         };
-        drop(slot);
+        drop(state);
         drop(closed);
     }
 
@@ -119,20 +198,76 @@ impl OpenFile {
         slot.reader_count > 0 && slot.file.is_some()
     }
 
-    /// Gives an open file a tail, if it has none and `cache` can hold a batch of `batch_bytes`.
-    pub(crate) fn create_tail(self: &Arc<Self>, cache: &Arc<TailCache>, batch_bytes: usize) {
+    /// Gives an open file a tail, if it has none and `cache` can hold a batch of `batch_bytes`. `segment` is the file's
+    /// directory and base offset.
+    pub(crate) fn create_tail(
+        self: &Arc<Self>,
+        cache: &Arc<TailCache>,
+        segment: (&PartitionDirPath, Offset),
+        batch_bytes: usize,
+    ) {
         let mut state = self.lock_state();
 
-        if state.tail.is_none() && state.file.is_some() {
-            state.tail = Tail::new(cache, self, batch_bytes).map(Box::new);
+        if state.tail.is_none() && state.accepts_batches() {
+            state.tail = Tail::new(cache, self, segment, batch_bytes).map(Box::new);
         }
     }
 
-    /// Copies whole batches to the tail, if there is one. They have just been written to the file at `position`.
-    pub(crate) fn push_to_tail(&self, position: u64, parts: &[&[u8]]) {
-        if let Some(tail) = &mut self.lock_state().tail {
-            tail.push(position, parts);
+    /// Adds whole batches to the tail, at `position`, the end of the segment. Returns false if it cannot hold them. The
+    /// tail is then empty, and the caller must write the batches to the file.
+    pub(crate) fn push_to_tail(&self, position: u64, parts: &[&[u8]]) -> Result<bool, DiskError> {
+        self.mark_accessed();
+        if self.try_push(position, parts) {
+            return Ok(true);
         }
+
+        // Once its batches are written, the tail can drop them to make room.
+        self.write_tail()?;
+        if self.try_push(position, parts) {
+            return Ok(true);
+        }
+
+        self.clear_tail()?;
+        Ok(false)
+    }
+
+    fn try_push(&self, position: u64, parts: &[&[u8]]) -> bool {
+        let mut state = self.lock_state();
+        if !state.accepts_batches() {
+            return false;
+        }
+
+        let tail = state.tail.as_mut();
+        tail.is_some_and(|tail| tail.try_push(position, parts))
+    }
+
+    /// Writes the batches that only the tail has. Appends to the tail and reads from it do not wait for this.
+    pub(crate) fn write_tail(&self) -> Result<(), DiskError> {
+        let _writer = self
+            .tail_writer
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+
+        let Some(write) = self.lock_state().start_tail_write()? else {
+            return Ok(());
+        };
+
+        let result = write.run();
+        self.lock_state().finish_tail_write(result)
+    }
+
+    /// Works like [`OpenFile::write_tail`], for callers that cannot return an error. After an error, the log directory
+    /// has failed: it keeps its write-ahead file, and its next commit or flush reports the error.
+    pub(crate) fn write_tail_or_fail_log_dir(&self) {
+        let _recorded = self.write_tail();
+    }
+
+    /// Returns whether the file lacks batches, because only the tail has them or because writing them has failed.
+    pub(crate) fn has_unwritten_batches(&self) -> bool {
+        let state = self.lock_state();
+        let tail = state.tail.as_ref();
+
+        state.write_failure.is_some() || tail.is_some_and(|tail| tail.unwritten_len() > 0)
     }
 
     /// Fills `buf` with the bytes at `position`, without a system call. Returns false if the tail lacks any of them.
@@ -152,11 +287,14 @@ impl OpenFile {
         self.lock_state().tail.as_ref()?.first_batch()
     }
 
-    /// Empties the tail.
-    pub(crate) fn clear_tail(&self) {
+    /// Writes and empties the tail.
+    pub(crate) fn clear_tail(&self) -> Result<(), DiskError> {
+        self.write_tail()?;
+
         if let Some(tail) = &mut self.lock_state().tail {
             tail.clear();
         }
+        Ok(())
     }
 
     /// Drops the tail's old batches, and frees the tail if none are left. Returns whether the file still has a tail.
@@ -201,9 +339,12 @@ impl SegmentReader {
     }
 
     /// Returns the file, or `None` if the segment was removed. Hold the returned handle for only one system call.
-    #[must_use]
-    pub fn file_if_open(&self) -> Option<Arc<dyn DiskFile>> {
-        self.file.file_if_open()
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`OpenFile::file_if_open`].
+    pub fn file_if_open(&self) -> io::Result<Option<Arc<dyn DiskFile>>> {
+        self.file.file_if_open().map_err(io::Error::other)
     }
 
     /// Reads into `buf` at `position`. Returns fewer bytes than requested only at the end of the file.
@@ -222,7 +363,7 @@ impl SegmentReader {
                 "the segment was deleted while it was being read",
             )
         };
-        self.file_if_open()
+        self.file_if_open()?
             .ok_or_else(removed)?
             .read_at(buf, position)
             .inspect_err(|_| self.record_failed_read(position))
@@ -259,15 +400,18 @@ impl Clone for SegmentReader {
 
 impl Drop for SegmentReader {
     fn drop(&mut self) {
-        let mut slot = self.file.lock_state();
-        slot.reader_count -= 1;
-        let closed = if slot.reader_count == 0 && slot.is_closing {
-            slot.take_file()
-        } else {
-            None
-        };
-        drop(slot);
-        drop(closed);
+        self.file.release_reader();
+    }
+}
+
+/// The handle through which a log uses a segment's file. Dropping it writes the tail, because the file may then be
+/// opened again by name, for example by the log's successor.
+#[derive(Debug)]
+pub(crate) struct OwnedFile(pub(crate) Arc<OpenFile>);
+
+impl Drop for OwnedFile {
+    fn drop(&mut self) {
+        self.0.write_tail_or_fail_log_dir();
     }
 }
 

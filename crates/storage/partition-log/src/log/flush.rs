@@ -82,7 +82,7 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// Fails if a file cannot be reopened or buffered batches cannot be written, now or in an earlier attempt.
+    /// Fails if a file cannot be reopened, or if replicated batches could not be written.
     pub fn prepare_sync(&mut self) -> Result<Option<PendingLogSync>, DiskError> {
         let mut writes = Vec::new();
         let has_no_wal = self.wal.is_none();

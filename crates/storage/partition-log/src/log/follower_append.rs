@@ -2,7 +2,7 @@
 
 use super::Log;
 use crate::error::AppendError;
-use crate::segment::WriteMode;
+use crate::segment::{BatchWrite, WriteMode};
 use types::{Offset, Timestamp};
 
 impl Log {
@@ -12,16 +12,22 @@ impl Log {
     ///
     /// See [`AppendError`]. Batches before the failing one remain in the log.
     pub fn append_as_follower(&mut self, now: Timestamp, bytes: &[u8]) -> Result<(), AppendError> {
-        self.append_replicated(now, bytes, |base, end| base == end)
+        self.append_replicated(now, bytes, WriteMode::Immediate, |base, end| base == end)
     }
 
-    /// Appends like [`Log::append_as_follower`], but allows offset gaps where the leader has removed records.
+    /// Appends like [`Log::append_as_follower`], but allows offset gaps where the leader has removed records. With
+    /// [`WriteMode::Buffered`], the conditions of [`Log::append_buffered`] apply.
     ///
     /// # Errors
     ///
     /// Fails in the same cases as [`Log::append_as_follower`].
-    pub fn append_with_gaps(&mut self, now: Timestamp, bytes: &[u8]) -> Result<(), AppendError> {
-        self.append_replicated(now, bytes, |base, end| base >= end)
+    pub fn append_with_gaps(
+        &mut self,
+        now: Timestamp,
+        bytes: &[u8],
+        mode: WriteMode,
+    ) -> Result<(), AppendError> {
+        self.append_replicated(now, bytes, mode, |base, end| base >= end)
     }
 
     /// Appends replicated batches. All batches for one segment are written together, directly from `bytes`.
@@ -29,6 +35,7 @@ impl Log {
         &mut self,
         now: Timestamp,
         bytes: &[u8],
+        mode: WriteMode,
         may_follow: impl Fn(Offset, Offset) -> bool,
     ) -> Result<(), AppendError> {
         self.check_online()?;
@@ -51,16 +58,16 @@ impl Log {
                 });
             }
             if self.mark_offline_on_error(|log| log.should_roll(now, &header))? {
-                self.write_replicated(&bytes[unwritten.clone()])?;
+                self.write_replicated(&bytes[unwritten.clone()], mode)?;
                 unwritten.start = unwritten.end;
             }
-            self.write_batch(now, &[batch.bytes()], &header, WriteMode::DeferredToCaller)?;
+            self.write_batch(now, &[batch.bytes()], &header, BatchWrite::ByCaller)?;
             unwritten.end += header.size;
             Ok(())
         });
         let written = self
             .check_online()
-            .and_then(|()| self.write_replicated(&bytes[unwritten]));
+            .and_then(|()| self.write_replicated(&bytes[unwritten], mode));
         if let Err(AppendError::Offline(error)) = &written {
             // The log end offset already includes batches that were not written to the file. Mark the segment as
             // failed, so that no later disk sync reports those batches as durable.
@@ -71,7 +78,7 @@ impl Log {
         written.and(appended)
     }
 
-    fn write_replicated(&mut self, bytes: &[u8]) -> Result<(), AppendError> {
+    fn write_replicated(&mut self, bytes: &[u8], mode: WriteMode) -> Result<(), AppendError> {
         if bytes.is_empty() {
             return Ok(());
         }
@@ -80,7 +87,7 @@ impl Log {
                 .segments
                 .last_mut()
                 .expect("a log should have at least one segment");
-            segment.write_deferred(log.disk.as_ref(), &log.partition_dir, bytes)
+            segment.write_appended(log.disk.as_ref(), &log.partition_dir, bytes, mode)
         })
     }
 }

@@ -153,7 +153,7 @@ impl Log {
             if header.has_producer_id() && header.is_control() {
                 marker.resize(header.size, 0);
                 self.segments[at]
-                    .write_buffered_and_get_file(disk.as_ref(), &dir)?
+                    .file(disk.as_ref(), &dir)?
                     .read_at(&mut marker, position)
                     .map_err(DiskError::context("read", &path))?;
             }

@@ -229,8 +229,7 @@ impl Log {
         let log = self
             .partition_dir
             .segment_file_path(self.segments[at].base, "log");
-        let file = self.segments[at]
-            .write_buffered_and_get_file(self.disk.as_ref(), &self.partition_dir)?;
+        let file = self.segments[at].file(self.disk.as_ref(), &self.partition_dir)?;
         let read = file
             .read_at(&mut bytes, batch.position)
             .map_err(DiskError::context("read", &log))?;

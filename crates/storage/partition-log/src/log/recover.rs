@@ -359,7 +359,7 @@ impl Log {
         };
         let log_path = self.partition_dir.segment_file_path(segment.base, "log");
         let (file, size) = (
-            segment.write_buffered_and_get_file(self.disk.as_ref(), &self.partition_dir)?,
+            segment.file(self.disk.as_ref(), &self.partition_dir)?,
             segment.size,
         );
         match ScanBuffer::default().read_batch(file.as_ref(), &log_path, position, size) {
@@ -457,7 +457,7 @@ impl Log {
             segment.base,
             self.partition_dir.segment_file_path(segment.base, "log"),
         );
-        let file = segment.write_buffered_and_get_file(disk, &self.partition_dir)?;
+        let file = segment.file(disk, &self.partition_dir)?;
         segment.size = segment
             .size
             .max(drop_cache_and_measure(file.as_ref(), &log_path)?);

@@ -10,7 +10,6 @@ use std::path::Path;
 use std::sync::Arc;
 use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
-mod buffered;
 mod corruption;
 mod disk_calls;
 mod faults;
@@ -25,6 +24,7 @@ mod swap;
 mod tiered;
 mod timestamps;
 mod verify;
+mod write_back;
 
 const PARTITION_DIR: &str = "/d/t-0";
 

@@ -104,7 +104,7 @@ impl Log {
         segment.truncate(self.disk.as_ref(), &self.partition_dir, position)?;
         let log_path = self.partition_dir.segment_file_path(segment.base, "log");
         segment
-            .write_buffered_and_get_file(self.disk.as_ref(), &self.partition_dir)?
+            .file(self.disk.as_ref(), &self.partition_dir)?
             .sync_data()
             .map_err(DiskError::context("sync", &log_path))
     }
@@ -171,7 +171,7 @@ impl Log {
             if end >= self.recovery_point && !segment.is_missing {
                 let path = dir.segment_file_path(segment.base, "log");
                 segment
-                    .write_buffered_and_get_file(disk.as_ref(), &dir)?
+                    .file(disk.as_ref(), &dir)?
                     .sync_data()
                     .map_err(DiskError::context("sync", &path))?;
             }
@@ -206,8 +206,7 @@ impl Log {
             .take_while(|segment| segment.base < offset)
         {
             // After the truncation, these headers will be read from the file.
-            segment.write_buffered(disk, dir)?;
-            segment.clear_tail();
+            segment.clear_tail()?;
 
             let scanned = segment
                 .locate_by_offset(disk, dir, from)

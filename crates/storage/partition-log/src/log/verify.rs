@@ -372,12 +372,12 @@ impl Log {
         }
 
         let next_base = self.segments.get(at + 1).map(|next| next.base);
-        // The end of the active segment may still be in its write buffer.
         let may_end_early = next_base.is_none_or(|next| self.may_have_gap_before(next));
         let is_original = !self.may_have_gap_before(next_base.unwrap_or(self.log_end));
         let aborted = is_original.then(|| self.read_txn_index(at)).transpose()?;
         let segment = &mut self.segments[at];
-        let size = segment.size - segment.buffered_bytes().len() as u64;
+        segment.write_buffered()?;
+        let size = segment.size;
         // Start at an earlier batch, because an indexed batch that is corrupt cannot be told from a corrupt index.
         let indexed = match from > segment.base {
             true => segment.indexed_position_for_offset(
@@ -490,9 +490,8 @@ impl Log {
         let path = self
             .partition_dir
             .segment_file_path(corruption.segment, "log");
-        let file = self.segments[at]
-            .write_buffered_and_get_file(self.disk.as_ref(), &self.partition_dir)?;
-        self.segments[at].clear_tail();
+        let file = self.segments[at].file(self.disk.as_ref(), &self.partition_dir)?;
+        self.segments[at].clear_tail()?;
 
         let (mut position, mut next_offset) = (corruption.position, corruption.offset);
         let (mut outcome, mut written) = (PatchOutcome::Mismatch, 0);

@@ -230,7 +230,7 @@ fn commit_reopens_closed_segment_files_to_sync_them() {
     assert!(
         tickets
             .iter()
-            .all(|ticket| ticket.writes[0].file.file_if_open().is_none())
+            .all(|ticket| ticket.writes[0].file.file_if_open().unwrap().is_none())
     );
     let committed = commit_pending_syncs(
         many.disk.as_ref(),

@@ -3,6 +3,7 @@ mod corruption;
 mod foreign_writes;
 mod model;
 mod tail;
+mod tail_writes;
 
 use super::{FIRST_WAL_REGION_POSITION, WRITE_AHEAD_FILE, WriteAheadLog};
 use crate::mem_disk::DiskFault;
@@ -273,12 +274,15 @@ fn failed_write_ahead_sync_is_not_retried() {
         append_to_each_log(&mut logs, 10);
         commit_logs(&disk, &write_ahead, &mut logs).unwrap();
         append_to_each_log(&mut logs, 10);
+        let tickets = pending_syncs(&mut logs);
+        let commit = || commit_pending_syncs(&disk, Path::new("/d"), Some(&write_ahead), &tickets);
+
         disk.inject_fault(fault, 0);
-        let error = commit_logs(&disk, &write_ahead, &mut logs).unwrap_err();
+        let error = commit().unwrap_err();
         assert!(error.path.ends_with(WRITE_AHEAD_FILE), "{error}");
-        append_to_each_log(&mut logs, 10);
+
         let before = disk.operation_count();
-        assert!(commit_logs(&disk, &write_ahead, &mut logs).is_err());
+        assert!(commit().is_err());
         assert!(write_ahead.sync_and_retire_region().is_err() && write_ahead.remove().is_err());
         assert_eq!(
             disk.operation_count(),

@@ -180,8 +180,12 @@ fn append_new(log: &mut Log, cleaned: &Files) {
             .map(Result::unwrap)
             .filter(|batch| batch.header.base_offset >= end);
         for batch in new.collect::<Vec<_>>() {
-            log.append_with_gaps(Timestamp(0), batch.bytes())
-                .expect("the in-memory disk should not fail");
+            log.append_with_gaps(
+                Timestamp(0),
+                batch.bytes(),
+                thalweg_partition_log::WriteMode::Immediate,
+            )
+            .expect("the in-memory disk should not fail");
         }
     }
 }
@@ -575,8 +579,12 @@ fn replicate(source: &mut Log) -> Log {
         let bytes = source
             .read_slice(&slice)
             .expect("the in-memory disk should not fail");
-        copy.append_with_gaps(Timestamp(0), &bytes)
-            .expect("the batches should be valid");
+        copy.append_with_gaps(
+            Timestamp(0),
+            &bytes,
+            thalweg_partition_log::WriteMode::Immediate,
+        )
+        .expect("the batches should be valid");
     }
     copy
 }

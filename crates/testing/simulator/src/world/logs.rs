@@ -70,6 +70,10 @@ impl Simulation {
 
     /// Returns the paths and contents of the segments in `dir`, in offset order. The disk must have no pending faults.
     pub(super) fn read_segments(&self, at: usize, dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+        if let Some(node) = &self.machines[at].node {
+            node.write_tails();
+        }
+
         let disk = &self.machines[at].disk;
         let entries = disk
             .list_entries(dir)

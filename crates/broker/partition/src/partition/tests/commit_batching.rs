@@ -4,7 +4,7 @@ use super::*;
 use crate::partition::{FollowerFetch, Isolation, ReadOutcome, ReadRequest};
 use replication::{FetchPurpose, FollowerIdentity};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use types::{ApiError, BrokerEpoch, Clock};
+use types::{ApiError, BrokerEpoch, Clock, SeededRng, Uuid};
 
 /// A leader with one follower in sync.
 struct LeaderFollowerFixture {
@@ -149,6 +149,10 @@ fn batching_delay_expires_without_further_requests() {
 #[test]
 fn switching_to_pagecache_durability_writes_buffered_records_to_the_file() {
     let pair = LeaderFollowerFixture::with_commit_delay();
+    let disk = Arc::new(pair.disk.clone());
+    let wal = partition_log::WriteAheadLog::new(disk, Path::new("/d"), &mut SeededRng::new(1));
+    pair.partition.lock().log.attach_wal(Arc::new(wal), Uuid(1));
+
     (0..2).for_each(|_| pair.produce());
     let written = || {
         pair.disk

@@ -446,7 +446,7 @@ impl Cluster {
 
     /// Returns the extension and length of each file in a partition's directory on a node.
     fn partition_files(&self, id: usize, partition: &str) -> Vec<(String, u64)> {
-        let entries = std::fs::read_dir(self.members[id - 1].dir.join(partition))
+        let entries = std::fs::read_dir(self.log_dir(id).join(partition))
             .into_iter()
             .flatten();
         let files = entries.flatten().filter_map(|entry| {
@@ -458,7 +458,7 @@ impl Cluster {
 
     /// Flips all bits of one byte of a file in a node's log directory.
     pub(crate) fn corrupt_byte(&self, id: usize, file: &str, at: usize) {
-        let path = self.members[id - 1].dir.join(file);
+        let path = self.log_dir(id).join(file);
         let flipped = !std::fs::read(&path).expect("the file should exist")[at];
 
         // Write only that byte, because a running node may be appending to the file.
@@ -468,9 +468,19 @@ impl Cluster {
             .expect("the file should be writable");
     }
 
-    /// Returns the path of a node's log directory.
+    /// Returns the path of a node's log directory. A running node first completes its segment files.
     pub(crate) fn log_dir(&self, id: usize) -> &Path {
-        &self.members[id - 1].dir
+        let member = &self.members[id - 1];
+
+        if let Some(node) = &member.node {
+            let manager = &node.broker().replica_manager;
+            for handle in manager.log_dirs.iter().filter(|dir| !dir.is_offline()) {
+                let written = handle.wal.tail_cache().write_all();
+                written.expect("the segments should be writable");
+            }
+        }
+
+        &member.dir
     }
 
     /// Removes a partition's directory from a stopped node.
@@ -500,7 +510,7 @@ impl Cluster {
 
     /// Returns the bytes of a file in a node's log directory.
     pub(crate) fn read_bytes(&self, id: usize, file: &str) -> Vec<u8> {
-        std::fs::read(self.members[id - 1].dir.join(file)).expect("the file should exist")
+        std::fs::read(self.log_dir(id).join(file)).expect("the file should exist")
     }
 
     /// Returns the total size of a partition's segments on a node.

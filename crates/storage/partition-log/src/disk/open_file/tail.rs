@@ -1,17 +1,21 @@
-//! Keeps the newest batches of a segment in memory, so that followers, consumers and the write-ahead file do not read
-//! them back with a system call each.
+//! Keeps the newest batches of a segment in memory. Followers, consumers and the write-ahead file then need no system
+//! call to read a batch, and many batches reach the segment in one write.
 //!
 //! Invariants:
 //!
-//! - A tail consists of whole batches. Unless it is empty, it ends where its file ends.
-//! - Every byte of a tail has been written to the file. A tail can therefore be dropped at any time.
-//! - A tail belongs to an [`OpenFile`], and is dropped when that is closed.
+//! - A tail consists of whole batches. Unless it is empty, it ends where its segment ends.
+//! - The file lacks at most a suffix of the tail, the *unwritten* batches. Only written batches are dropped.
+//! - A tail belongs to an [`OpenFile`], which writes it before it hands out or closes its descriptor.
 //! - The tails of a log directory stay within the memory limit of their [`TailCache`].
 
 use super::OpenFile;
+use crate::disk::DiskFile;
+use crate::error::DiskError;
+use crate::partition_dir::PartitionDirPath;
 use record::BatchHeader;
+use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use types::Offset;
 
 /// The most bytes that one tail holds. A reader that is further behind gets many batches for each system call.
@@ -23,21 +27,28 @@ const MIN_TAIL_BYTES: usize = 2 << 10;
 /// The memory in bytes that is counted for each listed file. Its entry keeps the [`OpenFile`] allocated.
 const LISTED_FILE_BYTES: usize = 256;
 
-/// Limits the memory of a log directory's tails, and expires their batches.
+/// Limits the memory of a log directory's tails, and writes and expires their batches.
 #[derive(Debug)]
 pub struct TailCache {
     max_bytes: usize,
     used_bytes: AtomicUsize,
+    unwritten_bytes: AtomicUsize,
+    /// The log directory's first error. Once it is set, no tail is written, and the write-ahead file is neither reused
+    /// nor removed.
+    failure: Arc<OnceLock<DiskError>>,
     /// The files that have a tail, or had one when they were closed.
     files: Mutex<Vec<Weak<OpenFile>>>,
 }
 
 impl TailCache {
-    /// Creates a cache that uses at most `max_bytes` of memory. With 0, all reads go to the files.
-    pub(crate) fn new(max_bytes: usize) -> Self {
+    /// Creates a cache that uses at most `max_bytes` of memory. With 0, all reads and writes go to the files. A failed
+    /// write is recorded in `failure`.
+    pub(crate) fn new(max_bytes: usize, failure: &Arc<OnceLock<DiskError>>) -> Self {
         Self {
             max_bytes,
             used_bytes: AtomicUsize::new(0),
+            unwritten_bytes: AtomicUsize::new(0),
+            failure: Arc::clone(failure),
             files: Mutex::default(),
         }
     }
@@ -48,8 +59,29 @@ impl TailCache {
         self.used_bytes.load(Ordering::Relaxed)
     }
 
-    /// Drops the batches that were already present at the previous call, and frees the tails that this leaves empty.
-    /// Does no I/O.
+    /// Returns the total size of the batches that their segment files still lack, in bytes.
+    #[must_use]
+    pub fn unwritten_bytes(&self) -> usize {
+        self.unwritten_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Writes the unwritten batches to their segments, with one call per segment. Durability does not depend on this.
+    /// It lets the batches expire.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first disk error, which must not be retried.
+    pub fn write_all(&self) -> Result<(), DiskError> {
+        let files = self.lock_files().clone();
+
+        for file in files.iter().filter_map(Weak::upgrade) {
+            file.write_tail()?;
+        }
+        Ok(())
+    }
+
+    /// Drops the written batches that were already present at the previous call, and frees the tails that this leaves
+    /// empty. Does no I/O.
     pub fn expire(&self) {
         let mut files = std::mem::take(&mut *self.lock_files());
         let listed_count = files.len();
@@ -86,22 +118,53 @@ pub(crate) struct TailStart {
     pub(crate) base_offset: Offset,
 }
 
-/// A copy of the last batches of a segment file.
+/// The unwritten batches of a tail, which can be written without holding the tail's lock.
+pub(super) struct TailWrite {
+    file: Arc<dyn DiskFile>,
+    tail_bytes: Arc<Vec<u8>>,
+    /// The length of the prefix of `tail_bytes` that the file already has.
+    written_len: usize,
+    /// The file position of the first unwritten byte.
+    position: u64,
+}
+
+impl TailWrite {
+    /// Writes the batches, and returns their size in bytes.
+    pub(super) fn run(self) -> io::Result<usize> {
+        let bytes = &self.tail_bytes[self.written_len..];
+
+        self.file.write_all_at(&[bytes], self.position)?;
+        Ok(bytes.len())
+    }
+}
+
+/// The last batches of a segment.
 #[derive(Debug)]
 pub(super) struct Tail {
     cache: Arc<TailCache>,
+    /// The directory and base offset of the segment, for error messages.
+    segment: (PartitionDirPath, Offset),
     /// The file position of the first byte.
     start: u64,
-    bytes: Vec<u8>,
+    /// Shared with a write in progress. A change during that write makes a copy, so that it need not wait.
+    bytes: Arc<Vec<u8>>,
+    /// The length of the suffix of `bytes` that the file lacks.
+    unwritten_len: usize,
     /// The capacity of `bytes`, as claimed from `cache`.
     claimed_bytes: usize,
-    /// The length of the prefix that the next expiration drops.
+    /// The length of the prefix that the next expiration may drop.
     expiring_bytes: usize,
 }
 
 impl Tail {
-    /// Creates an empty tail for `file`. Returns `None` if it could not hold a first write of `len` bytes.
-    pub(super) fn new(cache: &Arc<TailCache>, file: &Arc<OpenFile>, len: usize) -> Option<Self> {
+    /// Creates an empty tail for `file`, the segment of `dir` at `base`. Returns `None` if it could not hold a first
+    /// write of `len` bytes.
+    pub(super) fn new(
+        cache: &Arc<TailCache>,
+        file: &Arc<OpenFile>,
+        (dir, base): (&PartitionDirPath, Offset),
+        len: usize,
+    ) -> Option<Self> {
         let capacity = capacity_for(len);
         if len > MAX_WRITE_BYTES || !cache.try_claim(LISTED_FILE_BYTES + capacity) {
             return None;
@@ -111,32 +174,38 @@ impl Tail {
 
         Some(Self {
             cache: Arc::clone(cache),
+            segment: (dir.clone(), base),
             start: 0,
-            bytes: Vec::with_capacity(capacity),
+            bytes: Arc::new(Vec::with_capacity(capacity)),
+            unwritten_len: 0,
             claimed_bytes: capacity,
             expiring_bytes: 0,
         })
     }
 
-    /// Adds whole batches that have been written to the end of the file, at `position`. If they do not fit, the tail
-    /// becomes empty.
-    pub(super) fn push(&mut self, position: u64, parts: &[&[u8]]) {
+    /// Adds whole, unwritten batches at `position`, the end of the segment. Returns false if they do not fit.
+    pub(super) fn try_push(&mut self, position: u64, parts: &[&[u8]]) -> bool {
         let len = parts.iter().map(|part| part.len()).sum();
 
         let is_contiguous = position == self.start + self.bytes.len() as u64;
         if !is_contiguous {
+            assert_eq!(self.unwritten_len, 0, "a write has bypassed the tail");
             self.clear();
             self.start = position;
         }
 
         if !self.try_reserve(len) {
-            self.clear();
-            return;
+            return false;
         }
 
+        let bytes = Arc::make_mut(&mut self.bytes);
+        bytes.reserve_exact(self.claimed_bytes - bytes.len());
         for part in parts {
-            self.bytes.extend_from_slice(part);
+            bytes.extend_from_slice(part);
         }
+
+        self.unwritten_len += len;
+        self.cache.unwritten_bytes.fetch_add(len, Ordering::Relaxed);
 
         let held = self.bytes.len();
         let claimed = self.claimed_bytes;
@@ -144,9 +213,61 @@ impl Tail {
             held <= claimed,
             "a tail holds {held} bytes, but has claimed {claimed}"
         );
+        true
     }
 
-    /// Grows the tail or drops its oldest batches, so that `len` more bytes fit. Returns false if they cannot.
+    /// Returns the size of the batches that the file lacks, in bytes.
+    pub(super) fn unwritten_len(&self) -> usize {
+        self.unwritten_len
+    }
+
+    fn written_len(&self) -> usize {
+        self.bytes.len() - self.unwritten_len
+    }
+
+    /// Returns the unwritten batches, if there are any. They count as unwritten until [`Tail::on_written`] is called.
+    /// Fails if the log directory has failed or was released, because its files must then stay as they are.
+    pub(super) fn start_write(
+        &self,
+        file: &Arc<dyn DiskFile>,
+    ) -> Result<Option<TailWrite>, DiskError> {
+        if self.unwritten_len == 0 {
+            return Ok(None);
+        }
+        if let Some(failure) = self.cache.failure.get() {
+            return Err(failure.clone());
+        }
+
+        Ok(Some(TailWrite {
+            file: Arc::clone(file),
+            tail_bytes: Arc::clone(&self.bytes),
+            written_len: self.written_len(),
+            position: self.start + self.written_len() as u64,
+        }))
+    }
+
+    /// Records that the first `len` unwritten bytes are now in the file.
+    pub(super) fn on_written(&mut self, len: usize) {
+        let unwritten = self.unwritten_len;
+        assert!(
+            len <= unwritten,
+            "wrote {len} of {unwritten} unwritten bytes"
+        );
+
+        self.unwritten_len -= len;
+        self.cache.unwritten_bytes.fetch_sub(len, Ordering::Relaxed);
+    }
+
+    /// Fails the log directory after a failed write, so that the write-ahead file keeps its copy of the batches.
+    pub(super) fn on_write_failed(&self, error: io::Error) -> DiskError {
+        let (dir, base) = &self.segment;
+        let error = DiskError::context("append to", &dir.segment_file_path(*base, "log"))(error);
+
+        self.cache.failure.get_or_init(|| error.clone());
+        error
+    }
+
+    /// Grows the tail or drops its oldest written batches, so that `len` more bytes fit. Returns false if they cannot.
     fn try_reserve(&mut self, len: usize) -> bool {
         if len > MAX_WRITE_BYTES {
             return false;
@@ -159,20 +280,20 @@ impl Tail {
         if needed_bytes <= self.claimed_bytes {
             return true;
         }
-        if len > self.claimed_bytes {
+
+        let excess_bytes = needed_bytes - self.claimed_bytes;
+        if excess_bytes > self.written_len() {
             return false;
         }
 
-        // Drop at least half, so that the rest is not moved again for every batch.
-        let excess_bytes = needed_bytes - self.claimed_bytes;
+        // Drop half if possible, so that the rest is not moved again for every batch.
         let boundary = self.batch_boundary_from(excess_bytes.max(self.bytes.len() / 2));
-        self.drop_prefix(boundary);
+        self.drop_prefix(boundary.min(self.written_len()));
         true
     }
 
     fn try_grow(&mut self, capacity: usize) {
         if capacity > self.claimed_bytes && self.cache.try_claim(capacity - self.claimed_bytes) {
-            self.bytes.reserve_exact(capacity - self.bytes.len());
             self.claimed_bytes = capacity;
         }
     }
@@ -197,25 +318,35 @@ impl Tail {
     }
 
     fn drop_prefix(&mut self, len: usize) {
-        self.bytes.drain(..len);
+        if len == 0 {
+            return;
+        }
+
+        let written = self.written_len();
+        assert!(
+            len <= written,
+            "a tail drops {len} bytes, but has written only {written}"
+        );
+
+        Arc::make_mut(&mut self.bytes).drain(..len);
         self.start += len as u64;
         self.expiring_bytes = self.expiring_bytes.saturating_sub(len);
     }
 
-    /// Drops all batches.
+    /// Drops all batches, which must have been written.
     pub(super) fn clear(&mut self) {
         self.drop_prefix(self.bytes.len());
     }
 
-    /// Drops the batches that were already present at the previous call. Returns whether any are left.
+    /// Drops the written batches that were already present at the previous call. Returns whether any are left.
     pub(super) fn expire(&mut self) -> bool {
-        self.drop_prefix(self.expiring_bytes);
+        self.drop_prefix(self.expiring_bytes.min(self.written_len()));
         self.expiring_bytes = self.bytes.len();
 
         // Return the memory of an earlier burst. At the same rate, the tail doubles until the next call.
         let capacity = capacity_for(2 * self.bytes.len());
         if capacity < self.claimed_bytes {
-            self.bytes.shrink_to(capacity);
+            Arc::make_mut(&mut self.bytes).shrink_to(capacity);
             self.cache.release(self.claimed_bytes - capacity);
             self.claimed_bytes = capacity;
         }
@@ -245,6 +376,9 @@ impl Tail {
 impl Drop for Tail {
     fn drop(&mut self) {
         self.cache.release(self.claimed_bytes);
+        self.cache
+            .unwritten_bytes
+            .fetch_sub(self.unwritten_len, Ordering::Relaxed);
     }
 }
 

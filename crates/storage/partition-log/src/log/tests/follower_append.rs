@@ -99,8 +99,12 @@ fn power_loss_leaves_no_gap_between_segments_of_compacted_log() {
     for seed in 0..100 {
         let disk = FaultyMemDisk::new(seed);
         let mut log = new_compacted_log(&disk);
-        log.append_with_gaps(Timestamp(0), &leader_batches(0..100))
-            .unwrap();
+        log.append_with_gaps(
+            Timestamp(0),
+            &leader_batches(0..100),
+            crate::WriteMode::Immediate,
+        )
+        .unwrap();
         let (mut log, _) = Log::open(Arc::new(disk.crash()), compacted_options()).unwrap();
         assert_eq!(
             log.size_bytes(),
@@ -123,8 +127,12 @@ fn power_loss_leaves_no_gap_between_segments_of_compacted_log() {
 fn commit_is_not_treated_as_durable_after_sync_fails_during_roll() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_compacted_log(&disk);
-    log.append_with_gaps(Timestamp(0), &leader_batches(0..3))
-        .unwrap();
+    log.append_with_gaps(
+        Timestamp(0),
+        &leader_batches(0..3),
+        crate::WriteMode::Immediate,
+    )
+    .unwrap();
     let ticket = log.prepare_sync().unwrap().unwrap();
     disk.inject_fault(crate::DiskFault::Sync, 0);
     assert!(log.roll().is_err());
@@ -138,8 +146,12 @@ fn follower_accepts_offset_gap_larger_than_segment_offset_range() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_compacted_log(&disk);
     let runs = [3_000_000_000..3_000_000_010, 9_000_000_000..9_000_000_010];
-    log.append_with_gaps(Timestamp(0), &runs.clone().map(leader_batches).concat())
-        .unwrap();
+    log.append_with_gaps(
+        Timestamp(0),
+        &runs.clone().map(leader_batches).concat(),
+        crate::WriteMode::Immediate,
+    )
+    .unwrap();
     sync_log(&disk, &mut log);
     let (mut log, _) = Log::open(Arc::new(disk.crash()), compacted_options()).unwrap();
     assert_eq!(

@@ -36,6 +36,8 @@ pub(super) enum DisabledMechanism {
     NoTruncationRecords,
     /// Segments are not synced before the space is reused.
     NoSegmentSyncOnRetire,
+    /// Tails are not written to their segments before the space is reused.
+    NoTailWriteOnRetire,
 }
 
 /// A disk that silently skips syncing some files.
@@ -217,7 +219,17 @@ impl ModelRun {
         if self.disabled == DisabledMechanism::NoSegmentSyncOnRetire {
             self.wal.assume_segments_synced();
         }
+        if self.disabled == DisabledMechanism::NoTailWriteOnRetire {
+            self.wal.assume_tails_written();
+        }
         self.wal.sync_and_retire_region().unwrap();
+    }
+
+    fn write_and_expire_tails(&self) {
+        let cache = self.wal.tail_cache();
+
+        cache.expire();
+        cache.write_all().unwrap();
     }
 
     fn flush(&mut self, closes: bool) {
@@ -338,6 +350,9 @@ impl ModelRun {
     /// Recovers and checks the state that a crash left on `disk`. The recovery may itself be interrupted by a power
     /// loss.
     fn recover(&mut self, disk: FaultyMemDisk, arg: u16) -> CheckResult {
+        let logs = self.logs.iter_mut().map(|known| known.log.take());
+        self.disk.kill_process(Vec::from_iter(logs));
+
         self.disk = disk;
         for attempt in 0..2 {
             if attempt == 0 && arg.is_multiple_of(3) {
@@ -447,6 +462,8 @@ impl ModelRun {
                     known.checkpoint = known.log.as_ref().unwrap().recovery_point()
                 });
             }
+            21 if arg % 4 == 1 => self.write_and_expire_tails(),
+            21 if arg % 4 == 3 => self.log(at).release_files(),
             21 => self.log(at).roll().unwrap(),
             22..=23 => self.truncate(at, arg / 5),
             24 => self.recreate_topic(at),
@@ -529,6 +546,7 @@ fn model_test_detects_each_disabled_durability_mechanism() {
         DisabledMechanism::NoSync,
         DisabledMechanism::NoReplay,
         DisabledMechanism::NoSegmentSyncOnRetire,
+        DisabledMechanism::NoTailWriteOnRetire,
         DisabledMechanism::NoTruncationRecords,
     ] {
         assert!(

@@ -4,7 +4,7 @@ use super::{
     append_to_each_log, build_batch, commit_logs, create_logs, pending_syncs, read_values,
 };
 use crate::file_names::segment_file_path;
-use crate::{Disk, FaultyMemDisk, Log, LogConfig, SyncMethod, WriteAheadLog};
+use crate::{Disk, FaultyMemDisk, Log, LogConfig, SyncMethod, WriteAheadLog, WriteMode};
 use proptest::prelude::*;
 use record::{Batches, ValidBatch};
 use std::path::Path;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use types::{LeaderEpoch, Offset, SeededRng, Timestamp};
 
 /// Creates logs that never roll, with a write-ahead file of the default size. Each has one batch and an open segment.
-fn create_logs_with_tails(
+pub(super) fn create_logs_with_tails(
     disk: &FaultyMemDisk,
     count: usize,
     tail_bytes: usize,
@@ -205,7 +205,8 @@ fn apply(log: &mut Log, write_ahead: &WriteAheadLog, operation: &Operation, step
                 fetched.extend(batch.stamped_header(log.log_end().plus(index), epoch));
                 fetched.extend(batch.payload());
             }
-            log.append_as_follower(now, &fetched).unwrap();
+            log.append_with_gaps(now, &fetched, WriteMode::Buffered)
+                .unwrap();
         }
         Operation::Truncate { records } => {
             let offset = log.log_end().plus(-records).max(Offset::ZERO);
@@ -217,20 +218,27 @@ fn apply(log: &mut Log, write_ahead: &WriteAheadLog, operation: &Operation, step
     }
 }
 
-/// Checks that a read from each of the last offsets returns the end of the segment file.
+/// Checks that a read from each of the last offsets returns what the segment file ends with once it is complete.
 fn assert_reads_match_file(disk: &FaultyMemDisk, log: &mut Log) {
+    let end = log.log_end().0;
+    let offsets = ((end - 5).max(0)..end).rev();
+    let reads: Vec<_> = offsets.map(|at| read_from(log, Offset(at))).collect();
+
     log.write_buffered().unwrap();
     let path = segment_file_path(&log.partition_dir().path(), Offset::ZERO, "log");
     let file = disk.read(&path).unwrap().unwrap();
 
-    let mut position = 0;
-    for batch in Batches::new(&file) {
-        let header = batch.unwrap().header;
+    let positions: Vec<usize> = Batches::new(&file)
+        .scan(0, |position, batch| {
+            let start = *position;
+            *position += batch.unwrap().header.size;
+            Some(start)
+        })
+        .collect();
+    assert_eq!(positions.len() as i64, end);
 
-        if header.base_offset >= log.log_end().plus(-5) {
-            assert!(read_from(log, header.base_offset) == file[position..]);
-        }
-        position += header.size;
+    for (read, position) in reads.iter().zip(positions.iter().rev()) {
+        assert!(*read == file[*position..]);
     }
 }
 
@@ -249,7 +257,8 @@ proptest! {
             let log = &mut logs[usize::from(*is_second_log)];
             apply(log, &write_ahead, operation, step);
 
-            if !matches!(operation, Operation::AppendBuffered { .. }) {
+            // The check writes the tail, so let unwritten batches accumulate in between.
+            if step % 4 == 0 {
                 assert_reads_match_file(&disk, log);
             }
             prop_assert!(write_ahead.tail_cache().used_bytes() <= limit_bytes);
@@ -258,5 +267,6 @@ proptest! {
         drop(logs);
         write_ahead.tail_cache().expire();
         prop_assert_eq!(write_ahead.tail_cache().used_bytes(), 0);
+        prop_assert_eq!(write_ahead.tail_cache().unwritten_bytes(), 0);
     }
 }

@@ -1,83 +1,9 @@
-//! Tests buffered appends and low-priority disk syncs.
+//! Tests low-priority disk syncs.
 
 use super::*;
 use crate::{DiskFile, DiskFileWrapper, OpenFile, UnsyncedWrite};
 use std::io;
 use std::sync::Mutex;
-
-fn append_buffered_batches(log: &mut Log, batches: usize) {
-    for _ in 0..batches {
-        let bytes = build_batch(log.log_end().0, 1, 4);
-        log.append_buffered(
-            Timestamp(5_000),
-            &ValidBatch::from_internal_batch(&bytes).unwrap(),
-            LeaderEpoch(0),
-        )
-        .unwrap();
-    }
-}
-
-fn segment_file_len(disk: &FaultyMemDisk) -> u64 {
-    disk.file_len(&Path::new(PARTITION_DIR).join("00000000000000000000.log"))
-        .unwrap()
-}
-
-#[test]
-fn buffered_batches_take_one_write_and_are_durable_after_commit() {
-    let disk = FaultyMemDisk::new(1);
-    let mut log = new_log(&disk);
-    append_buffered_batches(&mut log, 1);
-    assert_eq!(segment_file_len(&disk), log.size_bytes());
-    let before = disk.operation_count();
-    append_buffered_batches(&mut log, 9);
-    let ticket = log.prepare_sync().unwrap().unwrap();
-    assert_eq!(disk.operation_count() - before, 1);
-    commit_pending_syncs(&disk, Path::new("/d"), None, &[ticket]).unwrap();
-    let (mut log, _) = reopen_log(&disk.crash(), false, Offset::ZERO).unwrap();
-    assert_eq!(
-        read_values_from(&mut log, Offset::ZERO),
-        (0..10).collect::<Vec<_>>()
-    );
-}
-
-/// A producer with `acks=1` is acknowledged as soon as its unbuffered append returns. All earlier buffered batches must
-/// be written by then, so that the record survives a process crash.
-#[test]
-fn other_log_operations_write_out_buffered_batches() {
-    let uses: [fn(&mut Log); 4] = [
-        assert_values_match_offsets,
-        |log| _ = append_batch(log, 1, 4),
-        |log| log.roll().unwrap(),
-        |log| log.flush().unwrap(),
-    ];
-    for use_log in uses {
-        let disk = FaultyMemDisk::new(1);
-        let mut log = new_log(&disk);
-        append_buffered_batches(&mut log, 5);
-        assert!(segment_file_len(&disk) < log.size_bytes());
-        use_log(&mut log);
-        assert_eq!(segment_file_len(&disk), log.size_bytes());
-        assert_values_match_offsets(&mut log);
-    }
-}
-
-/// The disk works again after the failed write. The log must not retry the write, because a successful retry would hide
-/// the failure.
-#[test]
-fn commit_fails_if_earlier_write_of_buffered_batches_failed() {
-    let disk = FaultyMemDisk::new(1);
-    let mut log = new_log(&disk);
-    append_buffered_batches(&mut log, 5);
-    disk.fail_after_operations(Some(0));
-    assert!(
-        log.read(Offset::ZERO, log.log_end(), 1 << 20, true)
-            .is_err()
-    );
-    disk.fail_after_operations(None);
-    let before = disk.operation_count();
-    assert_eq!(log.prepare_sync().unwrap_err().action, "append to");
-    assert_eq!(disk.operation_count(), before);
-}
 
 /// A file that records calls to write back a range or evict it from the page cache. The write-back at position
 /// `fails_at` fails.
