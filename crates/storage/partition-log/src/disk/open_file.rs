@@ -8,8 +8,8 @@
 //!   fail.
 //!
 //! An open file may also hold its newest batches in memory, in a *tail*; see [`TailCache`]. The file on disk can lack
-//! the end of the tail. [`OpenFile::file_if_open`] is the only way to the descriptor, and writes those batches first, so
-//! no read, write, sync or truncation sees an incomplete file.
+//! the end of the tail. [`OpenFile::file_if_open`] is the only way to the descriptor, and writes those batches first,
+//! so no read, write, sync or truncation sees an incomplete file.
 
 mod tail;
 
@@ -158,8 +158,8 @@ impl OpenFile {
         })
     }
 
-    /// Writes the tail, and closes the file now or when its last reader is dropped. If the tail cannot be written, every
-    /// later use of the file fails.
+    /// Writes the tail, and closes the file now or when its last reader is dropped. If the tail cannot be written,
+    /// every later use of the file fails.
     pub fn close(&self) {
         let mut state = self.lock_state();
         state.is_closing = true;
