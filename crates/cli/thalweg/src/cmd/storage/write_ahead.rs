@@ -94,8 +94,8 @@ pub(super) fn warn_if_not_replayed(paths: &[impl AsRef<Path>]) {
     }
 }
 
-/// Returns the log directory that `path` belongs to, if it has a write-ahead log. `path` is the log directory itself, a
-/// partition directory or a file of a partition.
+/// Returns the log directory that `path` belongs to, if it has a write-ahead log. `path` is the log directory itself,
+/// a partition directory or a file of a partition.
 fn find_dir_with_wal(path: &Path) -> Option<PathBuf> {
     // The command itself reports a path that does not exist.
     let path = path.canonicalize().ok()?;
