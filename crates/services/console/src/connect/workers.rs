@@ -14,10 +14,14 @@ use serde_json::Value;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
+use tokio::time::Instant;
 
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 /// The time limit for one request to one worker, even if its response keeps arriving.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a request is repeated while the workers rebalance, which they do after every change of a connector.
+const REBALANCE_TIMEOUT: Duration = Duration::from_secs(10);
+const REBALANCE_BACKOFF: Duration = Duration::from_millis(200);
 const NAME_BYTES_MAX: usize = 1_000;
 
 /// The workers of one Kafka Connect cluster.
@@ -69,46 +73,69 @@ impl ConnectWorkers {
         self.send(Method::GET, path, None).await
     }
 
-    /// Sends a request to the first worker that can be reached, and returns the response's JSON, or null if it has no
-    /// body. An error may quote the worker's message, which can contain secrets.
+    /// Sends a request, and returns the response's JSON, or null if it has no body. A request that is refused because
+    /// of a rebalance is repeated. An error may quote the worker's message, which can contain secrets.
     pub(super) async fn send(
         &self,
         method: Method,
         path: &str,
         body: Option<&Value>,
     ) -> Result<Value, HttpError> {
-        let (first, mut failures) = (self.preferred.load(Ordering::Relaxed), Vec::new());
+        let deadline = Instant::now() + REBALANCE_TIMEOUT;
+
+        loop {
+            let (url, response) = self.send_to_any(&method, path, body).await?;
+
+            let status = response.status().as_u16();
+            if !is_refused_for_rebalance(status, response.body()) {
+                return parse_response(url, status, response.body());
+            }
+
+            if Instant::now() >= deadline {
+                let message = "Kafka Connect is rebalancing its connectors; try again later";
+                return Err(HttpError::new(503, message));
+            }
+
+            tokio::time::sleep(REBALANCE_BACKOFF).await;
+        }
+    }
+
+    /// Sends a request to the first worker that can be reached, and returns that worker's URL and response.
+    async fn send_to_any(
+        &self,
+        method: &Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<(&str, Response<hyper::body::Bytes>), HttpError> {
+        let first = self.preferred.load(Ordering::Relaxed);
+        let mut failures = Vec::new();
+
         for index in (first..self.urls.len()).chain(0..first) {
             let url = &self.urls[index];
-            match self.send_to(url, method.clone(), path, body).await {
+            let error = match self.send_to(url, method.clone(), path, body).await {
                 Ok(response) => {
                     self.preferred.store(index, Ordering::Relaxed);
-                    return parse_response(url, response.status().as_u16(), response.body());
+                    return Ok((url, response));
                 }
-                Err(error)
-                    if method == Method::GET || matches!(error, network::HttpError::Connect(_)) =>
-                {
-                    failures.push(format!("{url}: {error}"));
-                }
-                // The worker may have applied the change, so it must not be repeated on another.
-                Err(error) => {
-                    let advice =
-                        "The change may still take effect; check the connector before you retry";
-                    return Err(HttpError::new(
-                        504,
-                        format!("no response from Kafka Connect at {url}: {error}. {advice}"),
-                    ));
-                }
+                Err(error) => error,
+            };
+
+            // A change that reached the worker must not be repeated on another.
+            let was_sent = !matches!(error, network::HttpError::Connect(_));
+            if was_sent && method != Method::GET {
+                let advice =
+                    "The change may still take effect; check the connector before you retry";
+                let message = format!("no response from Kafka Connect at {url}: {error}. {advice}");
+                return Err(HttpError::new(504, message));
             }
+
+            failures.push(format!("{url}: {error}"));
         }
+
+        let failures = failures.join("; ");
         let advice = "Check that a worker is running, and the URLs in --console-connect";
-        Err(HttpError::new(
-            502,
-            format!(
-                "cannot reach Kafka Connect at {}. {advice}",
-                failures.join("; ")
-            ),
-        ))
+        let message = format!("cannot reach Kafka Connect at {failures}. {advice}");
+        Err(HttpError::new(502, message))
     }
 
     async fn send_to(
@@ -130,6 +157,25 @@ impl ConnectWorkers {
         let response = tokio::time::timeout(RESPONSE_TIMEOUT, response).await;
         response.map_err(|_| network::HttpError::Timeout(RESPONSE_TIMEOUT))?
     }
+}
+
+/// Returns whether a worker has refused a request, without acting on it, because a rebalance is pending.
+///
+/// Only the message identifies this: most endpoints use status 409, which also means that a name is taken, and those
+/// that read a connector's config use status 500.
+fn is_refused_for_rebalance(status: u16, body: &[u8]) -> bool {
+    let expected_start = match status {
+        409 => "Cannot complete request momentarily",
+        500 => "Request cannot be completed because a rebalance is expected",
+        _ => return false,
+    };
+
+    let Ok(json) = serde_json::from_slice::<Value>(body) else {
+        return false;
+    };
+
+    let message = json["message"].as_str().unwrap_or_default();
+    message.starts_with(expected_start)
 }
 
 fn parse_response(url: &str, status: u16, body: &[u8]) -> Result<Value, HttpError> {
@@ -188,6 +234,51 @@ pub(super) fn path_segment(name: &str) -> Result<String, HttpError> {
 #[cfg(test)]
 mod tests {
     use super::{ConnectWorkers, parse_response, path_segment};
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::TcpListener;
+
+    /// Returns a client of a worker that answers each request with the next status and message of `responses`.
+    fn worker_with(responses: Vec<(u16, &'static str)>) -> ConnectWorkers {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+
+        std::thread::spawn(move || {
+            for (status, message) in responses {
+                let (mut stream, _) = listener.accept().unwrap();
+                let mut request_lines = BufReader::new(&stream).lines();
+                while !request_lines.next().unwrap().unwrap().is_empty() {}
+
+                let body = serde_json::json!({ "message": message }).to_string();
+                let head = format!("HTTP/1.1 {status} -\r\nContent-Length: {}", body.len());
+                write!(stream, "{head}\r\n\r\n{body}").unwrap();
+            }
+        });
+
+        ConnectWorkers::new(&[&url], None, None).unwrap()
+    }
+
+    #[tokio::test]
+    async fn only_requests_that_meet_a_rebalance_are_repeated() {
+        let workers = worker_with(vec![
+            (
+                500,
+                "Request cannot be completed because a rebalance is expected",
+            ),
+            (
+                409,
+                "Cannot complete request momentarily due to stale configuration",
+            ),
+            (409, "Connector orders already exists"),
+        ]);
+
+        let error = workers.get("/connectors/orders/config").await.unwrap_err();
+
+        assert_eq!(error.status(), 409);
+        assert_eq!(
+            error.message(),
+            "Kafka Connect: Connector orders already exists"
+        );
+    }
 
     #[test]
     fn name_cannot_select_another_path() {
