@@ -420,6 +420,7 @@ fn replay_wal(dir: &LogDir, state: &LogDirState) -> Result<(), LogError> {
         bytes,
         segments,
         skipped_segments,
+        stale_file,
     } = dir.recover_wal(state)?;
     if block_count > 0 {
         tracing::info!(dir = %dir_path, block_count, bytes, segments, "recovered records from the write-ahead file");
@@ -427,8 +428,7 @@ fn replay_wal(dir: &LogDir, state: &LogDirState) -> Result<(), LogError> {
     for reason in skipped_segments.iter().take(MAX_SKIPPED_SEGMENT_WARNINGS) {
         tracing::error!(dir = %dir_path, %reason, "could not recover records from the write-ahead file: the log is damaged, or another process has since written to it");
     }
-    if !skipped_segments.is_empty() {
-        let file = dir.path().join(partition_log::STALE_WAL_FILE);
+    if let Some(file) = stale_file {
         tracing::error!(file = %file.display(), "keeping the write-ahead file because it may hold acknowledged records that were not recovered");
     }
     Ok(())

@@ -52,6 +52,14 @@ fn write_ahead_file_is_kept_if_another_program_has_shut_down_cleanly() {
     let kept = disk.read(&root.join(STALE_WAL_FILE)).unwrap();
     assert_eq!(kept.as_deref(), Some(&b"records"[..]));
     assert_eq!(disk.read(&root.join(WRITE_AHEAD_FILE)).unwrap(), None);
+
+    disk.replace_atomically(&root.join(WRITE_AHEAD_FILE), b"later records")
+        .unwrap();
+    let second_file = dir.recover_wal(&state).unwrap().stale_file.unwrap();
+
+    assert_eq!(second_file, root.join("thalweg.wal.stale.1"));
+    assert_eq!(disk.read(&second_file).unwrap().unwrap(), b"later records");
+    assert_eq!(disk.read(&root.join(STALE_WAL_FILE)).unwrap(), kept);
 }
 
 #[test]

@@ -14,11 +14,11 @@ use crate::error::{DiskError, LogError};
 use crate::partition_dir::PartitionDirPath;
 use crate::topic_id::{PartitionDirOwner, read_owner_allowing_corruption};
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use types::{Offset, Uuid};
 
-/// Name given to a write-ahead file that was not fully replayed. Replaces any earlier file with this name.
+/// Name given to a write-ahead file that was not fully replayed. If the name is taken, `.1`, `.2` and so on is added.
 pub const STALE_WAL_FILE: &str = "thalweg.wal.stale";
 
 /// The result of a replay.
@@ -33,6 +33,8 @@ pub struct WalReplayStats {
     /// Messages that describe the segments that replay skipped, in part or entirely, because another program had
     /// written to them. Each message states how this was detected.
     pub skipped_segments: Vec<String>,
+    /// The new path of the write-ahead file, if it was kept because segments were skipped.
+    pub stale_file: Option<PathBuf>,
 }
 
 /// The writes to replay, by directory and topic ID, then by segment, in write order.
@@ -59,22 +61,37 @@ pub(crate) fn skip_replay(disk: &dyn Disk, root: &Path) -> Result<WalReplayStats
         Err(error) => return Err(DiskError::context("measure", &file)(error)),
     }
 
-    keep_as_stale(disk, root)?;
+    let stale_file = keep_as_stale(disk, root)?;
 
     let reason = "another program has used this log directory since the file was written";
     Ok(WalReplayStats {
         skipped_segments: vec![reason.to_owned()],
+        stale_file: Some(stale_file),
         ..WalReplayStats::default()
     })
 }
 
-fn keep_as_stale(disk: &dyn Disk, root: &Path) -> Result<(), DiskError> {
-    let file = root.join(WRITE_AHEAD_FILE);
+/// Renames the write-ahead file without replacing one that was kept earlier, and returns its new path.
+fn keep_as_stale(disk: &dyn Disk, root: &Path) -> Result<PathBuf, DiskError> {
+    let entries = disk
+        .list_entries(root)
+        .map_err(DiskError::context("list", root))?;
 
-    disk.rename(&file, &root.join(STALE_WAL_FILE))
+    let mut name = STALE_WAL_FILE.to_owned();
+    let mut number = 0;
+    while entries.iter().any(|entry| entry.name == name) {
+        number += 1;
+        name = format!("{STALE_WAL_FILE}.{number}");
+    }
+
+    let file = root.join(WRITE_AHEAD_FILE);
+    let stale_file = root.join(name);
+    disk.rename(&file, &stale_file)
         .map_err(DiskError::context("rename", &file))?;
     disk.sync_dir(root)
-        .map_err(DiskError::context("sync", root))
+        .map_err(DiskError::context("sync", root))?;
+
+    Ok(stale_file)
 }
 
 /// Drops a file from the page cache, which after a failed sync can hold data that a power loss would discard.
@@ -127,7 +144,7 @@ pub(super) fn replay_with_optional_checks(
     if !replayed.skipped_segments.is_empty() {
         // The write-ahead file holds acknowledged records that were not replayed, so keep it under another name instead
         // of removing it.
-        keep_as_stale(disk, root)?;
+        replayed.stale_file = Some(keep_as_stale(disk, root)?);
     } else {
         remove_wal_file(disk, root)?;
     }

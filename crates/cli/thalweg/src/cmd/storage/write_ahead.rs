@@ -6,9 +6,7 @@
 use super::path_error;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_bytes, format_thousands};
-use partition_log::{
-    LogDir, LogDirState, RealDisk, STALE_WAL_FILE, WRITE_AHEAD_FILE, WalReplayStats,
-};
+use partition_log::{LogDir, LogDirState, RealDisk, WRITE_AHEAD_FILE, WalReplayStats};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -26,11 +24,13 @@ pub(super) struct LockedLogDir {
 pub(super) fn run(dirs: &[PathBuf], format: OutputFormat) -> Result<(), Failure> {
     let mut results = Vec::new();
     let mut lines = Vec::new();
-    let mut skipped_count = 0;
+    let mut stale_files = Vec::new();
 
     for dir in dirs {
         let replayed = lock_log_dir(dir)?.replayed;
-        skipped_count += replayed.skipped_segments.len();
+        if let Some(file) = &replayed.stale_file {
+            stale_files.push(file.display().to_string());
+        }
 
         lines.push(format!(
             "{}: replayed {} into {} segments",
@@ -46,12 +46,14 @@ pub(super) fn run(dirs: &[PathBuf], format: OutputFormat) -> Result<(), Failure>
 
     output::print_result(format, json!({ "dirs": results }), lines.join("\n"))?;
 
-    match skipped_count {
-        0 => Ok(()),
-        _ => Err(Failure::msg(format!(
-            "some records were not replayed; they remain in {STALE_WAL_FILE}"
-        ))),
+    if stale_files.is_empty() {
+        return Ok(());
     }
+
+    Err(Failure::msg(format!(
+        "some records were not replayed; they remain in {}",
+        stale_files.join(", ")
+    )))
 }
 
 /// Locks a log directory and replays its write-ahead log, which refers to byte positions that a change may move.
