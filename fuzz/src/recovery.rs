@@ -93,6 +93,7 @@ pub fn fuzz_recovery(data: &[u8]) {
         } else {
             recovery_point
         },
+        synced_offset: Offset::ZERO,
         log_start: if flags & 4 == 0 { Offset(0) } else { log_start },
         first_dirty_offset: if flags & 8 == 0 {
             Offset(0)

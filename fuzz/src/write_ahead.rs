@@ -70,6 +70,7 @@ fn build_snapshots() -> LogDirSnapshots {
             partition_dir,
             config: Arc::clone(&config),
             recovery_point,
+            synced_offset: Offset::ZERO,
             log_start,
             first_dirty_offset,
             had_clean_shutdown: false,

@@ -5,7 +5,7 @@
 //!
 //! Periodic work visits only the logs that have changed, except when it rewrites one of Kafka's checkpoint files.
 
-use crate::partition::{CheckpointOffsets, Partition};
+use crate::partition::{CheckpointOffsets, FlushReason, Partition};
 use crate::{PartitionRegistry, ReplicaManager};
 use log_dirs::{FLUSH_BATCH_LOGS, FlushTasks, LogDirHandle};
 use partition_log::{
@@ -120,7 +120,7 @@ fn try_flush(
             if handle.wal.should_retire_active_region() {
                 handle.wal.sync_and_retire_region()?;
             }
-            flush_group(manager, at, group, false)?;
+            flush_group(manager, at, group, FlushReason::ClosedSegment)?;
         }
     }
     Ok(())
@@ -138,7 +138,8 @@ fn advance_recovery_points(
     else {
         return Ok(());
     };
-    flush_group(manager, at, &find_partitions(manager, &batch.logs), false)?;
+    let partitions = find_partitions(manager, &batch.logs);
+    flush_group(manager, at, &partitions, FlushReason::CheckpointInterval)?;
     if !batch.is_last {
         return Ok(());
     }
@@ -175,25 +176,25 @@ pub fn flush_logs_for_shutdown(manager: &ReplicaManager, at: usize) -> Result<()
         .partitions
         .in_dir(at)
         .chunks(CLOSE_BATCH_LOGS)
-        .try_for_each(|group| flush_group(manager, at, group, true))
+        .try_for_each(|group| flush_group(manager, at, group, FlushReason::Shutdown))
 }
 
 fn flush_group(
     manager: &ReplicaManager,
     at: usize,
     group: &[Arc<Partition>],
-    closes: bool,
+    reason: FlushReason,
 ) -> Result<(), DiskError> {
     let handle = &manager.log_dirs[at];
     let disk = handle.dir.disk().as_ref();
-    let method = if closes {
+    let method = if reason == FlushReason::Shutdown {
         BulkSync::FileSystem(handle.dir.path())
     } else {
         handle.wal.bulk_sync()
     };
     let (mut partitions, mut tickets): (Vec<Arc<Partition>>, Vec<_>) = (Vec::new(), Vec::new());
     for partition in group {
-        if let Some(ticket) = partition.prepare_flush(at, closes)? {
+        if let Some(ticket) = partition.prepare_flush(at, reason)? {
             partitions.push(Arc::clone(partition));
             tickets.push(ticket);
         }
@@ -337,29 +338,45 @@ fn partitions_checkpoint(
     partitions: &[Arc<Partition>],
     unopened: Vec<(TopicPartition, CheckpointOffsets)>,
 ) -> OffsetCheckpoint {
-    let offset_in_file = |checkpoints: CheckpointOffsets| match name {
-        checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE => Some(checkpoints.recovery_point),
-        checkpoint_name::HIGH_WATERMARK => Some(checkpoints.high_watermark),
-        // Match Kafka, which omits two kinds of entries: a log start offset that equals the first segment's base
-        // offset, and the cleaner offset of a log that was never compacted.
-        checkpoint_name::CLEANER_CHECKPOINT_FILE => {
-            Some(checkpoints.cleaner_offset).filter(|at| *at != Offset::ZERO)
-        }
-        _ => Some(checkpoints.log_start).filter(|at| *at != Offset::ZERO),
-    };
     // Collecting is much faster than inserting the entries one by one.
-    let mut offsets: BTreeMap<TopicPartition, Offset> = partitions
+    let mut replicas: BTreeMap<TopicPartition, CheckpointOffsets> = partitions
         .iter()
-        .filter_map(|partition| {
-            offset_in_file(partition.checkpoints()).map(|offset| (partition.tp.clone(), offset))
-        })
+        .map(|partition| (partition.tp.clone(), partition.checkpoints()))
         .collect();
+
     // A partition whose log is being opened is listed more than once. The open log takes precedence, and then the
     // later entry.
-    for (tp, checkpoints) in unopened.into_iter().rev() {
-        if let Some(offset) = offset_in_file(checkpoints) {
-            offsets.entry(tp).or_insert(offset);
+    for (tp, offsets) in unopened.into_iter().rev() {
+        replicas.entry(tp).or_insert(offsets);
+    }
+
+    let mut entries = Vec::with_capacity(replicas.len());
+    for (tp, offsets) in replicas {
+        let has_synced_offset = name == checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE
+            && offsets.synced_offset > offsets.recovery_point;
+        if has_synced_offset {
+            let key = OffsetCheckpoint::synced_offset_key(&tp);
+            entries.push((key, offsets.synced_offset));
+        }
+
+        if let Some(offset) = offset_in_checkpoint(name, &offsets) {
+            entries.push((tp, offset));
         }
     }
-    OffsetCheckpoint(offsets)
+
+    OffsetCheckpoint(BTreeMap::from_iter(entries))
+}
+
+/// Returns a replica's entry in the checkpoint file `name`, if it has one.
+fn offset_in_checkpoint(name: &str, offsets: &CheckpointOffsets) -> Option<Offset> {
+    // Match Kafka, which omits two kinds of entries: a log start offset that equals the first segment's base offset,
+    // and the cleaner offset of a log that was never compacted.
+    let unless_zero = |offset: Offset| (offset != Offset::ZERO).then_some(offset);
+
+    match name {
+        checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE => Some(offsets.recovery_point),
+        checkpoint_name::HIGH_WATERMARK => Some(offsets.high_watermark),
+        checkpoint_name::CLEANER_CHECKPOINT_FILE => unless_zero(offsets.cleaner_offset),
+        _ => unless_zero(offsets.log_start),
+    }
 }

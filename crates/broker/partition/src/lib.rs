@@ -89,6 +89,8 @@ pub struct FoundPartitionDir {
     pub dir: usize,
     /// The offset below which the log is known to be on disk.
     pub recovery_point: Offset,
+    /// See [`partition_log::LogOptions::synced_offset`].
+    pub synced_offset: Offset,
     /// The offset below which records are committed.
     pub high_watermark: Offset,
     /// The log start offset.
@@ -341,6 +343,7 @@ impl PartitionRegistry {
             if let Some(found) = state.unopened_log().filter(|found| found.dir == dir) {
                 let checkpoints = CheckpointOffsets {
                     recovery_point: found.recovery_point,
+                    synced_offset: found.synced_offset,
                     high_watermark: found.high_watermark,
                     log_start: found.log_start,
                     cleaner_offset: found.cleaner_offset,

@@ -511,6 +511,7 @@ impl LogDirMoveStep<'_> {
             partition_dir,
             config,
             recovery_point,
+            synced_offset: Offset::ZERO,
             log_start,
             first_dirty_offset,
             had_clean_shutdown: false,
@@ -564,6 +565,7 @@ impl LogDirMoveStep<'_> {
         handle.invalidate_wal(tp, self.key.0)?;
         let mut checkpoints = CheckpointOffsets {
             recovery_point: copy.recovery_point(),
+            synced_offset: copy.synced_offset(),
             log_start,
             ..self.partition.checkpoints()
         };

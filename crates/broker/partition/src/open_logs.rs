@@ -304,6 +304,7 @@ impl PartitionRegistry {
             partition_dir,
             config,
             recovery_point,
+            synced_offset: Offset::ZERO,
             log_start,
             first_dirty_offset,
             had_clean_shutdown: false,

@@ -29,7 +29,9 @@ use isr_eligibility::IsrEligibility;
 use log_dirs::{Committer, DiskSpaceBudget, Flusher, GroupCommitMember, LogDirHandle};
 use metadata::MetadataImage;
 use parking_lot::Mutex;
-use partition_log::{DiskError, Log, LogConfig, PendingLogFlush, PendingLogSync, ReleasedFiles};
+use partition_log::{
+    CommitProgress, DiskError, Log, LogConfig, PendingLogFlush, PendingLogSync, ReleasedFiles,
+};
 use protocol::messages::describe_producers_response::ProducerState;
 use replication::{CommitBatchingPolicy, IsrProposal, LeaderAndIsr, Replica};
 use std::sync::atomic::AtomicBool;
@@ -117,12 +119,25 @@ impl LogDirContext {
 pub struct CheckpointOffsets {
     /// The offset below which the log is known to be on disk.
     pub recovery_point: Offset,
+    /// See [`Log::synced_offset`]. It is stored with the recovery point.
+    pub synced_offset: Offset,
     /// The offset below which records are committed.
     pub high_watermark: Offset,
     /// The log start offset.
     pub log_start: Offset,
     /// The offset up to which the log has been compacted.
     pub cleaner_offset: Offset,
+}
+
+/// Why a log is flushed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FlushReason {
+    /// The recovery points are about to be checkpointed. A log that has grown only a little may defer its flush.
+    CheckpointInterval,
+    /// Compaction or tiered storage waits for a closed segment.
+    ClosedSegment,
+    /// The log must need no recovery at the next start.
+    Shutdown,
 }
 
 /// Receives a partition's high watermark updates. Called with no lock held.
@@ -266,7 +281,7 @@ impl LockedPartitionState {
     /// Fails if a flush has raised the recovery point since [`Partition::prepare_truncation`] lowered it for a
     /// truncation to `offset`. The higher value may be in the checkpoint, so a crash would look like corruption.
     fn check_prepared_for_truncation(&self, offset: Offset) -> Result<(), ApiError> {
-        if self.log.recovery_point() > self.log.recovery_point_for_truncation(offset) {
+        if !self.log.is_prepared_for_truncation(offset) {
             let reason = "the log was flushed while its truncation was being prepared; the next fetch tries again";
             return Err(ApiError::new(ErrorCode::OperationNotAttempted, reason));
         }
@@ -721,6 +736,7 @@ impl Partition {
         let state = self.lock();
         CheckpointOffsets {
             recovery_point: state.log.recovery_point(),
+            synced_offset: state.log.synced_offset(),
             high_watermark: state.replica.high_watermark(),
             log_start: state.log.log_start().max(state.requested_log_start),
             cleaner_offset: state.log.cleaner_offset(),
@@ -743,22 +759,28 @@ impl Partition {
         self.lock().log.release_files();
     }
 
-    /// Starts a flush. Returns the files that must be synced so that recovery can skip the log's current contents. If
-    /// `closes` is set, also prepares the log for a clean restart.
-    /// Returns `None` if there is nothing to sync, or if the partition is no longer in log directory `dir`.
+    /// Starts a flush. Returns the files that must be synced, or `None` if there are none or the partition is no longer
+    /// in log directory `dir`.
     pub(crate) fn prepare_flush(
         &self,
         dir: usize,
-        closes: bool,
+        reason: FlushReason,
     ) -> Result<Option<PendingLogFlush>, DiskError> {
         let mut state = self.lock();
         if !state.is_open() || self.log_dir_index() != dir {
             return Ok(None);
         }
-        if closes {
-            state.log.start_close()
+
+        let commits = if state.replica.requires_fsync() {
+            CommitProgress::DurableUpTo(state.replica.durable_end_offset())
         } else {
-            state.log.start_flush()
+            CommitProgress::NoCommits
+        };
+
+        match reason {
+            FlushReason::CheckpointInterval => state.log.start_periodic_flush(commits),
+            FlushReason::ClosedSegment => state.log.start_flush(),
+            FlushReason::Shutdown => state.log.start_close(),
         }
     }
 

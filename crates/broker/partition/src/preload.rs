@@ -164,6 +164,7 @@ impl PartitionRegistry {
         };
         let FoundPartitionDir {
             recovery_point,
+            synced_offset,
             log_start,
             cleaner_offset: first_dirty_offset,
             is_clean_shutdown: had_clean_shutdown,
@@ -173,6 +174,7 @@ impl PartitionRegistry {
             partition_dir,
             config: Arc::clone(config),
             recovery_point,
+            synced_offset,
             log_start,
             first_dirty_offset,
             had_clean_shutdown,

@@ -143,6 +143,7 @@ impl PartitionRegistry {
         let found = FoundPartitionDir {
             dir: partition.log_dir_index(),
             recovery_point: offsets.recovery_point,
+            synced_offset: offsets.synced_offset,
             high_watermark: offsets.high_watermark,
             log_start: offsets.log_start,
             cleaner_offset: offsets.cleaner_offset,
@@ -386,7 +387,8 @@ impl PartitionRegistry {
             KnownEnd::SoleCopy => None,
             KnownEnd::Checkpointed => {
                 let dir = &self.dirs[log.found.dir].dir;
-                let end = log.found.high_watermark.max(log.found.recovery_point);
+                let synced_end = log.found.recovery_point.max(log.found.synced_offset);
+                let end = log.found.high_watermark.max(synced_end);
 
                 // Without the epochs nothing can be compared, so the quarantine is kept.
                 let epochs =
@@ -428,6 +430,7 @@ impl PartitionRegistry {
 
         let kept = FoundPartitionDir {
             recovery_point: log.found.recovery_point.min(last_intact),
+            synced_offset: Offset::ZERO,
             high_watermark: log.found.high_watermark.min(last_intact),
             cleaner_offset: log.found.cleaner_offset.min(suffix.from),
             is_clean_shutdown: false,

@@ -241,6 +241,7 @@ mod tests {
         HIGH_WATERMARK, LOG_START, RECOVERY_POINT_CHECKPOINT_FILE, Truncation, TruncationTarget,
         truncate_with,
     };
+    use crate::partition::FlushReason;
     use crate::partition::testing::{
         drain_commits, elect_leader, new_leader_partition, new_leader_with_configs, sample_batch,
     };
@@ -361,7 +362,7 @@ mod tests {
             let partition = &truncations[0].partition;
             let flush = |_: usize, _: &str| -> Result<(), DiskError> {
                 partition
-                    .prepare_flush(0, false)?
+                    .prepare_flush(0, FlushReason::CheckpointInterval)?
                     .map_or(Ok(()), |ticket| partition.on_flushed(&ticket))
             };
             let error = truncate_with(&truncations, &flush).remove(0).unwrap_err();

@@ -389,6 +389,7 @@ fn open_log(
         partition_dir: dir.into(),
         config: log_config.into(),
         recovery_point,
+        synced_offset: Offset::ZERO,
         log_start: Offset::ZERO,
         first_dirty_offset: Offset::ZERO,
         had_clean_shutdown,

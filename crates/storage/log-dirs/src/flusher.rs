@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use types::MonotonicTime;
 
-/// The maximum number of logs that are flushed together while the node serves traffic. Each needs about five syncs.
+/// The maximum number of logs that are flushed together while the node serves traffic. Each needs up to five syncs.
 pub const FLUSH_BATCH_LOGS: usize = 64;
 
 /// The pending tasks of a flusher.

@@ -199,7 +199,8 @@ impl LogDirHandle {
         Ok(())
     }
 
-    /// Durably lowers the entry of `tp` in the checkpoint file `name` to `offset`, if it is higher.
+    /// Durably lowers the entry of `tp` in the checkpoint file `name` to `offset`, if it is higher. A synced offset is
+    /// lowered with its recovery point.
     ///
     /// # Errors
     ///
@@ -213,10 +214,16 @@ impl LogDirHandle {
         let _checkpoints = self.removed_partitions.lock();
         let mut checkpoint = self.load_checkpoint(name)?;
 
-        let Some(stored) = checkpoint.0.get_mut(tp).filter(|stored| **stored > offset) else {
+        let mut is_changed = false;
+        for key in [tp, &OffsetCheckpoint::synced_offset_key(tp)] {
+            if let Some(stored) = checkpoint.0.get_mut(key).filter(|stored| **stored > offset) {
+                *stored = offset;
+                is_changed = true;
+            }
+        }
+        if !is_changed {
             return Ok(());
-        };
-        *stored = offset;
+        }
 
         if name == checkpoint_name::HIGH_WATERMARK {
             *self.high_watermark_delta.lock() = None;

@@ -22,6 +22,12 @@ pub mod checkpoint_name {
     pub const CLEANER_CHECKPOINT_FILE: &str = "cleaner-offset-checkpoint";
 }
 
+/// The prefix of the topic name in an entry of the recovery point checkpoint that holds a synced offset. No valid
+/// topic name has it, and the number is the version of the format.
+///
+/// Kafka ignores such entries, and drops them when it rewrites the file, as it does whenever it truncates a log.
+const SYNCED_OFFSET_PREFIX: &str = "#synced-1:";
+
 /// The contents of an offset checkpoint file: one offset per partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OffsetCheckpoint(pub BTreeMap<TopicPartition, Offset>);
@@ -62,6 +68,36 @@ impl OffsetCheckpoint {
         }
         disk.replace_atomically(path, lines.finish().as_bytes())
             .map_err(DiskError::context("write", path))
+    }
+
+    /// Returns the key under which the recovery point checkpoint lists the synced offset of `tp`.
+    #[must_use]
+    pub fn synced_offset_key(tp: &TopicPartition) -> TopicPartition {
+        TopicPartition::new(
+            format!("{SYNCED_OFFSET_PREFIX}{}", tp.topic),
+            tp.partition.0,
+        )
+    }
+
+    /// Leaves only the recovery points in a recovery point checkpoint, and returns its synced offsets by partition.
+    ///
+    /// A synced offset is dropped if its partition has no recovery point, so that an operator need only remove one line
+    /// to give up a log's damaged records. Entries of unknown versions are dropped too.
+    pub fn take_synced_offsets(&mut self) -> OffsetCheckpoint {
+        let mut synced_offsets = BTreeMap::new();
+        for (key, offset) in &self.0 {
+            let Some(topic) = key.topic.strip_prefix(SYNCED_OFFSET_PREFIX) else {
+                continue;
+            };
+
+            let tp = TopicPartition::new(topic, key.partition.0);
+            if self.0.contains_key(&tp) {
+                synced_offsets.insert(tp, *offset);
+            }
+        }
+
+        self.0.retain(|key, _| !key.topic.starts_with('#'));
+        OffsetCheckpoint(synced_offsets)
     }
 }
 
@@ -153,6 +189,27 @@ mod tests {
         checkpoint.store(&disk, &path).unwrap();
         assert_eq!(disk.read(&path).unwrap().unwrap(), b"0\n2\na 0 0\nb 1 7\n");
         assert_eq!(OffsetCheckpoint::load(&disk, &path).unwrap(), checkpoint);
+    }
+
+    #[test]
+    fn synced_offset_needs_a_known_version_and_a_recovery_point() {
+        let checkpoint = |entries: &[(&str, i64)]| {
+            let entry =
+                |(topic, offset): &(&str, i64)| (TopicPartition::new(*topic, 0), Offset(*offset));
+            OffsetCheckpoint(entries.iter().map(entry).collect())
+        };
+        let mut recovery_points = checkpoint(&[
+            ("a", 1),
+            ("b", 2),
+            ("#synced-1:a", 5),
+            ("#synced-2:b", 6),
+            ("#synced-1:removed", 7),
+        ]);
+
+        let synced_offsets = recovery_points.take_synced_offsets();
+
+        assert_eq!(synced_offsets, checkpoint(&[("a", 5)]));
+        assert_eq!(recovery_points, checkpoint(&[("a", 1), ("b", 2)]));
     }
 
     /// Kafka 4.4.0 leaves three of its four checkpoint files empty if it is killed in its first minute.

@@ -183,6 +183,8 @@ pub struct LogDirState {
     pub clean_shutdown: Option<CleanShutdownMarker>,
     /// Recovery points by partition.
     pub recovery_points: OffsetCheckpoint,
+    /// The synced offsets that are above their recovery points, by partition. See [`crate::Log::synced_offset`].
+    pub synced_offsets: OffsetCheckpoint,
     /// High watermarks by partition.
     pub high_watermarks: OffsetCheckpoint,
     /// Log start offsets by partition.
@@ -238,7 +240,8 @@ impl LogDir {
             loaded => loaded,
         };
         let delta = rebuildable(checkpoint_name::HIGH_WATERMARK_DELTA)?;
-        let recovery_points = rebuildable(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE)?;
+        let mut recovery_points = rebuildable(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE)?;
+        let synced_offsets = recovery_points.take_synced_offsets();
 
         // Without the cleaner offsets, logs are only compacted again. If the recovery points are lost too, recovery
         // would take the gaps in a formerly compacted log for incomplete writes, and truncate it.
@@ -251,6 +254,7 @@ impl LogDir {
         let mut state = LogDirState {
             clean_shutdown: read_clean_shutdown(disk.as_ref(), path)?,
             recovery_points,
+            synced_offsets,
             high_watermarks: rebuildable(checkpoint_name::HIGH_WATERMARK)?,
             // Discarding the log start offsets would bring deleted records back.
             log_start_offsets: checkpoint(checkpoint_name::LOG_START)?,

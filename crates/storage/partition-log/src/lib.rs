@@ -68,14 +68,14 @@ pub use log::{
     remove_move_marker,
 };
 pub use log::{
-    Corruption, DamagedSuffix, InterruptedTxn, PatchOutcome, PendingReopen, SEGMENT_LIST_FILE,
-    SegmentScan, SegmentStart, listed_segments,
+    CommitProgress, Corruption, DamagedSuffix, InterruptedTxn, PatchOutcome, PendingReopen,
+    SEGMENT_LIST_FILE, SegmentScan, SegmentStart, listed_segments,
 };
 pub use log_config::{DisabledSafetyChecks, LogConfig};
 pub use mem_disk::{DiskFault, FaultyMemDisk};
 pub use open_files::FileLimitedDisk;
 pub use partition_dir::PartitionDirPath;
-pub use pending_sync::{PendingLogFlush, PendingLogSync, UnsyncedWrite, WriteAheadKey};
+pub use pending_sync::{FlushScope, PendingLogFlush, PendingLogSync, UnsyncedWrite, WriteAheadKey};
 pub use producers::{
     ProducerBatch, ProducerEntry, ProducerStateError, ProducerStates, TxnVerificationGuard,
 };

@@ -24,6 +24,7 @@ mod repair;
 mod retention;
 mod segment_list;
 mod swap;
+mod synced_offset;
 mod tiered;
 mod tombstone_removal;
 mod truncate;
@@ -52,6 +53,7 @@ pub use recover::{RecoveryListener, RecoveryStats};
 pub use repair::{DamagedSuffix, PendingReopen};
 pub use segment_list::{SEGMENT_LIST_FILE, listed_segments};
 pub(crate) use swap::SWAP_SUFFIX;
+pub use synced_offset::CommitProgress;
 pub use tiered::{ClosedSegment, SegmentFiles, SegmentIndexes};
 pub use verify::{Corruption, PatchOutcome, SegmentScan, SegmentStart};
 
@@ -62,8 +64,10 @@ pub struct LogOptions {
     pub partition_dir: PartitionDirPath,
     /// The log configuration, shared with the topic's other logs.
     pub config: Arc<LogConfig>,
-    /// The offset up to which the log is known to be on disk.
+    /// The offset up to which the log is known to be on disk, with its indexes, producer state and leader epochs.
     pub recovery_point: Offset,
+    /// The checkpointed [`Log::synced_offset`]. Has no effect unless it is above the recovery point.
+    pub synced_offset: Offset,
     /// The checkpointed log start offset.
     pub log_start: Offset,
     /// The offset below which the log has been compacted, or 0 if the log has never been compacted. Applies even if the
@@ -107,6 +111,12 @@ pub struct Log {
     keeps_uploaded_segments: bool,
     log_end: Offset,
     recovery_point: Offset,
+    /// Read this with [`Log::synced_offset`], because it can be below the recovery point.
+    synced_offset: Offset,
+    /// The size in bytes of the active segment when the last flush started.
+    flushed_segment_bytes: u64,
+    /// The number of times that the next flush can still be deferred. See the `synced_offset` module.
+    remaining_deferrals: u8,
     /// The first dirty offset for compaction. See [`LogOptions::first_dirty_offset`].
     first_dirty_offset: Offset,
     /// See the `tombstone_removal` module.
@@ -171,7 +181,7 @@ impl Log {
         self.log_end
     }
 
-    /// Returns the offset up to which the log is known to be on disk.
+    /// Returns the offset up to which the log is known to be on disk, with its indexes. Recovery starts there.
     #[must_use]
     pub fn recovery_point(&self) -> Offset {
         self.recovery_point
@@ -552,7 +562,7 @@ impl Log {
     }
 
     fn roll_at(&mut self, base: Offset) -> Result<(), DiskError> {
-        self.set_unflushed(true);
+        self.require_flush();
         let (disk, may_have_holes) = (Arc::clone(&self.disk), self.may_have_gap_before(base));
         let ActiveSegment {
             segment,
@@ -660,7 +670,7 @@ impl Log {
     pub fn start_epoch(&mut self, epoch: LeaderEpoch) {
         self.epoch_pending |= self.epochs.assign(epoch, self.log_end);
         if self.forget_producers_at_cluster_change(epoch, self.log_end) {
-            self.set_unflushed(true);
+            self.require_flush();
         }
         if let Err(error) = self.limit_tombstone_removal_offset() {
             self.mark_offline(error);
@@ -680,7 +690,7 @@ impl Log {
             && (self.forget_deleted_transactions(epoch)
                 | self.producers.remove_without_open_transaction())
         {
-            self.set_unflushed(true);
+            self.require_flush();
         }
     }
 

@@ -142,10 +142,20 @@ impl PendingLogSync {
     }
 }
 
-/// The files that must be synced to advance a log's recovery point: segments, indexes, producer snapshots and the
-/// leader epoch checkpoint.
+/// What a flush makes durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FlushScope {
+    /// The segments, indexes, producer snapshot and leader epoch checkpoint. Advances the recovery point.
+    WholeLog,
+    /// Only the segments. Advances [`crate::Log::synced_offset`].
+    Records,
+}
+
+/// The files that must be synced to complete a flush.
 #[derive(Clone, Debug)]
 pub struct PendingLogFlush {
+    /// What the files contain.
+    pub scope: FlushScope,
     /// Files with unsynced data. Listed by path, because ten thousand logs can be flushed at once and descriptors are
     /// limited.
     pub files: Vec<PathBuf>,

@@ -35,6 +35,7 @@ fn warm_log_does_not_allocate_per_append_or_read() {
         partition_dir: dir.join("t-0").into(),
         config: LogConfig::default().into(),
         recovery_point: Offset::ZERO,
+        synced_offset: Offset::ZERO,
         log_start: Offset::ZERO,
         first_dirty_offset: Offset::ZERO,
         had_clean_shutdown: false,

@@ -10,6 +10,7 @@ fn found(recovery_point: i64) -> FoundPartitionDir {
     FoundPartitionDir {
         dir: 0,
         recovery_point: Offset(recovery_point),
+        synced_offset: Offset::ZERO,
         high_watermark: Offset::ZERO,
         log_start: Offset::ZERO,
         cleaner_offset: Offset::ZERO,

@@ -60,6 +60,7 @@ pub(crate) fn new_unassigned_partition(
         partition_dir: Path::new("/d").join(format!("t-{index}")).into(),
         config: log_config(&topic, 86_400_000).into(),
         recovery_point: Offset::ZERO,
+        synced_offset: Offset::ZERO,
         log_start: Offset::ZERO,
         first_dirty_offset: Offset::ZERO,
         had_clean_shutdown: false,

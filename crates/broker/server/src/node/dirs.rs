@@ -153,6 +153,7 @@ impl LockedLogDirs {
                     let found = FoundPartitionDir {
                         dir: at,
                         recovery_point,
+                        synced_offset: offset_in(&state.synced_offsets, tp),
                         high_watermark,
                         log_start,
                         cleaner_offset,

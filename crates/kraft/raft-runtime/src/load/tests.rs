@@ -27,6 +27,7 @@ fn log_with_epochs(disk: &FaultyMemDisk, start: i64, epochs: &[i32]) -> Log {
         partition_dir,
         config,
         recovery_point,
+        synced_offset: Offset::ZERO,
         log_start,
         first_dirty_offset,
         had_clean_shutdown: false,

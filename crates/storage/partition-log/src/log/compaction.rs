@@ -313,7 +313,7 @@ impl Log {
         self.segments.insert(from, segment);
         self.max_timestamp_scan = None;
         self.dir_entries_dirty = true;
-        self.set_unflushed(true);
+        self.require_flush();
         Ok(Some(DelayedDeletion::for_files(
             paths,
             files,

@@ -5,12 +5,13 @@
 //! Indexes, producer snapshots and the leader epoch checkpoint are persisted only by a flush, which is rare. If the
 //! node crashes before a flush, recovery rebuilds them from the batches.
 
+use super::synced_offset::MAX_DEFERRED_FLUSHES;
 use super::{ActiveSegment, Log};
 use crate::bulk_sync::BulkSync;
 use crate::commit::{flush_files, flush_names};
 use crate::error::DiskError;
 use crate::file_names::parse_file_name;
-use crate::pending_sync::{PendingLogFlush, PendingLogSync, WriteAheadKey};
+use crate::pending_sync::{FlushScope, PendingLogFlush, PendingLogSync, WriteAheadKey};
 use crate::producers::SNAPSHOT;
 use crate::write_ahead::WriteAheadLog;
 use std::path::PathBuf;
@@ -182,6 +183,8 @@ impl Log {
         } = self.active_segment();
         segment.flush_indexes(disk.as_ref(), partition_dir, closes)?;
         let base = segment.base;
+        self.flushed_segment_bytes = segment.size;
+        self.remaining_deferrals = MAX_DEFERRED_FLUSHES;
         self.schedule_index_sync(base);
         self.store_producers(self.log_end)?;
         if closes {
@@ -211,6 +214,7 @@ impl Log {
             dirs.push(self.partition_dir.log_dir().to_path_buf());
         }
         Ok(Some(PendingLogFlush {
+            scope: FlushScope::WholeLog,
             files,
             dirs,
             end_offset: self.log_end,
@@ -232,12 +236,13 @@ impl Log {
             // A truncation may have written a newer leader epoch checkpoint, or none at all. Leave it to the next
             // flush.
             self.epochs_dirty = true;
-            self.set_unflushed(true);
+            self.require_flush();
         }
         Ok(())
     }
 
-    /// Advances the recovery point. Call this after the files and directories of `ticket` are synced.
+    /// Advances the recovery point or the synced offset. Call this after the files and directories of `ticket` are
+    /// synced.
     ///
     /// # Errors
     ///
@@ -246,6 +251,12 @@ impl Log {
         if ticket.truncation_count != self.truncation_count {
             return Ok(());
         }
+
+        if ticket.scope == FlushScope::Records {
+            self.advance_synced_offset(ticket.end_offset);
+            return Ok(());
+        }
+
         self.recovery_point = self.recovery_point.max(ticket.end_offset);
         let old = self.flushed_snapshot_offset.replace(ticket.end_offset);
         let is_spare =

@@ -57,6 +57,9 @@ impl Log {
             keeps_uploaded_segments: false,
             log_end: options.log_start,
             recovery_point: options.log_start,
+            synced_offset: Offset::ZERO,
+            flushed_segment_bytes: 0,
+            remaining_deferrals: 0,
             first_dirty_offset: Offset::ZERO,
             tombstone_removal_offset: Offset::ZERO,
             producers: ProducerStates::default(),
@@ -83,7 +86,7 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// Fails on a disk error or corruption below the recovery point.
+    /// Fails on a disk error or corruption below the synced offset.
     pub fn open(
         disk: Arc<dyn Disk>,
         options: LogOptions,
@@ -103,7 +106,7 @@ impl Log {
     ) -> Result<(Log, RecoveryStats), LogError> {
         let mut files = clean_up_and_list_files(disk.as_ref(), &options.partition_dir.path())?;
         let checkpointed = [
-            options.recovery_point,
+            options.recovery_point.max(options.synced_offset),
             options.log_start,
             options.first_dirty_offset,
         ];
@@ -159,6 +162,9 @@ impl Log {
             config: options.config,
             log_end: first,
             recovery_point: options.recovery_point,
+            synced_offset: options.synced_offset,
+            flushed_segment_bytes: 0,
+            remaining_deferrals: 0,
             first_dirty_offset: options.first_dirty_offset,
             producers: ProducerStates::default(),
             epochs,
@@ -198,11 +204,10 @@ impl Log {
             log.segments.shrink_to_fit();
             return Ok((log, tally.recovery));
         }
-        log.recovery_point = if options.had_clean_shutdown {
-            log.log_end
-        } else {
-            log.recovery_point.min(log.log_end)
-        };
+        log.forget_syncs_after(log.log_end);
+        if options.had_clean_shutdown {
+            log.recovery_point = log.log_end;
+        }
         log.epochs.truncate_from_end(log.log_end.max(Offset(1)));
         log.epochs_dirty = log.epochs != known_epochs;
         if are_epochs_lost {
@@ -269,12 +274,12 @@ impl Log {
         files: &SegmentFileListing,
         has_epochs: bool,
     ) -> Result<Log, LogError> {
-        if options.recovery_point > options.log_start {
+        let synced_offset = options.recovery_point.max(options.synced_offset);
+        if synced_offset > options.log_start {
             let reason = format!(
-                "no segments found, but the log was synced up to offset {}: restore the files from a backup or \
-                 replica, or, to give up all of its records for good, remove the partition's line from \
-                 recovery-point-offset-checkpoint",
-                options.recovery_point
+                "no segments found, but the log was synced up to offset {synced_offset}: restore the files from a \
+                 backup or replica, or, to give up all of its records for good, remove the partition's line from \
+                 recovery-point-offset-checkpoint"
             );
             return Err(corruption_error(
                 options

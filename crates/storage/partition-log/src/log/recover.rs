@@ -221,7 +221,7 @@ impl Log {
     /// index `next`.
     fn check_no_synced_data_lost(&self, next: usize, end: Offset) -> Result<(), LogError> {
         let next_base = self.segments.get(next).map(|segment| segment.base);
-        let is_below = end < self.recovery_point
+        let is_below = end < self.synced_offset()
             && next_base.is_none_or(|base| end < base && !self.may_have_gap_before(base));
         if !is_below
             || self
@@ -237,7 +237,7 @@ impl Log {
             "the segment ends at offset {end}, but the log was synced up to offset {}: restore the file from a \
              backup or replica. Removing the partition's line from recovery-point-offset-checkpoint instead gives up \
              the missing records, and deletes all later segments",
-            self.recovery_point
+            self.synced_offset()
         );
         Err(corruption_error(
             self.partition_dir.segment_file_path(segment.base, "log"),
@@ -435,8 +435,8 @@ impl Log {
     /// Scans a segment, writes its missing index entries and returns its end offset. If `resets_indexes` is true, first
     /// creates or empties the index files.
     ///
-    /// If the scan finds corruption at or above the recovery point, truncates the log there and returns `None`. Returns
-    /// an error if the corruption is below the recovery point or if `flushed` is true.
+    /// If the scan finds corruption at or above the synced offset, truncates the log there and returns `None`. Returns
+    /// an error if the corruption is below the synced offset or if `flushed` is true.
     fn scan_segment(
         &mut self,
         at: usize,
@@ -580,7 +580,7 @@ impl Log {
         Ok(match next_base()? {
             Some(next) => next == expected.plus(i64::from(header.last_offset_delta) + 1),
             None => {
-                header.next_offset() > self.recovery_point
+                header.next_offset() > self.synced_offset()
                     && !self.may_have_gap_before(header.base_offset)
             }
         })
@@ -634,7 +634,7 @@ impl Log {
             self.segments[at] = segment;
             return Ok(None);
         }
-        if flushed || next_offset < self.recovery_point {
+        if flushed || next_offset < self.synced_offset() {
             return Err(corruption_error(
                 self.partition_dir.segment_file_path(segment.base, "log"),
                 position,

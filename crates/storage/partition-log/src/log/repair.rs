@@ -63,6 +63,7 @@ impl Log {
             partition_dir: self.partition_dir.clone(),
             config: Arc::clone(&self.config),
             recovery_point: self.recovery_point,
+            synced_offset: self.synced_offset,
             log_start: self.log_start(),
             first_dirty_offset: self.first_dirty_offset,
             had_clean_shutdown: false,

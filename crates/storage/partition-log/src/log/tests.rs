@@ -21,6 +21,7 @@ mod rolling;
 mod segment_list;
 mod start;
 mod swap;
+mod synced_offset;
 mod tiered;
 mod timestamps;
 mod verify;
@@ -38,6 +39,7 @@ fn log_options(had_clean_shutdown: bool) -> LogOptions {
         partition_dir: Path::new(PARTITION_DIR).into(),
         config: config.into(),
         recovery_point: Offset::ZERO,
+        synced_offset: Offset::ZERO,
         log_start: Offset::ZERO,
         first_dirty_offset: Offset::ZERO,
         had_clean_shutdown,

@@ -114,7 +114,7 @@ impl Log {
             self.log_start = self.log_start.max(offset);
         }
         if self.forget_deleted_transactions(self.last_epoch()) {
-            self.set_unflushed(true);
+            self.require_flush();
         }
     }
 

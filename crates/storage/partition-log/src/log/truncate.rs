@@ -134,6 +134,18 @@ impl Log {
     /// records were ever synced.
     #[must_use]
     pub fn recovery_point_for_truncation(&self, offset: Offset) -> Offset {
+        self.recovery_point
+            .min(self.intact_during_truncation(offset))
+    }
+
+    /// Returns whether the recovery point and the synced offset are low enough for a truncation to `offset`.
+    #[must_use]
+    pub fn is_prepared_for_truncation(&self, offset: Offset) -> bool {
+        self.synced_offset() <= self.intact_during_truncation(offset)
+    }
+
+    /// Returns the offset below which a crash during a truncation to `offset` leaves all records.
+    fn intact_during_truncation(&self, offset: Offset) -> Offset {
         if offset <= self.segments[0].base {
             return Offset::ZERO;
         }
@@ -141,14 +153,14 @@ impl Log {
             .segments
             .partition_point(|segment| segment.base < offset)
             .saturating_sub(1);
-        self.recovery_point.min(self.segments[at].base)
+        self.segments[at].base
     }
 
-    /// Lowers the recovery point in preparation for a truncation to `offset`. Call this before writing the recovery
-    /// point checkpoint. The result of any disk sync that is already in progress is ignored; see
+    /// Lowers the recovery point and the synced offset in preparation for a truncation to `offset`. Call this before
+    /// writing the recovery point checkpoint. The result of any disk sync that is already in progress is ignored; see
     /// [`Log::sync_after_truncation`].
     pub fn prepare_truncation(&mut self, offset: Offset) {
-        self.recovery_point = self.recovery_point_for_truncation(offset);
+        self.forget_syncs_after(self.intact_during_truncation(offset));
         self.truncation_count += 1;
     }
 
@@ -262,7 +274,7 @@ impl Log {
         };
         self.truncation_count += 1;
         self.max_timestamp_scan = None;
-        self.set_unflushed(true);
+        self.require_flush();
         self.record_truncation_in_wal(base, position)?;
         self.drop_segments_from(at + 1, RemovalReason::Truncation)?;
         if position < self.segments[at].size {
@@ -285,7 +297,7 @@ impl Log {
             );
             return Err(corruption_error(log_path, 0, reason));
         }
-        self.recovery_point = self.recovery_point.min(self.log_end);
+        self.forget_syncs_after(self.log_end);
         self.log_start = self.log_start.min(self.log_end);
         self.first_dirty_offset = self.first_dirty_offset.min(self.log_end);
         self.forget_uploads_past_log_end();
@@ -325,9 +337,10 @@ impl Log {
         self.sync_dir()?;
         old.into_iter()
             .try_for_each(|segment| self.remove_segment(segment))?;
-        (self.log_end, self.recovery_point) = (first, self.recovery_point.min(first));
+        self.log_end = first;
+        self.forget_syncs_after(first);
         self.dir_entries_dirty = true;
-        self.set_unflushed(true);
+        self.require_flush();
         Ok(())
     }
 
@@ -352,7 +365,7 @@ impl Log {
     pub(super) fn begin_restart(&mut self, offset: Offset) -> Result<(), LogError> {
         self.truncation_count += 1;
         self.max_timestamp_scan = None;
-        self.set_unflushed(true);
+        self.require_flush();
 
         self.record_truncation_in_wal(Offset::ZERO, 0)?;
         self.drop_segments_from(0, RemovalReason::LogRestarted)?;
@@ -361,6 +374,7 @@ impl Log {
         self.log_start = offset;
         self.log_end = offset;
         self.recovery_point = offset;
+        self.synced_offset = offset;
         self.tiered_start = None;
         self.first_dirty_offset = Offset::ZERO;
         self.forget_uploads_past_log_end();

@@ -61,6 +61,7 @@ fn log_options(at: usize) -> LogOptions {
         partition_dir: Path::new(LOG_DIR).join(format!("t-{at}")).into(),
         config: LogConfig::default().into(),
         recovery_point: Offset::ZERO,
+        synced_offset: Offset::ZERO,
         log_start: Offset::ZERO,
         first_dirty_offset: Offset::ZERO,
         had_clean_shutdown: false,

@@ -30,6 +30,7 @@ fn log_options(dir: PathBuf, recovery_point: Offset, had_clean_shutdown: bool) -
         partition_dir: dir.into(),
         config: config.into(),
         recovery_point,
+        synced_offset: Offset::ZERO,
         log_start: Offset::ZERO,
         first_dirty_offset: Offset::ZERO,
         had_clean_shutdown,

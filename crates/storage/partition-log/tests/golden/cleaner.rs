@@ -112,6 +112,7 @@ fn open(files: &Files, config: &LogConfig) -> (Arc<FaultyMemDisk>, Log) {
         partition_dir: Path::new(PARTITION_DIR).into(),
         config: Arc::new(config.clone()),
         recovery_point: Offset::ZERO,
+        synced_offset: Offset::ZERO,
         log_start: Offset::ZERO,
         first_dirty_offset: Offset::ZERO,
         had_clean_shutdown: true,
@@ -399,6 +400,7 @@ fn small_segment_options(recovery_point: Offset) -> LogOptions {
             ..config
         }),
         recovery_point,
+        synced_offset: Offset::ZERO,
         log_start: Offset::ZERO,
         first_dirty_offset: Offset::ZERO,
         had_clean_shutdown: false,

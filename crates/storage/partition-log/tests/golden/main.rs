@@ -88,6 +88,7 @@ fn open(
         partition_dir: partition_dir(topic).into(),
         config: config(topic).into(),
         recovery_point,
+        synced_offset: Offset::ZERO,
         log_start,
         first_dirty_offset: Offset::ZERO,
         had_clean_shutdown,

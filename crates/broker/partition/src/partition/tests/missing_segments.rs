@@ -76,6 +76,7 @@ fn restart(partition: &Partition, disk: &FaultyMemDisk) {
         partition_dir: PathBuf::from("/d/t-0").into(),
         config: Arc::new(state.log.config().clone()),
         recovery_point: state.log.log_end(),
+        synced_offset: Offset::ZERO,
         log_start: Offset::ZERO,
         first_dirty_offset: Offset::ZERO,
         had_clean_shutdown: true,

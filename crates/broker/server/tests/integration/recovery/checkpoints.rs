@@ -7,6 +7,7 @@ use partition_log::checkpoint_name::{
 use partition_log::{Disk, FaultyMemDisk, OffsetCheckpoint, OpenMode};
 use std::path::Path;
 use std::sync::Arc;
+use types::{Offset, TopicPartition};
 
 fn start_with_topic(disk: &FaultyMemDisk, partitions: i32) -> SteppedNodeFixture {
     format_storage(disk, &["/d1"]);
@@ -92,4 +93,38 @@ async fn periodic_flush_is_spread_over_time_and_does_not_sync_the_file_system() 
             .expect("the read should succeed")
     };
     assert!((0..20).any(|_| after_power_loss().is_none_or(|bytes| bytes != b"unsynced")));
+}
+
+#[tokio::test]
+async fn damage_to_a_partition_that_has_grown_a_little_is_reported_after_a_crash() {
+    let disk = FaultyMemDisk::new(1);
+    let mut fixture = start_with_topic(&disk, 1);
+    for _ in 0..2 {
+        assert_eq!(fixture.produce("t", 1, -1), [0]);
+        fixture.advance_millis(1_000);
+    }
+
+    let path = Path::new("/d1").join(RECOVERY_POINT_CHECKPOINT_FILE);
+    let mut checkpoint = OffsetCheckpoint::load(&disk, &path).expect("the checkpoint should load");
+    let synced_offsets = checkpoint.take_synced_offsets();
+    let tp = TopicPartition::new("t", 0);
+    assert_eq!(checkpoint.0[&tp], Offset(1));
+    assert_eq!(synced_offsets.0[&tp], Offset(2));
+
+    // Wait until the write-ahead log no longer has the second batch, and then damage it.
+    for _ in 0..10 {
+        fixture.advance_millis(1_000);
+    }
+    let crashed = disk.crash();
+    let segment = Path::new("/d1/t-0/00000000000000000000.log");
+    let read_segment = || crashed.read(segment).expect("the read should succeed");
+    let mut bytes = read_segment().expect("the segment should exist");
+    *bytes.last_mut().expect("the segment has batches") ^= 1;
+    crashed.overwrite(segment, &bytes);
+
+    let config = node_config(&["/d1"], &[]);
+    let restarted = SteppedNodeFixture::start_with(Arc::new(crashed.clone()), config, 6);
+
+    assert_eq!(restarted.node.damaged_replicas().len(), 1);
+    assert_eq!(read_segment(), Some(bytes));
 }

@@ -195,11 +195,10 @@ impl DamagedLog {
     fn load(log_dir: &Path, tp: &TopicPartition) -> Result<DamagedLog, Failure> {
         let disk = RealDisk::default();
         let dir = log_dir.join(tp.to_string());
-        let checkpointed = |name: &str| -> Result<Offset, Failure> {
-            let checkpoint =
-                OffsetCheckpoint::load(&disk, &log_dir.join(name)).map_err(Failure::msg)?;
-            Ok(checkpoint.0.get(tp).copied().unwrap_or(Offset::ZERO))
-        };
+        let load =
+            |name: &str| OffsetCheckpoint::load(&disk, &log_dir.join(name)).map_err(Failure::msg);
+        let entry =
+            |checkpoint: &OffsetCheckpoint| checkpoint.0.get(tp).copied().unwrap_or(Offset::ZERO);
 
         let mut bases = BTreeSet::from_iter(listed_segments(&disk, &dir).map_err(Failure::msg)?);
         for (name, _) in disk.list_names(&dir).map_err(path_error(&dir))? {
@@ -213,7 +212,7 @@ impl DamagedLog {
             }
         }
 
-        let log_start = checkpointed(checkpoint_name::LOG_START)?;
+        let log_start = entry(&load(checkpoint_name::LOG_START)?);
         if bases.is_empty() {
             bases.insert(log_start);
         }
@@ -224,13 +223,17 @@ impl DamagedLog {
             loaded => loaded.map_err(Failure::msg)?,
         };
 
-        let recovery_point = checkpointed(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE)?;
+        let mut recovery_points = load(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE)?;
+        let synced_offset = entry(&recovery_points.take_synced_offsets());
+        let recovery_point = entry(&recovery_points);
+        let high_watermark = entry(&load(checkpoint_name::HIGH_WATERMARK)?);
+
         Ok(DamagedLog {
             bases: bases.into_iter().collect(),
             log_start,
             recovery_point,
-            known_end: recovery_point.max(checkpointed(checkpoint_name::HIGH_WATERMARK)?),
-            compacted_end: checkpointed(checkpoint_name::CLEANER_CHECKPOINT_FILE)?,
+            known_end: recovery_point.max(synced_offset).max(high_watermark),
+            compacted_end: entry(&load(checkpoint_name::CLEANER_CHECKPOINT_FILE)?),
             epochs,
             dir,
         })

@@ -94,6 +94,7 @@ fn open_log(
         partition_dir: Path::new(PARTITION_DIR).into(),
         config: small_segment_config().into(),
         recovery_point,
+        synced_offset: Offset::ZERO,
         log_start: Offset::ZERO,
         first_dirty_offset: Offset::ZERO,
         had_clean_shutdown,
