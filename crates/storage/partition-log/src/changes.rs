@@ -15,7 +15,8 @@ pub struct LogDirChanges {
     pub unflushed: LogSet,
     /// The logs whose high watermark has advanced since [`crate::Log::on_high_watermark_checkpoint`] was called.
     pub advanced: LogSet,
-    /// The logs that have had a commit of many bytes since their last flush began. Each such commit takes the lock.
+    /// The logs that have had a commit of many bytes since their last flush began or was deferred. Each such commit
+    /// takes the lock.
     pub(crate) bulk_writers: LogSet,
     are_high_watermarks_invalid: AtomicBool,
 }

@@ -25,7 +25,7 @@ pub mod checkpoint_name {
 /// The prefix of the topic name in an entry of the recovery point checkpoint that holds a synced offset. No valid
 /// topic name has it, and the number is the version of the format.
 ///
-/// Kafka ignores such entries, and drops them when it rewrites the file, as it does whenever it truncates a log.
+/// Kafka ignores such entries, and drops them when it rewrites the file.
 const SYNCED_OFFSET_PREFIX: &str = "#synced-1:";
 
 /// The contents of an offset checkpoint file: one offset per partition.
@@ -81,8 +81,8 @@ impl OffsetCheckpoint {
 
     /// Leaves only the recovery points in a recovery point checkpoint, and returns its synced offsets by partition.
     ///
-    /// A synced offset is dropped if its partition has no recovery point, so that an operator need only remove one line
-    /// to give up a log's damaged records. Entries of unknown versions are dropped too.
+    /// Drops a synced offset whose partition has no recovery point, because that line was removed by a purge of deleted
+    /// partitions or by an operator. Also drops entries of unknown versions.
     pub fn take_synced_offsets(&mut self) -> OffsetCheckpoint {
         let mut synced_offsets = BTreeMap::new();
         for (key, offset) in &self.0 {

@@ -71,7 +71,7 @@ pub enum LogError {
     /// A disk operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// Data below the recovery point is corrupt. That data had been synced, so the damage is not an interrupted write,
+    /// Data below the synced offset is corrupt. That data had been synced, so the damage is not an interrupted write,
     /// and recovery reports it instead of truncating the log.
     #[error("{path} is corrupt at byte {position}, in data that was already synced: {reason}", path = path.display())]
     Corrupt {

@@ -3,7 +3,7 @@
 //!
 //! Invariants:
 //!
-//! - A crash can lose only records at or above the recovery point, and recovery never truncates below it.
+//! - A crash can lose only records at or above the synced offset, and recovery never truncates below it.
 //! - An I/O error takes its log offline permanently.
 //!
 //! This crate spawns no threads, reads no clock, and does all I/O through a [`Disk`]. It handles record batches and

@@ -5,7 +5,7 @@
 //! - Offsets increase and are not reused.
 //! - The log start offset never passes the high watermark supplied by the caller.
 //! - After an I/O error, the log accepts no more appends.
-//! - Corruption below the recovery point is reported, never truncated.
+//! - Corruption below the synced offset is reported, never truncated.
 //! - A segment whose file has vanished is reported as missing. It never moves the log start offset.
 
 mod aborted;
@@ -75,6 +75,13 @@ pub struct LogOptions {
     pub first_dirty_offset: Offset,
     /// Whether the log directory was shut down cleanly, so that no recovery scan is needed.
     pub had_clean_shutdown: bool,
+}
+
+impl LogOptions {
+    /// Returns the offset below which the records are known to be durable.
+    fn synced_end(&self) -> Offset {
+        self.recovery_point.max(self.synced_offset)
+    }
 }
 
 /// The result of an append.

@@ -40,13 +40,21 @@ impl Log {
         let Some((write_ahead, topic_id)) = &self.wal else {
             return;
         };
-        let changes = write_ahead.changes();
-        let key = self.wal_key(*topic_id);
 
         if !self.has_unflushed_writes {
-            changes.bulk_writers.set(key.clone(), false);
+            self.leave_bulk_writers();
         }
-        changes.unflushed.set(key, self.has_unflushed_writes);
+
+        let unflushed = &write_ahead.changes().unflushed;
+        unflushed.set(self.wal_key(*topic_id), self.has_unflushed_writes);
+    }
+
+    /// Removes the log from its log directory's logs that have recently had a commit of many bytes.
+    pub(super) fn leave_bulk_writers(&self) {
+        if let Some((write_ahead, topic_id)) = &self.wal {
+            let bulk_writers = &write_ahead.changes().bulk_writers;
+            bulk_writers.set(self.wal_key(*topic_id), false);
+        }
     }
 
     /// Records that the current high watermark is being checkpointed, so that the log reports its next advance again.

@@ -100,7 +100,7 @@ impl Log {
         } else {
             old.first_dirty_offset
         };
-        self.has_unflushed_writes = true;
+        self.require_flush();
         self.report_flush_state();
     }
 

@@ -106,7 +106,7 @@ impl Log {
     ) -> Result<(Log, RecoveryStats), LogError> {
         let mut files = clean_up_and_list_files(disk.as_ref(), &options.partition_dir.path())?;
         let checkpointed = [
-            options.recovery_point.max(options.synced_offset),
+            options.synced_end(),
             options.log_start,
             options.first_dirty_offset,
         ];
@@ -204,7 +204,7 @@ impl Log {
             log.segments.shrink_to_fit();
             return Ok((log, tally.recovery));
         }
-        log.forget_syncs_after(log.log_end);
+        log.lower_synced_offsets_to(log.log_end);
         if options.had_clean_shutdown {
             log.recovery_point = log.log_end;
         }
@@ -274,7 +274,7 @@ impl Log {
         files: &SegmentFileListing,
         has_epochs: bool,
     ) -> Result<Log, LogError> {
-        let synced_offset = options.recovery_point.max(options.synced_offset);
+        let synced_offset = options.synced_end();
         if synced_offset > options.log_start {
             let reason = format!(
                 "no segments found, but the log was synced up to offset {synced_offset}: restore the files from a \
@@ -510,7 +510,7 @@ fn load_epochs(
         .copied()
         .unwrap_or(options.log_start);
     let can_rebuild = !options.config.tiered || options.log_start >= first;
-    let has_synced_records = options.recovery_point > first.max(options.log_start);
+    let has_synced_records = options.synced_end() > first.max(options.log_start);
     let loaded = match files.has_epochs {
         true => LeaderEpochs::load(disk, &options.partition_dir.path()),
         false => Ok(LeaderEpochs::default()),

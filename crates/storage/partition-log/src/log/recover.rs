@@ -136,7 +136,8 @@ impl Log {
         // Rebuild the leader epochs from the scanned batches, because the checkpoint may list epochs whose records were
         // lost.
         let checkpointed_epochs = self.epochs.clone();
-        self.epochs.truncate_from_end(start_offset);
+        let rebuilt_from = start_offset.max(self.checkpointed_epochs_end());
+        self.epochs.truncate_from_end(rebuilt_from);
 
         let mut at = from;
         while at < self.segments.len() {
@@ -516,7 +517,7 @@ impl Log {
                 return self.handle_corruption(at, scan, flushed, &reason, tally);
             }
             segment.update_indexes(disk, &self.partition_dir, &header, position, interval)?;
-            if !flushed {
+            if !flushed && header.base_offset >= self.checkpointed_epochs_end() {
                 self.epochs
                     .assign_unverified(header.leader_epoch, header.base_offset);
             }

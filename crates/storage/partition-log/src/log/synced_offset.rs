@@ -10,7 +10,7 @@ use crate::error::DiskError;
 use crate::pending_sync::{FlushScope, PendingLogFlush};
 use types::Offset;
 
-/// The number of checkpoint intervals for which a flush can be deferred. The log then costs nothing while it is idle.
+/// The number of checkpoint intervals for which a flush can be deferred. After that, no pass visits an idle log.
 pub(super) const MAX_DEFERRED_FLUSHES: u8 = 30;
 /// The number of bytes that deferred flushes can add to the recovery of one log.
 const MAX_DEFERRED_BYTES_PER_LOG: u64 = 4 << 20;
@@ -34,7 +34,7 @@ impl Log {
         self.synced_offset.max(self.recovery_point)
     }
 
-    /// Does this log's share of a checkpoint interval. Works like [`Log::start_flush`], unless the log has grown only a
+    /// Starts the flush of a checkpoint interval. Works like [`Log::start_flush`], unless the log has grown only a
     /// little. It then returns at most the active segment to sync, and the recovery point stays where it is.
     ///
     /// # Errors
@@ -48,6 +48,7 @@ impl Log {
             return self.start_flush();
         }
         self.remaining_deferrals -= 1;
+        self.leave_bulk_writers();
 
         match commits {
             CommitProgress::DurableUpTo(offset) => {
@@ -67,20 +68,29 @@ impl Log {
 
     /// Returns whether all that a flush would cover is a few batches at the end of the active segment.
     fn can_defer_flush(&self) -> bool {
-        let active = self.segments.last().expect("a log should have a segment");
+        if self.offline.is_some() || !self.has_unflushed_writes || self.remaining_deferrals == 0 {
+            return false;
+        }
 
         // Opening, rolling and truncating the log each make this false.
+        let active = self.segments.last().expect("a log should have a segment");
         let was_flushed_in_active_segment = self.recovery_point > active.base
             && self.flushed_snapshot_offset == Some(self.recovery_point);
+
         let has_only_appends = !self.epochs_dirty && !self.dir_entries_dirty;
         let new_bytes = active.size.saturating_sub(self.flushed_segment_bytes);
 
-        self.offline.is_none()
-            && self.has_unflushed_writes
-            && self.remaining_deferrals > 0
-            && was_flushed_in_active_segment
-            && has_only_appends
-            && new_bytes <= self.max_deferred_bytes()
+        was_flushed_in_active_segment && has_only_appends && new_bytes <= self.max_deferred_bytes()
+    }
+
+    /// Returns the offset below which recovery takes the leader epochs from their checkpoint file instead of from the
+    /// batches, whose CRC does not cover them. A flush is deferred only while that file is complete.
+    pub(super) fn checkpointed_epochs_end(&self) -> Offset {
+        if self.synced_offset > self.recovery_point {
+            self.synced_offset
+        } else {
+            Offset::ZERO
+        }
     }
 
     /// Returns this log's share of the bytes that its log directory may leave to recovery.
@@ -125,7 +135,7 @@ impl Log {
     }
 
     /// Lowers the recovery point and the synced offset to at most `offset`.
-    pub(super) fn forget_syncs_after(&mut self, offset: Offset) {
+    pub(super) fn lower_synced_offsets_to(&mut self, offset: Offset) {
         self.recovery_point = self.recovery_point.min(offset);
         self.synced_offset = self.synced_offset.min(offset);
     }

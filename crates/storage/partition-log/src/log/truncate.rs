@@ -135,17 +135,17 @@ impl Log {
     #[must_use]
     pub fn recovery_point_for_truncation(&self, offset: Offset) -> Offset {
         self.recovery_point
-            .min(self.intact_during_truncation(offset))
+            .min(self.intact_end_during_truncation(offset))
     }
 
     /// Returns whether the recovery point and the synced offset are low enough for a truncation to `offset`.
     #[must_use]
     pub fn is_prepared_for_truncation(&self, offset: Offset) -> bool {
-        self.synced_offset() <= self.intact_during_truncation(offset)
+        self.synced_offset() <= self.intact_end_during_truncation(offset)
     }
 
     /// Returns the offset below which a crash during a truncation to `offset` leaves all records.
-    fn intact_during_truncation(&self, offset: Offset) -> Offset {
+    fn intact_end_during_truncation(&self, offset: Offset) -> Offset {
         if offset <= self.segments[0].base {
             return Offset::ZERO;
         }
@@ -160,7 +160,7 @@ impl Log {
     /// writing the recovery point checkpoint. The result of any disk sync that is already in progress is ignored; see
     /// [`Log::sync_after_truncation`].
     pub fn prepare_truncation(&mut self, offset: Offset) {
-        self.forget_syncs_after(self.intact_during_truncation(offset));
+        self.lower_synced_offsets_to(self.intact_end_during_truncation(offset));
         self.truncation_count += 1;
     }
 
@@ -242,7 +242,7 @@ impl Log {
     /// A tiered log keeps its log start offset, or as a leader it would delete the remote segments below `offset`. If
     /// `offset` is below its local segments, it restarts empty at its log start offset, and must be replicated again.
     ///
-    /// The recovery point checkpoint must not exceed [`Log::recovery_point_for_truncation`].
+    /// The checkpointed recovery point and synced offset must be those that [`Log::prepare_truncation`] has left.
     ///
     /// # Errors
     ///
@@ -297,7 +297,7 @@ impl Log {
             );
             return Err(corruption_error(log_path, 0, reason));
         }
-        self.forget_syncs_after(self.log_end);
+        self.lower_synced_offsets_to(self.log_end);
         self.log_start = self.log_start.min(self.log_end);
         self.first_dirty_offset = self.first_dirty_offset.min(self.log_end);
         self.forget_uploads_past_log_end();
@@ -338,7 +338,7 @@ impl Log {
         old.into_iter()
             .try_for_each(|segment| self.remove_segment(segment))?;
         self.log_end = first;
-        self.forget_syncs_after(first);
+        self.lower_synced_offsets_to(first);
         self.dir_entries_dirty = true;
         self.require_flush();
         Ok(())

@@ -149,7 +149,8 @@ struct DamagedLog {
     /// The base offsets of the segments that exist or should exist.
     bases: Vec<Offset>,
     log_start: Offset,
-    recovery_point: Offset,
+    /// The offset below which the records and their leader epochs were synced.
+    synced_end: Offset,
     /// The offset up to which the log is known to have had records.
     known_end: Offset,
     /// The offset below which compaction may have left gaps.
@@ -225,14 +226,14 @@ impl DamagedLog {
 
         let mut recovery_points = load(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE)?;
         let synced_offset = entry(&recovery_points.take_synced_offsets());
-        let recovery_point = entry(&recovery_points);
+        let synced_end = synced_offset.max(entry(&recovery_points));
         let high_watermark = entry(&load(checkpoint_name::HIGH_WATERMARK)?);
 
         Ok(DamagedLog {
             bases: bases.into_iter().collect(),
             log_start,
-            recovery_point,
-            known_end: recovery_point.max(synced_offset).max(high_watermark),
+            synced_end,
+            known_end: synced_end.max(high_watermark),
             compacted_end: entry(&load(checkpoint_name::CLEANER_CHECKPOINT_FILE)?),
             epochs,
             dir,
@@ -274,7 +275,7 @@ impl DamagedLog {
             base: self.bases[at],
             end,
             epochs: &self.epochs,
-            recovery_point: self.recovery_point,
+            synced_end: self.synced_end,
         };
 
         segment::salvage(&bytes.unwrap_or_default(), &bounds)

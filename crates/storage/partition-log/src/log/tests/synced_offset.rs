@@ -108,6 +108,25 @@ fn damage_below_the_synced_offset_is_reported_instead_of_truncated() {
 }
 
 #[test]
+fn corrupt_leader_epoch_below_the_synced_offset_is_not_adopted() {
+    const LAST_EPOCH_BYTE: usize = 15;
+
+    let disk = FaultyMemDisk::new(1);
+    drop(slightly_grown_log(&disk));
+    let mut bytes = disk.read(&segment_path()).unwrap().unwrap();
+    let last_batch_position = bytes.len() - build_batch(3, 1, 10).len();
+    bytes[last_batch_position + LAST_EPOCH_BYTE] = 7;
+    disk.overwrite(&segment_path(), &bytes);
+
+    let log = recover(&disk, Offset(4)).unwrap();
+    assert_eq!(log.last_epoch(), LeaderEpoch(0));
+
+    // The negative control: without the synced offset, the batch is the only source.
+    let log = recover(&disk, Offset::ZERO).unwrap();
+    assert_eq!(log.last_epoch(), LeaderEpoch(7));
+}
+
+#[test]
 fn truncation_lowers_the_synced_offset_and_voids_a_sync_in_progress() {
     let disk = FaultyMemDisk::new(1);
     let mut log = slightly_grown_log(&disk);

@@ -17,7 +17,7 @@ pub(super) struct SegmentBounds<'a> {
     pub(super) end: SegmentEnd,
     pub(super) epochs: &'a LeaderEpochs,
     /// The offset below which `epochs` is known to be complete.
-    pub(super) recovery_point: Offset,
+    pub(super) synced_end: Offset,
 }
 
 /// Where the records of a segment end.
@@ -141,7 +141,7 @@ fn intact_batch<'b>(
 
 /// Returns the leader epoch that a batch should have. The CRC does not cover that field.
 fn leader_epoch_of(header: &BatchHeader, bounds: &SegmentBounds<'_>) -> LeaderEpoch {
-    if header.leader_epoch == LeaderEpoch::NONE || header.base_offset >= bounds.recovery_point {
+    if header.leader_epoch == LeaderEpoch::NONE || header.base_offset >= bounds.synced_end {
         return header.leader_epoch;
     }
 
@@ -228,7 +228,7 @@ mod tests {
             base: Offset(10),
             end,
             epochs: &epochs,
-            recovery_point: Offset(13),
+            synced_end: Offset(13),
         };
 
         let salvaged = salvage(bytes, &bounds).unwrap()?;
@@ -303,7 +303,7 @@ mod tests {
             base: Offset(10),
             end: SegmentEnd::AtLeast(Offset(11)),
             epochs: &epochs,
-            recovery_point: Offset(13),
+            synced_end: Offset(13),
         };
         assert!(salvage(&test_util::legacy_message(10), &bounds).is_err());
     }
