@@ -234,23 +234,24 @@ pub(super) fn path_segment(name: &str) -> Result<String, HttpError> {
 #[cfg(test)]
 mod tests {
     use super::{ConnectWorkers, parse_response, path_segment};
-    use std::io::{BufRead, BufReader, Write};
-    use std::net::TcpListener;
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::TcpListener;
 
     /// Returns a client of a worker that answers each request with the next status and message of `responses`.
-    fn worker_with(responses: Vec<(u16, &'static str)>) -> ConnectWorkers {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    async fn worker_with(responses: Vec<(u16, &'static str)>) -> ConnectWorkers {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
 
-        std::thread::spawn(move || {
+        tokio::spawn(async move {
             for (status, message) in responses {
-                let (mut stream, _) = listener.accept().unwrap();
-                let mut request_lines = BufReader::new(&stream).lines();
-                while !request_lines.next().unwrap().unwrap().is_empty() {}
+                let (mut stream, _) = listener.accept().await.unwrap();
+                let mut request_lines = BufReader::new(&mut stream).lines();
+                while !request_lines.next_line().await.unwrap().unwrap().is_empty() {}
 
                 let body = serde_json::json!({ "message": message }).to_string();
                 let head = format!("HTTP/1.1 {status} -\r\nContent-Length: {}", body.len());
-                write!(stream, "{head}\r\n\r\n{body}").unwrap();
+                let response = format!("{head}\r\n\r\n{body}");
+                stream.write_all(response.as_bytes()).await.unwrap();
             }
         });
 
@@ -269,7 +270,8 @@ mod tests {
                 "Cannot complete request momentarily due to stale configuration",
             ),
             (409, "Connector orders already exists"),
-        ]);
+        ])
+        .await;
 
         let error = workers.get("/connectors/orders/config").await.unwrap_err();
 
