@@ -7,6 +7,7 @@ use super::metadata_entries::decode_entries;
 use super::metadata_topic::leads_metadata_partition;
 use super::{PartitionKey, RemoteMetadataCache};
 use crate::error::TieringError;
+use crate::orphan_schedule::{self, OrphanScanSchedule, ScanOutcome};
 use client::{Isolation, read_to_end};
 use config::RestoreSource;
 use partition_log::{RemovalReason, log_remote_removal};
@@ -23,12 +24,6 @@ use tokio::time::Instant;
 use types::{Offset, Timestamp, TopicPartition, Uuid};
 
 const TOPIC_RESOURCE_TYPE: i8 = 2;
-/// The interval between scans of the entire store for objects left by deleted segments. Each scan lists all objects,
-/// which takes one request per thousand objects.
-const ORPHAN_SCAN_INTERVAL: Duration = Duration::from_hours(6);
-/// The delay before the first scan for orphaned objects. It is short because a killed node may have left such objects
-/// behind.
-const FIRST_ORPHAN_SCAN_DELAY: Duration = Duration::from_mins(10);
 /// The number of a partition's segments that may fail to be deleted before the rest waits for the next attempt.
 const MAX_FAILED_DELETIONS_PER_ATTEMPT: usize = 8;
 
@@ -397,23 +392,34 @@ impl TieringWorker {
     /// Periodically scans the store for objects left by deleted segments. Only one node in the cluster runs the scans:
     /// the leader of partition 0 of `__remote_log_metadata`.
     pub(super) async fn run_orphan_scans(self: Rc<Self>) {
-        let mut pause = FIRST_ORPHAN_SCAN_DELAY;
+        let mut schedule = OrphanScanSchedule::new();
+        let mut pause = orphan_schedule::PAUSE_MIN;
+
         loop {
-            tokio::time::sleep(std::mem::replace(&mut pause, ORPHAN_SCAN_INTERVAL)).await;
-            if !leads_metadata_partition(&self.replica_manager, 0) {
-                continue;
+            tokio::time::sleep(pause).await;
+
+            let outcome = self.scan_for_orphans().await;
+            pause = schedule.pause_after(outcome);
+        }
+    }
+
+    async fn scan_for_orphans(&self) -> ScanOutcome {
+        if !leads_metadata_partition(&self.replica_manager, 0) {
+            return ScanOutcome::NotLeader;
+        }
+
+        match self.remove_orphans().await {
+            Ok(0) => ScanOutcome::Completed,
+            Ok(objects) => {
+                tracing::warn!(
+                    objects,
+                    "removed orphaned objects of deleted segments from tiered storage"
+                );
+                ScanOutcome::Completed
             }
-            match self.remove_orphans().await {
-                Ok(0) => {}
-                Ok(objects) => {
-                    tracing::warn!(
-                        objects,
-                        "removed orphaned objects of deleted segments from tiered storage"
-                    )
-                }
-                Err(reason) => {
-                    tracing::warn!(%reason, "failed to scan tiered storage for orphaned objects of deleted segments")
-                }
+            Err(reason) => {
+                tracing::warn!(%reason, "failed to scan tiered storage for orphaned objects of deleted segments");
+                ScanOutcome::Failed
             }
         }
     }

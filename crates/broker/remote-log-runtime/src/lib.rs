@@ -14,6 +14,7 @@ mod forgotten_topics;
 mod leader_tasks;
 mod metadata_entries;
 mod metadata_topic;
+mod orphan_schedule;
 mod pending_uploads;
 mod reads;
 mod resume;
