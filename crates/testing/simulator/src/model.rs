@@ -320,7 +320,7 @@ impl ExpectedStateModel {
         self.violation.get_or_insert(reason);
     }
 
-    /// Records that a bit was flipped on disk. Recovery may mistake corrupt records above the recovery point for an
+    /// Records that a bit was flipped on disk. Recovery may mistake corrupt records above the synced offset for an
     /// incomplete write and truncate them, so their offsets may be reused. Even then, a consumer must never receive a
     /// record that no client produced.
     pub(crate) fn on_bit_flip(&mut self) {
@@ -413,13 +413,13 @@ impl ExpectedStateModel {
             last_stable_offset,
             high_watermark,
             log_end,
-            recovery_point,
+            synced_offset,
             ..
         } = view;
         let in_order = log_start <= last_stable_offset
             && last_stable_offset <= high_watermark
             && high_watermark <= log_end
-            && recovery_point <= log_end;
+            && synced_offset <= log_end;
         if !in_order {
             self.record_violation(format!(
                 "log start <= LSO <= HW <= LEO does not hold: {view:?}"

@@ -519,8 +519,8 @@ pub struct PartitionView {
     pub committed_epoch: Option<LeaderEpoch>,
     /// The offset that the next record gets.
     pub log_end: Offset,
-    /// The offset below which the log is on disk.
-    pub recovery_point: Offset,
+    /// See [`partition_log::Log::synced_offset`].
+    pub synced_offset: Offset,
     /// Whether the partition's log directory has failed.
     pub is_offline: bool,
     /// Whether this node is the leader.
@@ -553,7 +553,7 @@ impl Partition {
             committed_epoch: last_committed
                 .and_then(|last| state.log.epochs().epoch_for_offset(last)),
             log_end: state.log.log_end(),
-            recovery_point: state.log.recovery_point(),
+            synced_offset: state.log.synced_offset(),
             is_offline: state.log.offline_error().is_some(),
             is_local_leader: state.replica.is_leader(),
             leader_epoch: state.replica.leader_and_epoch().1,

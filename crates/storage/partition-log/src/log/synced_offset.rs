@@ -77,10 +77,9 @@ impl Log {
         let was_flushed_in_active_segment = self.recovery_point > active.base
             && self.flushed_snapshot_offset == Some(self.recovery_point);
 
-        let has_only_appends = !self.epochs_dirty && !self.dir_entries_dirty;
         let new_bytes = active.size.saturating_sub(self.flushed_segment_bytes);
 
-        was_flushed_in_active_segment && has_only_appends && new_bytes <= self.max_deferred_bytes()
+        was_flushed_in_active_segment && !self.epochs_dirty && new_bytes <= self.max_deferred_bytes()
     }
 
     /// Returns the offset below which recovery takes the leader epochs from their checkpoint file instead of from the

@@ -114,7 +114,7 @@ struct ObservedReplica {
     epoch: LeaderEpoch,
     high_watermark: Offset,
     log_end: Offset,
-    recovery_point: Offset,
+    synced_offset: Offset,
 }
 
 /// The quorum state last reported by one node.
@@ -173,7 +173,7 @@ impl ScenarioDetector {
             is_local_leader: is_leader,
             leader_epoch: epoch,
             log_end,
-            recovery_point,
+            synced_offset,
             ..
         } = *view;
         let (newest, its_end) = *self
@@ -188,7 +188,7 @@ impl ScenarioDetector {
             epoch,
             high_watermark,
             log_end,
-            recovery_point,
+            synced_offset,
         };
         let before = self.replicas.insert((at, key), observed);
         let known = self.high_watermarks.entry(key).or_insert(Offset::ZERO);
@@ -233,7 +233,7 @@ impl ScenarioDetector {
             .collect();
         let has_tail = of_node
             .iter()
-            .any(|replica| replica.is_leader && replica.recovery_point < replica.log_end);
+            .any(|replica| replica.is_leader && replica.synced_offset < replica.log_end);
         self.counts
             .record_if(is_dark && has_tail, RiskyScenario::UnsyncedTailLost);
         if let Some(controller) = self.controllers.get_mut(&at) {

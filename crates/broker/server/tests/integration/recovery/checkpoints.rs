@@ -77,7 +77,7 @@ async fn periodic_flush_is_spread_over_time_and_does_not_sync_the_file_system() 
             .node
             .partitions()
             .iter()
-            .filter(|view| view.recovery_point.0 == 1)
+            .filter(|view| view.synced_offset.0 == 1)
             .count();
         assert_eq!(
             (

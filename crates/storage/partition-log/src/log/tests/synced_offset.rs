@@ -85,6 +85,20 @@ fn log_without_commits_syncs_only_its_segment() {
 }
 
 #[test]
+fn log_without_commits_defers_again_once_its_new_segment_is_flushed() {
+    let mut log = slightly_grown_log(&FaultyMemDisk::new(1));
+    while log.segment_count() == 1 {
+        append_batch(&mut log, 1, 500);
+    }
+    log.flush().unwrap();
+    append_batch(&mut log, 1, 10);
+
+    let ticket = log.start_periodic_flush(CommitProgress::NoCommits);
+
+    assert_eq!(ticket.unwrap().unwrap().scope, FlushScope::Records);
+}
+
+#[test]
 fn damage_below_the_synced_offset_is_reported_instead_of_truncated() {
     let damages: [fn(&mut Vec<u8>); 2] = [
         |bytes| *bytes.last_mut().unwrap() ^= 1,
