@@ -121,7 +121,7 @@ pub struct Log {
     /// Read this with [`Log::synced_offset`], because it can be below the recovery point.
     synced_offset: Offset,
     /// The size in bytes of the active segment when the last flush started.
-    flushed_segment_bytes: u64,
+    flushed_segment_bytes: u32,
     /// The number of times that the next flush can still be deferred. See the `synced_offset` module.
     remaining_deferrals: u8,
     /// The first dirty offset for compaction. See [`LogOptions::first_dirty_offset`].
@@ -150,8 +150,8 @@ pub struct Log {
     /// skips, such as the final time index entry. If this flag is set, closing must write that data even if nothing was
     /// appended after the flush.
     needs_write_on_close: bool,
-    /// Offset of the producer snapshot written by the last flush. The next flush replaces it.
-    flushed_snapshot_offset: Option<Offset>,
+    /// Offset of the producer snapshot written by the last flush, or [`Offset::NONE`]. The next flush replaces it.
+    flushed_snapshot_offset: Offset,
     /// Whether the log is listed in [`crate::LogDirChanges::advanced`].
     has_high_watermark_advanced: bool,
     /// Number of times that the log has been truncated. Used to detect a sync that started before a truncation, since

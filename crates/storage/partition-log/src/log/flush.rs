@@ -191,7 +191,7 @@ impl Log {
         } = self.active_segment();
         segment.flush_indexes(disk.as_ref(), partition_dir, closes)?;
         let base = segment.base;
-        self.flushed_segment_bytes = segment.size;
+        self.flushed_segment_bytes = u32::try_from(segment.size).unwrap_or(u32::MAX);
         self.remaining_deferrals = MAX_DEFERRED_FLUSHES;
         self.schedule_index_sync(base);
         self.store_producers(self.log_end)?;
@@ -266,15 +266,14 @@ impl Log {
         }
 
         self.recovery_point = self.recovery_point.max(ticket.end_offset);
-        let old = self.flushed_snapshot_offset.replace(ticket.end_offset);
-        let is_spare =
-            |offset: &Offset| *offset != ticket.end_offset && !self.has_segment_at(*offset);
-        match old.filter(is_spare) {
-            Some(offset) => {
-                self.remove_file_if_exists(&self.partition_dir.segment_file_path(offset, SNAPSHOT))
-            }
-            None => Ok(()),
+
+        let old = std::mem::replace(&mut self.flushed_snapshot_offset, ticket.end_offset);
+        let is_spare = old != Offset::NONE && old != ticket.end_offset && !self.has_segment_at(old);
+        if !is_spare {
+            return Ok(());
         }
+
+        self.remove_file_if_exists(&self.partition_dir.segment_file_path(old, SNAPSHOT))
     }
 
     fn has_segment_at(&self, base: Offset) -> bool {

@@ -65,7 +65,7 @@ impl Log {
             producers: ProducerStates::default(),
             epochs: LeaderEpochs::default(),
             dir_entries_dirty: false,
-            flushed_snapshot_offset: None,
+            flushed_snapshot_offset: Offset::NONE,
             has_high_watermark_advanced: false,
             truncation_count: 0,
             txns_at_gaps: Box::default(),
@@ -169,7 +169,7 @@ impl Log {
             producers: ProducerStates::default(),
             epochs,
             dir_entries_dirty: false,
-            flushed_snapshot_offset: None,
+            flushed_snapshot_offset: Offset::NONE,
             has_high_watermark_advanced: false,
             truncation_count: 0,
             txns_at_gaps: Box::default(),
@@ -234,7 +234,7 @@ impl Log {
     fn skip_flush_if_unchanged(&mut self) {
         if self.unsynced_files.is_empty() && !self.epochs_dirty {
             (self.has_unflushed_writes, self.needs_write_on_close) = (false, true);
-            self.flushed_snapshot_offset = Some(self.log_end);
+            self.flushed_snapshot_offset = self.log_end;
         }
     }
 

@@ -75,11 +75,15 @@ impl Log {
         // Opening, rolling and truncating the log each make this false.
         let active = self.segments.last().expect("a log should have a segment");
         let was_flushed_in_active_segment = self.recovery_point > active.base
-            && self.flushed_snapshot_offset == Some(self.recovery_point);
+            && self.flushed_snapshot_offset == self.recovery_point;
 
-        let new_bytes = active.size.saturating_sub(self.flushed_segment_bytes);
+        let new_bytes = active
+            .size
+            .saturating_sub(self.flushed_segment_bytes.into());
 
-        was_flushed_in_active_segment && !self.epochs_dirty && new_bytes <= self.max_deferred_bytes()
+        was_flushed_in_active_segment
+            && !self.epochs_dirty
+            && new_bytes <= self.max_deferred_bytes()
     }
 
     /// Returns the offset below which recovery takes the leader epochs from their checkpoint file instead of from the
