@@ -1,9 +1,9 @@
 //! Decides how much of a flush a log needs in each checkpoint interval.
 //!
-//! A flush costs about five syncs, however little the log has grown. Most of them only shorten recovery. A log that has
-//! grown a little therefore defers its flush, and advances only its *synced offset*: the offset below which its records
-//! are durable, although its indexes and producer snapshot may not be. Recovery scans from the recovery point, but
-//! reports damage below the synced offset instead of truncating it. See docs/rfcs/0002-write-ahead.md.
+//! A flush costs about five syncs, however little the log has grown. Most of them only shorten recovery. A log that
+//! has grown a little therefore defers its flush, and advances only its *synced offset*: the offset below which its
+//! records are durable, although its indexes and producer snapshot may not be. Recovery scans from the recovery
+//! point, but reports damage below the synced offset instead of truncating it. See docs/rfcs/0002-write-ahead.md.
 
 use super::{ActiveSegment, Log};
 use crate::error::DiskError;
