@@ -7,11 +7,29 @@ use crate::machine::unclean_recovery_timeout_ms;
 use crate::model::PartitionKey;
 use crate::swarm::Factor;
 use crate::world::Simulation;
+use metadata::PartitionRegistration;
 use std::collections::{BTreeMap, BTreeSet};
 use types::NodeId;
 
 /// For each partition, the members of its ISR that have survived the outage.
-type Survivors = BTreeMap<PartitionKey, Vec<NodeId>>;
+type Survivors = BTreeMap<PartitionKey, Vec<Survivor>>;
+
+/// A replica that was in the ISR just before the outage.
+struct Survivor {
+    node: NodeId,
+    /// Whether a reassignment was still adding the replica at that time.
+    was_being_added: bool,
+}
+
+impl Survivor {
+    /// Returns whether the replica still exists. A reassignment that was committed around the outage may have
+    /// removed it, and a later one may be adding a new, empty replica on the same node.
+    fn remains_in(&self, partition: &PartitionRegistration) -> bool {
+        let is_replaced = !self.was_being_added && partition.adding.contains(&self.node);
+
+        partition.replicas.contains(&self.node) && !is_replaced
+    }
+}
 
 impl Simulation {
     pub(in crate::world) async fn run_dead_node_episode(&mut self) {
@@ -76,7 +94,12 @@ impl Simulation {
         for topic in image.topics().iter() {
             for (index, partition) in topic.partitions_from(0) {
                 let others = partition.isr.iter().copied().filter(|node| *node != dead);
-                survivors.insert((topic.id(), index), others.collect());
+                let members = others.map(|node| Survivor {
+                    node,
+                    was_being_added: partition.adding.contains(&node),
+                });
+
+                survivors.insert((topic.id(), index), members.collect());
             }
         }
         survivors
@@ -117,9 +140,8 @@ impl Simulation {
             for (index, partition) in topic.partitions_from(0) {
                 let key = (topic.id(), index);
 
-                // A reassignment may have removed the survivors just before the outage.
                 let mut members = survivors.get(&key).into_iter().flatten();
-                let has_survivor = members.any(|node| partition.replicas.contains(node));
+                let has_survivor = members.any(|member| member.remains_in(partition));
                 if has_survivor && !served.contains(&key) {
                     return Some(format!(
                         "{}-{index} has no leader: {partition:?}",
