@@ -278,8 +278,7 @@ impl Log {
         if synced_offset > options.log_start {
             let reason = format!(
                 "no segments found, but the log was synced up to offset {synced_offset}: restore the files from a \
-                 backup or replica, or, to give up all of its records for good, remove the partition's line from \
-                 recovery-point-offset-checkpoint"
+                 backup or replica. As a last resort, `thalweg storage salvage` gives up all of its records"
             );
             return Err(corruption_error(
                 options

@@ -236,8 +236,7 @@ impl Log {
         let segment = &self.segments[next - 1];
         let reason = format!(
             "the segment ends at offset {end}, but the log was synced up to offset {}: restore the file from a \
-             backup or replica. Removing the partition's line from recovery-point-offset-checkpoint instead gives up \
-             the missing records, and deletes all later segments",
+             backup or replica. As a last resort, `thalweg storage salvage` gives up the missing records",
             self.synced_offset()
         );
         Err(corruption_error(

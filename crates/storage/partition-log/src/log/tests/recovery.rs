@@ -131,11 +131,8 @@ fn log_ending_below_recovery_point_is_reported() {
         let Err(LogError::Corrupt { reason, .. }) = reopen_log(&disk, false, point) else {
             panic!("missing synced records should be reported as corruption")
         };
-        assert!(
-            reason.contains("recovery-point-offset-checkpoint"),
-            "{reason}"
-        );
-        // Follow the advice in the error message: without the recovery point checkpoint, the log opens.
+        assert!(reason.contains("thalweg storage salvage"), "{reason}");
+        // Without the recovery point, nothing shows that the records were synced, so the log opens.
         let (mut log, _) = reopen_log(&disk, false, Offset::ZERO).unwrap();
         assert_values_match_offsets(&mut log);
     }
