@@ -10,6 +10,7 @@ mod commit_batching;
 mod compaction;
 mod damage;
 mod disk_space;
+mod durability;
 mod fetch_progress;
 mod flush_policy;
 mod follower;
@@ -29,9 +30,7 @@ use isr_eligibility::IsrEligibility;
 use log_dirs::{Committer, DiskSpaceBudget, Flusher, GroupCommitMember, LogDirHandle};
 use metadata::MetadataImage;
 use parking_lot::Mutex;
-use partition_log::{
-    CommitProgress, DiskError, Log, LogConfig, PendingLogFlush, PendingLogSync, ReleasedFiles,
-};
+use partition_log::{DiskError, Log, LogConfig, ReleasedFiles};
 use protocol::messages::describe_producers_response::ProducerState;
 use replication::{CommitBatchingPolicy, IsrProposal, LeaderAndIsr, Replica};
 use std::sync::atomic::AtomicBool;
@@ -47,6 +46,7 @@ pub(crate) use damage::VerificationExtent;
 pub use damage::{ReplicaDamage, VerificationRequests};
 pub use disk_space::ReplicaPauseReason;
 pub(crate) use disk_space::may_use_reserve;
+pub(crate) use durability::FlushReason;
 pub use follower::FetchPosition;
 pub use future_log::{LogDirMoveError, MAX_BYTES_COPIED_UNDER_LOCK, append_chunk};
 pub use mirror::MirroredLog;
@@ -127,17 +127,6 @@ pub struct CheckpointOffsets {
     pub log_start: Offset,
     /// The offset up to which the log has been compacted.
     pub cleaner_offset: Offset,
-}
-
-/// Why a log is flushed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FlushReason {
-    /// The recovery points are about to be checkpointed. A log that has grown only a little may defer its flush.
-    CheckpointInterval,
-    /// Compaction or tiered storage waits for a closed segment.
-    ClosedSegment,
-    /// The log must need no recovery at the next start.
-    Shutdown,
 }
 
 /// Receives a partition's high watermark updates. Called with no lock held.
@@ -759,51 +748,6 @@ impl Partition {
         self.lock().log.release_files();
     }
 
-    /// Starts a flush. Returns the files that must be synced, or `None` if there are none or the partition is no longer
-    /// in log directory `dir`.
-    pub(crate) fn prepare_flush(
-        &self,
-        dir: usize,
-        reason: FlushReason,
-    ) -> Result<Option<PendingLogFlush>, DiskError> {
-        let mut state = self.lock();
-        if !state.is_open() || self.log_dir_index() != dir {
-            return Ok(None);
-        }
-
-        let commits = if state.replica.requires_fsync() {
-            CommitProgress::DurableUpTo(state.replica.durable_end_offset())
-        } else {
-            CommitProgress::NoCommits
-        };
-
-        match reason {
-            FlushReason::CheckpointInterval => state.log.start_periodic_flush(commits),
-            FlushReason::ClosedSegment => state.log.start_flush(),
-            FlushReason::Shutdown => state.log.start_close(),
-        }
-    }
-
-    /// Gives the files written by the flush `ticket` their final names. Call this after those files have been synced.
-    pub(crate) fn rename_flushed_files(&self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
-        let mut state = self.lock();
-        if !state.is_open() {
-            Ok(())
-        } else {
-            state.log.rename_flushed_files(ticket)
-        }
-    }
-
-    /// Records that the flush described by `ticket` has completed, so all of its data is on disk.
-    pub(crate) fn on_flushed(&self, ticket: &PendingLogFlush) -> Result<(), DiskError> {
-        let mut state = self.lock();
-        if !state.is_open() {
-            Ok(())
-        } else {
-            state.log.on_flushed(ticket)
-        }
-    }
-
     /// Returns the state of the producers that the log tracks.
     pub fn active_producers(&self) -> Vec<ProducerState> {
         let state = self.lock();
@@ -857,56 +801,6 @@ pub(crate) fn log_config(config: &TopicConfig, producer_id_expiration_ms: i64) -
         producer_id_expiration_ms,
         max_decompressed_bytes: config.max_decompressed_bytes,
         disabled_checks: partition_log::DisabledSafetyChecks::default(),
-    }
-}
-
-impl GroupCommitMember for Partition {
-    fn take_pending_sync(
-        &self,
-        committer: &Committer,
-    ) -> Result<Option<PendingLogSync>, DiskError> {
-        let mut state = self.lock();
-        if !self.uses_committer(committer) {
-            return Ok(None);
-        }
-        state.commit_queue_status = CommitQueueStatus::NotQueued;
-        if !state.is_open() {
-            return Ok(None);
-        }
-        let is_low_priority = state.replica.is_catching_up();
-        Ok(state.log.prepare_sync()?.map(|ticket| PendingLogSync {
-            is_low_priority,
-            ..ticket
-        }))
-    }
-
-    fn on_sync_complete(self: Arc<Self>, ticket: &PendingLogSync) {
-        let mut state = self.lock();
-        let Some(up_to) = state.log.durable_end_offset(ticket) else {
-            return;
-        };
-        let before = state.replica.high_watermark();
-        self.report_sync_to_waiters(&state, up_to);
-        state.replica.on_durable(up_to);
-        let waited = state.commit_waiters.len();
-        let mut moved = state.high_watermark_wakeups(before);
-        self.start_commit_delay(&mut state, waited);
-        moved
-            .waiters
-            .extend(state.take_waiters(PartitionEvent::DurableOffsetAdvanced));
-        drop(state);
-        moved.notify();
-        ticket.evict_from_cache();
-    }
-
-    fn on_disk_failure(&self, committer: &Committer, error: &DiskError) {
-        if self.uses_committer(committer) {
-            self.mark_offline(error);
-        }
-    }
-
-    fn on_timer(self: Arc<Self>, at: MonotonicTime) {
-        self.expire_commit_delay(at);
     }
 }
 
