@@ -56,7 +56,7 @@ pub fn sync_group_commit(
         synced,
         Ok(SyncMethod::WalSynced | SyncMethod::WalSyncedExceptDirs)
     );
-    if has_used_wal && handle.wal.should_retire_active_region() {
+    if has_used_wal && handle.wal.is_retirement_urgent() {
         handle.flusher.request_wal_reclaim();
     }
     synced
@@ -81,12 +81,14 @@ fn try_flush(
     handle: &LogDirHandle,
     tasks: FlushTasks,
 ) -> Result<(), DiskError> {
+    let clock = &manager.context.clock;
+
     if tasks.checkpoint_log_start_offsets {
         write_offset_checkpoint(manager, at, checkpoint_name::LOG_START)?;
     }
     // Free the write-ahead file before any slow work, because commits need many more syncs while it is full.
     if tasks.reclaim_wal {
-        handle.wal.sync_and_retire_region()?;
+        handle.wal.advance_retirement(clock.monotonic())?;
     }
     if tasks.write_tails {
         handle.wal.tail_cache().write_all()?;
@@ -106,9 +108,7 @@ fn try_flush(
             .get_i64("log.flush.offset.checkpoint.interval.ms");
         let duration = Duration::from_millis(interval_ms.unsigned_abs() / 2);
         let logs = handle.wal.changes().unflushed.to_vec();
-        handle
-            .flusher
-            .start_pass(logs, manager.context.clock.monotonic(), duration);
+        handle.flusher.start_pass(logs, clock.monotonic(), duration);
     }
     if tasks.checkpoint || tasks.continue_pass {
         advance_recovery_points(manager, at, handle)?;
@@ -117,9 +117,7 @@ fn try_flush(
         let mut waiting = find_partitions(manager, &handle.wal.changes().unflushed.to_vec());
         waiting.retain(|partition| partition.has_segment_awaiting_flush());
         for group in waiting.chunks(FLUSH_BATCH_LOGS) {
-            if handle.wal.should_retire_active_region() {
-                handle.wal.sync_and_retire_region()?;
-            }
+            handle.wal.advance_retirement(clock.monotonic())?;
             flush_group(manager, at, group, FlushReason::ClosedSegment)?;
         }
     }

@@ -19,7 +19,7 @@ pub const FLUSH_BATCH_LOGS: usize = 64;
 /// The pending tasks of a flusher.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FlushTasks {
-    /// Reclaim space in the write-ahead file.
+    /// Perform the step that is due to reclaim space in the write-ahead file.
     pub reclaim_wal: bool,
     /// Write the batches that only the tail cache has to their segments.
     pub write_tails: bool,

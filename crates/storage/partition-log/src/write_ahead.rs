@@ -1,8 +1,8 @@
 //! The write-ahead file of a log directory, `thalweg.wal`.
 //!
 //! When a group commit round has many dirty segments, or is one of many small rounds, the new bytes are also written to
-//! this file, so that one sync makes all of them durable. The segments are synced together later, after which the space
-//! is reused ("retiring").
+//! this file, so that one sync makes all of them durable. The segments are synced later, after which the space is
+//! reused ("retiring").
 //!
 //! ```text
 //! control   the first generation with live blocks; duplicated in two 4 KiB slots, written one after the other
@@ -32,10 +32,12 @@ mod block;
 mod bulk_commits;
 mod commits;
 mod live_blocks;
+mod reader;
 mod replay;
 mod restore;
+mod retirement;
 
-use crate::bulk_sync::{BulkSync, ParallelRunner, sync_dir_if_exists};
+use crate::bulk_sync::{BulkSync, ParallelRunner};
 use crate::changes::LogDirChanges;
 use crate::disk::{Disk, DiskFile, OpenFile, OpenMode, TailCache};
 use crate::error::DiskError;
@@ -45,10 +47,11 @@ use block::{
     put_truncation, seal_block,
 };
 use commits::CommitTracker;
+use retirement::Retirement;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use types::{MonotonicTime, Offset, SeededRng};
 
@@ -78,11 +81,6 @@ const TRUNCATION_RESERVE_BYTES: u64 = 16 * ALIGNMENT_BYTES;
 /// The buffer of one group commit (shared disk sync) is reused for the next one only if its capacity is at most this
 /// many bytes.
 const MAX_REUSED_BUFFER_BYTES: usize = 4 << 20;
-/// The number of segments whose syncs one retirement interval pays for. See
-/// [`WriteAheadLog::on_retirement_interval`].
-const SEGMENTS_PER_RETIREMENT_INTERVAL: usize = 50;
-/// The maximum number of retirement intervals for which a region stays active.
-const MAX_RETIREMENT_INTERVALS: usize = 12;
 /// The memory limit of the tail cache in bytes, unless [`WriteAheadLog::with_tail_cache_bytes`] sets another.
 const DEFAULT_TAIL_CACHE_BYTES: usize = 1 << 20;
 
@@ -110,9 +108,10 @@ pub struct WriteAheadLog {
     inner: Mutex<WalState>,
     /// The first error, after which nothing is appended or synced. The tail cache records its errors here too.
     failure: Arc<OnceLock<DiskError>>,
-    /// Held while the segments of a region are synced to free that region, so that only one thread frees space at a
-    /// time.
-    region_retirement_lock: Mutex<()>,
+    /// The retirement in progress. Held during each of its steps, and taken before `inner`. Commits never take it.
+    retirement: Mutex<Option<Retirement>>,
+    /// Whether `retirement` is set, for threads that must not wait for a step.
+    is_retiring: AtomicBool,
     /// A commit counts as in progress from the start of its syncs until any resulting error has been recorded.
     commits: CommitTracker,
     changes: LogDirChanges,
@@ -123,9 +122,17 @@ pub struct WriteAheadLog {
     overflows: AtomicU64,
 }
 
+/// Two descriptors of the write-ahead file. The kernel reports a write error once per descriptor. If blocks and control
+/// records shared one, the sync of a control record could consume the error of a block, whose commit would succeed.
+#[derive(Debug)]
+struct WalFile {
+    blocks: Arc<dyn DiskFile>,
+    control: Arc<dyn DiskFile>,
+}
+
 #[derive(Debug)]
 struct WalState {
-    file: Option<Arc<dyn DiskFile>>,
+    file: Option<WalFile>,
     /// For each region, the file position up to which it has been written, including padding. The rest of a region is a
     /// hole that takes no disk space yet.
     allocated_ends: [u64; 2],
@@ -253,7 +260,8 @@ impl WriteAheadLog {
             growth_limit: None,
             runner: None,
             inner: Mutex::new(inner),
-            region_retirement_lock: Mutex::new(()),
+            retirement: Mutex::new(None),
+            is_retiring: AtomicBool::new(false),
             commits: CommitTracker::default(),
             changes: LogDirChanges::default(),
             tail_cache: Arc::new(TailCache::new(DEFAULT_TAIL_CACHE_BYTES, &failure)),
@@ -512,7 +520,7 @@ impl WriteAheadLog {
         buffer: &mut [u8],
         padded: u64,
     ) -> Result<(), DiskError> {
-        let file = self.get_or_open_file(inner)?;
+        let file = Arc::clone(&self.get_or_open_file(inner)?.blocks);
         seal_block(buffer, inner.active.generation, inner.active.block_count);
         let len = self.block_bytes(buffer.len());
         let position = self.next_block_position(inner);
@@ -538,30 +546,42 @@ impl WriteAheadLog {
         Ok(())
     }
 
-    fn get_or_open_file(&self, inner: &mut WalState) -> Result<Arc<dyn DiskFile>, DiskError> {
-        if let Some(file) = &inner.file {
-            return Ok(Arc::clone(file));
-        }
+    fn get_or_open_file<'s>(&self, inner: &'s mut WalState) -> Result<&'s WalFile, DiskError> {
+        let file = match inner.file.take() {
+            Some(file) => file,
+            None => self.create_file(&mut inner.control)?,
+        };
+
+        Ok(inner.file.insert(file))
+    }
+
+    /// Creates the file with its control record, which recovery needs to find the blocks.
+    fn create_file(&self, record: &mut WalControlRecord) -> Result<WalFile, DiskError> {
         let path = self.path();
-        let file = self
-            .disk
-            .open(&path, OpenMode::Truncate)
-            .map_err(DiskError::context("create", &path))?;
-        // Write the control record before the first block, because recovery needs the region size from it to find the
-        // blocks.
-        inner.control.sequence += 1;
-        let slot = inner.control.encode();
-        for at in CONTROL_SLOT_POSITIONS {
-            file.write_all_at(&[&slot], at)
+        let open = |mode| {
+            self.disk
+                .open(&path, mode)
+                .map_err(DiskError::context("create", &path))
+        };
+        let blocks = open(OpenMode::Truncate)?;
+        let control = open(OpenMode::Existing)?;
+
+        record.sequence += 1;
+        let encoded = record.encode();
+        for position in CONTROL_SLOT_POSITIONS {
+            control
+                .write_all_at(&[&encoded], position)
                 .map_err(DiskError::context("write", &path))?;
         }
-        file.sync_data()
+
+        control
+            .sync_data()
             .map_err(DiskError::context("sync", &path))?;
         self.disk
             .sync_dir(&self.root)
             .map_err(DiskError::context("sync", &self.root))?;
-        inner.file = Some(Arc::clone(&file));
-        Ok(file)
+
+        Ok(WalFile { blocks, control })
     }
 
     /// Records a truncation, so that crash recovery does not restore any data at or after `position` in the segment
@@ -625,31 +645,6 @@ impl WriteAheadLog {
         self.truncation_count.load(Ordering::Acquire)
     }
 
-    /// Returns whether the region of the write-ahead file that is being written is at least half full. Its segments
-    /// should then be synced, so that the region can be reused. This is done early so that writes to the file do not
-    /// run out of space.
-    #[must_use]
-    pub fn should_retire_active_region(&self) -> bool {
-        self.lock().active.end >= self.region_bytes / 2
-    }
-
-    /// Counts one retirement interval, and returns whether the active region is now old enough to be retired. Retiring
-    /// costs one sync per segment, so a region with many segments stays active for several intervals.
-    #[must_use]
-    pub fn on_retirement_interval(&self) -> bool {
-        let mut inner = self.lock();
-        if inner.active.block_count == 0 {
-            return false;
-        }
-        inner.active.intervals += 1;
-        let needed = inner
-            .active
-            .segments
-            .len()
-            .div_ceil(SEGMENTS_PER_RETIREMENT_INTERVAL);
-        inner.active.intervals >= needed.min(MAX_RETIREMENT_INTERVALS)
-    }
-
     /// Treats the region's segments as synced without syncing them. Used only by tests, to prove that they detect the
     /// resulting data loss.
     #[cfg(test)]
@@ -674,103 +669,6 @@ impl WriteAheadLog {
         inner.active.block_count == 0 && inner.retiring_region.is_none()
     }
 
-    /// Syncs the segments that have data in the write-ahead file's active region, so that the region can be reused.
-    /// Meanwhile, new blocks are written to the other region. Returns false if there was nothing to free.
-    ///
-    /// # Errors
-    ///
-    /// Fails on a disk error, which must not be retried.
-    pub fn sync_and_retire_region(&self) -> Result<bool, DiskError> {
-        self.retire_region(self.bulk_sync())
-    }
-
-    fn retire_region(&self, method: BulkSync<'_>) -> Result<bool, DiskError> {
-        let _one_at_a_time = self
-            .region_retirement_lock
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        let started = self.run_unless_failed(|_, inner| {
-            if inner.active.block_count == 0 {
-                return Ok(None);
-            }
-            inner.buffer = Vec::new();
-            let next = inner.active.next();
-            let full = std::mem::replace(&mut inner.active, next);
-            let segments = Vec::from_iter(full.segments.clone());
-            let found = (full.generation, segments);
-            inner.retiring_region = Some(full);
-            Ok(Some(found))
-        })?;
-        let Some((generation, segments)) = started else {
-            return Ok(false);
-        };
-
-        for (_, segment) in &segments {
-            if let Some(file) = segment.file.upgrade() {
-                file.write_tail()?;
-            }
-        }
-
-        method.run(self.disk.as_ref(), &segments, |(id, segment)| {
-            self.sync_segment(id, segment.from)
-                .inspect_err(|error| self.mark_failed(error))
-        })?;
-        self.await_commit_and_check_failure()?;
-        self.run_unless_failed(|this, inner| {
-            this.write_control(inner, generation + 1)?;
-            inner.retiring_region = None;
-            Ok(true)
-        })
-    }
-
-    /// Syncs one segment, whose unsynced data starts at or after position `from`.
-    fn sync_segment(&self, (dir_name, base): &SegmentId, from: u64) -> Result<(), DiskError> {
-        let (disk, dir) = (self.disk.as_ref(), self.root.join(&**dir_name));
-        let path = crate::file_names::segment_file_path(&dir, *base, "log");
-        match disk.open(&path, OpenMode::Read) {
-            Ok(file) => self
-                .sync_in_slices(file.as_ref(), from)
-                .map_err(DiskError::context("sync", &path)),
-            // The segment was deleted in the meantime. Make the deletion durable instead. Otherwise a power loss could
-            // bring the segment back without its end, and recovery would drop all later segments.
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                if !sync_dir_if_exists(disk, &dir)? {
-                    disk.sync_dir(&self.root)
-                        .map_err(DiskError::context("sync", &self.root))?;
-                }
-                Ok(())
-            }
-            Err(error) => Err(DiskError::context("open", &path)(error)),
-        }
-    }
-
-    /// Syncs a file. If it has much data after position `from`, that is first written to the device in slices, so that
-    /// concurrent syncs of other data are not blocked behind one large write.
-    fn sync_in_slices(&self, file: &dyn DiskFile, from: u64) -> std::io::Result<()> {
-        let len = file.len()?;
-        if len.saturating_sub(from) > WRITE_BACK_CHUNK_BYTES {
-            write_back(file, from.max(len.saturating_sub(self.region_bytes)), len)?;
-        }
-        file.sync_data()
-    }
-
-    fn write_control(&self, inner: &mut WalState, live_from: u64) -> Result<(), DiskError> {
-        let path = self.path();
-        let file = self.get_or_open_file(inner)?;
-        inner.control.sequence += 1;
-        inner.control.first_live_generation = live_from;
-        let slot = inner.control.encode();
-        // Write the two copies of the control record one at a time, so that a power loss can damage only one. Once both
-        // are written, the second copy protects against a bit flip.
-        for at in CONTROL_SLOT_POSITIONS {
-            file.write_all_at(&[&slot], at)
-                .map_err(DiskError::context("write", &path))?;
-            file.sync_data()
-                .map_err(DiskError::context("sync", &path))?;
-        }
-        Ok(())
-    }
-
     /// Removes the file during a clean shutdown. First syncs the segments that it covers, because the shutdown does not
     /// flush a log that is suspended.
     ///
@@ -778,7 +676,7 @@ impl WriteAheadLog {
     ///
     /// Fails on a disk error.
     pub fn remove(&self) -> Result<(), DiskError> {
-        self.retire_region(BulkSync::FileSystem(&self.root))?;
+        self.retire_all(BulkSync::FileSystem(&self.root))?;
 
         self.run_unless_failed(|this, inner| {
             inner.file = None;
@@ -791,7 +689,6 @@ impl WriteAheadLog {
                 wal_region_bytes: this.region_bytes,
             };
             inner.active = WalFileRegion::new(0, first_live_generation);
-            inner.retiring_region = None;
             Ok(())
         })
     }

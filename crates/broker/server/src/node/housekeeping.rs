@@ -212,20 +212,7 @@ impl HousekeepingState {
                 .prefetcher
                 .renew_cache_allowance();
         }
-        if self.wal_retire_interval.is_due(now) {
-            let due = self
-                .broker
-                .replica_manager
-                .log_dirs
-                .iter()
-                .filter(|handle| handle.wal.on_retirement_interval());
-            due.for_each(|handle| handle.flusher.request_wal_reclaim());
-        }
-        self.broker
-            .replica_manager
-            .log_dirs
-            .iter()
-            .for_each(|handle| handle.flusher.request_due_batch(now));
+        self.request_paced_work(now);
         let is_retention_due = self.retention.is_due(now);
         if is_retention_due {
             self.enforce_retention(now, wall);
@@ -240,6 +227,21 @@ impl HousekeepingState {
                 .config
                 .get_i64("thalweg.stray.replica.retention.ms");
             partitions.expire_strays(wall, now.since(self.started_at), retention_ms);
+        }
+    }
+
+    /// Asks each flusher for the steps of its retirement and its checkpoint pass that are due.
+    fn request_paced_work(&mut self, now: MonotonicTime) {
+        let has_interval_ended = self.wal_retire_interval.is_due(now);
+
+        for handle in self.broker.replica_manager.log_dirs.iter() {
+            let is_region_old = has_interval_ended && handle.wal.on_retirement_interval();
+            let needs_step = handle.wal.is_retiring() && !handle.is_offline();
+            if is_region_old || needs_step {
+                handle.flusher.request_wal_reclaim();
+            }
+
+            handle.flusher.request_due_batch(now);
         }
     }
 

@@ -78,6 +78,14 @@ fn read_u64(bytes: &[u8], at: usize) -> u64 {
     )
 }
 
+fn read_u32(bytes: &[u8], at: usize) -> u32 {
+    u32::from_be_bytes(
+        bytes[at..at + 4]
+            .try_into()
+            .expect("the slice should be four bytes"),
+    )
+}
+
 /// Starts an empty block, reusing `buffer`.
 pub(super) fn start_block(mut buffer: Vec<u8>) -> Vec<u8> {
     buffer.clear();
@@ -176,48 +184,42 @@ pub(super) fn put_prev_block_count(buffer: &mut Vec<u8>, blocks: u64) {
     buffer.extend_from_slice(&0_u32.to_be_bytes());
 }
 
-/// Parses block number `block` of `generation` at the start of `bytes`, and returns its records and its aligned size.
-/// Returns `None` if the block is missing or not intact.
-pub(super) fn parse_block(
-    bytes: &[u8],
-    generation: u64,
-    block: u64,
-    verify: bool,
-) -> Option<(&[u8], usize)> {
-    let header = bytes.get(..HEADER_BYTES)?;
-    if !header.starts_with(BLOCK_MAGIC)
-        || read_u64(header, 8) != generation
-        || read_u64(header, 16) != block
-    {
-        return None;
-    }
-    let len = u32::from_be_bytes(
-        header[24..CRC_POSITION]
-            .try_into()
-            .expect("the slice should be four bytes"),
-    ) as usize;
-    let block_bytes = bytes
-        .get(..len)
-        .filter(|block_bytes| block_bytes.len() >= HEADER_BYTES)?;
-    let crc = u32::from_be_bytes(
-        header[CRC_POSITION..]
-            .try_into()
-            .expect("the slice should be four bytes"),
-    );
-    (!verify || checksum(block_bytes) == crc).then(|| {
-        (
-            &block_bytes[HEADER_BYTES..],
-            len.next_multiple_of(ALIGNMENT_BYTES as usize),
-        )
-    })
+/// The header of a block. Its fields are not verified until [`BlockHeader::is_intact`] has returned true.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct BlockHeader {
+    pub(super) generation: u64,
+    /// The number of the block in its region, starting at 0.
+    pub(super) number: u64,
+    /// The size of the block in bytes, including the header and excluding the padding.
+    pub(super) len: u64,
+    crc: u32,
 }
 
-/// Returns the generation and block number from a header without validating the block.
-pub(super) fn peek_header(bytes: &[u8]) -> Option<(u64, u64)> {
-    let header = bytes.get(..HEADER_BYTES)?;
-    header
-        .starts_with(BLOCK_MAGIC)
-        .then(|| (read_u64(header, 8), read_u64(header, 16)))
+impl BlockHeader {
+    /// Parses the header at the start of `bytes`. Returns `None` if there is none.
+    pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
+        let header = bytes.get(..HEADER_BYTES)?;
+        if !header.starts_with(BLOCK_MAGIC) {
+            return None;
+        }
+
+        Some(Self {
+            generation: read_u64(header, 8),
+            number: read_u64(header, 16),
+            len: read_u32(header, 24).into(),
+            crc: read_u32(header, CRC_POSITION),
+        })
+    }
+
+    /// Returns whether `block`, which starts with this header, has the length that the header states.
+    pub(super) fn is_complete(&self, block: &[u8]) -> bool {
+        block.len() >= HEADER_BYTES && block.len() as u64 == self.len
+    }
+
+    /// Returns whether `block`, which starts with this header, is complete and has a valid checksum.
+    pub(super) fn is_intact(&self, block: &[u8]) -> bool {
+        self.is_complete(block) && checksum(block) == self.crc
+    }
 }
 
 /// The operation of a record in a block.

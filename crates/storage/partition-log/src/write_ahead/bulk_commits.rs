@@ -20,7 +20,6 @@ impl WriteAheadLog {
         bulk_writers.set(key.clone(), true);
 
         let bytes_per_round = bytes * bulk_writers.count() as u64;
-        let bytes_until_retirement = self.region_bytes / 2;
-        bytes_per_round * MIN_COMMITS_PER_REGION > bytes_until_retirement
+        bytes_per_round * MIN_COMMITS_PER_REGION > self.retirement_threshold_bytes()
     }
 }

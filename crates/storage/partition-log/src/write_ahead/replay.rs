@@ -4,19 +4,28 @@
 //! directory or segment that is missing or belongs to another topic was deleted, and none of its data is restored. If
 //! another program, such as Apache Kafka, has since written to a log, the write-ahead data is stale; `restore` detects
 //! this.
+//!
+//! The file is replayed in windows of consecutive blocks, and only one window is in memory at a time. A truncation also
+//! discards the writes of earlier windows, so a first pass collects all truncations.
 
-use super::block::{self, RecordOperation};
-use super::live_blocks::{self, LiveBlocks, corruption_error};
-use super::restore::{RestoreOutcome, RestoreTarget};
+use super::block::{self, HEADER_BYTES, Record, RecordOperation};
+use super::live_blocks::{LiveBlocks, corruption_error, find_live_blocks};
+use super::reader::WalReader;
+use super::restore::{RestoreCursor, RestoreOutcome, RestoreTarget};
 use super::{WRITE_AHEAD_FILE, remove_wal_file};
-use crate::disk::{Disk, OpenMode};
+use crate::disk::Disk;
 use crate::error::{DiskError, LogError};
+use crate::file_names::parse_file_name;
 use crate::partition_dir::PartitionDirPath;
 use crate::topic_id::{PartitionDirOwner, read_owner_allowing_corruption};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use types::{Offset, Uuid};
+
+/// The number of windows in a full region. A block that is larger than a window forms a window of its own.
+const WINDOWS_PER_REGION: u64 = 8;
 
 /// Name given to a write-ahead file that was not fully replayed. If the name is taken, `.1`, `.2` and so on is added.
 pub const STALE_WAL_FILE: &str = "thalweg.wal.stale";
@@ -37,8 +46,42 @@ pub struct WalReplayStats {
     pub stale_file: Option<PathBuf>,
 }
 
-/// The writes to replay, by directory and topic ID, then by segment, in write order.
-type ReplayPlan<'a> = BTreeMap<(&'a str, Uuid), BTreeMap<Offset, Vec<(u64, &'a [u8])>>>;
+/// A write to replay: its position in the segment, and its bytes.
+type Write<'a> = (u64, &'a [u8]);
+
+/// The writes of one log, by the base offset of their segment, in write order.
+type LogWrites<'a> = BTreeMap<Offset, Vec<Write<'a>>>;
+
+/// The writes of one window, by directory name and topic ID.
+type WindowPlan<'a> = BTreeMap<(&'a str, Uuid), LogWrites<'a>>;
+
+/// A truncation record.
+struct Truncation {
+    /// The index of the window that contains it.
+    window: usize,
+    dir_name: String,
+    topic_id: Uuid,
+    base: Offset,
+    position: u64,
+}
+
+/// The state of a segment that an earlier window has written to.
+#[derive(Clone, Copy)]
+enum SegmentState {
+    Restoring(RestoreCursor),
+    /// Another program has written to the segment, so no more of it is restored.
+    Rejected,
+}
+
+/// A replay in progress.
+struct Replay<'d> {
+    disk: &'d dyn Disk,
+    log_dir: Arc<Path>,
+    verify: bool,
+    /// The segments that have been opened, by directory name and base offset.
+    segments: BTreeMap<(Arc<str>, Offset), SegmentState>,
+    stats: WalReplayStats,
+}
 
 /// Replays the write-ahead file of log directory `root` into its segments, syncs them and removes the file. Call this
 /// after an unclean shutdown.
@@ -94,19 +137,6 @@ fn keep_as_stale(disk: &dyn Disk, root: &Path) -> Result<PathBuf, DiskError> {
     Ok(stale_file)
 }
 
-/// Drops a file from the page cache, which after a failed sync can hold data that a power loss would discard.
-fn evict_from_cache(disk: &dyn Disk, file: &Path) -> Result<(), DiskError> {
-    let forgotten = disk
-        .open(file, OpenMode::Read)
-        .and_then(|open| open.drop_cache());
-    match forgotten {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(DiskError::context("read", file)(error))
-        }
-        _ => Ok(()),
-    }
-}
-
 /// Implements `replay`. If `verify` is false, the safety checks are skipped; only tests do this, to prove that they
 /// fail without those checks.
 pub(super) fn replay_with_optional_checks(
@@ -114,144 +144,254 @@ pub(super) fn replay_with_optional_checks(
     root: &Path,
     verify: bool,
 ) -> Result<WalReplayStats, LogError> {
-    let file = root.join(WRITE_AHEAD_FILE);
-    evict_from_cache(disk, &file)?;
-    let bytes = disk
-        .read(&file)
-        .map_err(DiskError::context("read", &file))?
-        .unwrap_or_default();
-    let mut replayed = WalReplayStats::default();
-    let mut all = ReplayPlan::new();
-    for run in live_blocks::find_live_blocks(&file, &bytes, verify)? {
-        replayed.block_count += run.blocks.len() as u64;
-        add_blocks_to_plan(&file, &run, verify, &mut all)?;
-    }
-    let log_dir = Arc::from(root);
-    for ((dir, topic_id), segments) in &all {
-        restore_writes(
-            disk,
-            &PartitionDirPath::new(&log_dir, dir),
-            *topic_id,
-            segments,
-            verify,
-            &mut replayed,
-        )?;
-    }
-    if replayed.segments > 0 {
+    let Some(mut reader) = WalReader::open(disk, &root.join(WRITE_AHEAD_FILE))? else {
+        return Ok(WalReplayStats::default());
+    };
+
+    let mut replay = Replay {
+        disk,
+        log_dir: Arc::from(root),
+        verify,
+        segments: BTreeMap::new(),
+        stats: WalReplayStats::default(),
+    };
+    replay.restore_file(&mut reader)?;
+    drop(reader);
+
+    let mut stats = replay.stats;
+    if stats.segments > 0 {
         disk.sync_filesystem(root)
             .map_err(DiskError::context("sync the file system of", root))?;
     }
-    if !replayed.skipped_segments.is_empty() {
-        // The write-ahead file holds acknowledged records that were not replayed, so keep it under another name instead
-        // of removing it.
-        replayed.stale_file = Some(keep_as_stale(disk, root)?);
-    } else {
+
+    if stats.skipped_segments.is_empty() {
         remove_wal_file(disk, root)?;
+    } else {
+        // The file holds acknowledged records that were not replayed, so it must not be removed.
+        stats.stale_file = Some(keep_as_stale(disk, root)?);
     }
-    Ok(replayed)
+
+    Ok(stats)
 }
 
-/// Adds the records from one region's live blocks to the replay `plan`, in the order in which they were written.
-fn add_blocks_to_plan<'a>(
-    file: &Path,
-    run: &LiveBlocks<'a>,
-    verify: bool,
-    plan: &mut ReplayPlan<'a>,
-) -> Result<(), LogError> {
-    for (at, body) in &run.blocks {
-        let records = block::parse_records(body);
-        if records.is_none() && !verify {
-            break;
-        }
-        for record in records.ok_or_else(|| {
-            corruption_error(
-                file,
-                *at,
-                "a block has a valid checksum but cannot be parsed",
-            )
-        })? {
-            let segments = plan.entry((record.dir_name, record.topic_id)).or_default();
-            match record.change {
-                RecordOperation::Bytes(data) => segments
-                    .entry(record.base)
-                    .or_default()
-                    .push((record.position, data)),
-                RecordOperation::Truncation => {
-                    apply_truncation(segments, record.base, record.position)
+impl Replay<'_> {
+    fn restore_file(&mut self, reader: &mut WalReader) -> Result<(), LogError> {
+        let live = find_live_blocks(reader, self.verify)?;
+        let windows = split_into_windows(&live);
+
+        // This pass also parses every block, so that no segment is changed if one of them is malformed.
+        let truncations = self.find_truncations(reader, &windows)?;
+
+        for (index, window) in windows.iter().enumerate() {
+            let mut plan = plan_window(self.read_records(reader, window)?);
+
+            for truncation in truncations.iter().filter(|found| found.window > index) {
+                let log = (truncation.dir_name.as_str(), truncation.topic_id);
+                if let Some(writes) = plan.get_mut(&log) {
+                    apply_truncation(writes, truncation.base, truncation.position);
                 }
-                RecordOperation::PrevBlockCount => {}
+            }
+
+            for ((dir_name, topic_id), writes) in &plan {
+                self.restore_log(dir_name, *topic_id, writes)?;
+            }
+            self.stats.block_count += window.len() as u64;
+        }
+
+        self.stats.segments = self.segments.len() as u64;
+        Ok(())
+    }
+
+    fn find_truncations(
+        &self,
+        reader: &mut WalReader,
+        windows: &[&[Range<u64>]],
+    ) -> Result<Vec<Truncation>, LogError> {
+        let mut truncations = Vec::new();
+
+        for (index, window) in windows.iter().enumerate() {
+            for record in self.read_records(reader, window)? {
+                if record.change == RecordOperation::Truncation {
+                    truncations.push(Truncation {
+                        window: index,
+                        dir_name: record.dir_name.to_owned(),
+                        topic_id: record.topic_id,
+                        base: record.base,
+                        position: record.position,
+                    });
+                }
             }
         }
+
+        Ok(truncations)
     }
-    Ok(())
+
+    /// Returns the records of the blocks in `window`, in write order.
+    fn read_records<'r>(
+        &self,
+        reader: &'r mut WalReader,
+        window: &[Range<u64>],
+    ) -> Result<Vec<Record<'r>>, LogError> {
+        let path = reader.path().to_owned();
+        let start = window[0].start;
+        let bytes = reader.read(start, window[window.len() - 1].end)?;
+
+        let mut records = Vec::new();
+        for block in window {
+            let from = (block.start - start) as usize + HEADER_BYTES;
+            let to = (block.end - start) as usize;
+
+            match block::parse_records(&bytes[from..to]) {
+                Some(parsed) => records.extend(parsed),
+                None if self.verify => {
+                    let reason = "a block has a valid checksum but cannot be parsed";
+                    return Err(corruption_error(&path, block.start, reason));
+                }
+                None => break,
+            }
+        }
+
+        Ok(records)
+    }
+
+    fn restore_log(
+        &mut self,
+        dir_name: &str,
+        topic_id: Uuid,
+        writes: &LogWrites<'_>,
+    ) -> Result<(), LogError> {
+        let dir = PartitionDirPath::new(&self.log_dir, dir_name);
+        let path = dir.path();
+
+        match read_owner_allowing_corruption(self.disk, &path, topic_id)? {
+            PartitionDirOwner::Expected => {}
+            // Either the creation of the directory never completed, so none of its records were acknowledged, or it now
+            // belongs to another topic.
+            PartitionDirOwner::Unassigned | PartitionDirOwner::OtherTopic(_) => return Ok(()),
+        }
+
+        let bases = list_segments(self.disk, &path)?;
+        for (base, writes) in writes {
+            if let Ok(index) = bases.binary_search(base) {
+                let next_base = bases.get(index + 1).copied();
+                self.restore_segment(&dir, *base, next_base, writes)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn restore_segment(
+        &mut self,
+        dir: &PartitionDirPath,
+        base: Offset,
+        next_base: Option<Offset>,
+        writes: &[Write<'_>],
+    ) -> Result<(), LogError> {
+        let id = (Arc::clone(dir.name()), base);
+        let cursor = match self.segments.get(&id) {
+            Some(SegmentState::Rejected) => return Ok(()),
+            Some(SegmentState::Restoring(cursor)) => Some(*cursor),
+            None => None,
+        };
+
+        let mut target = RestoreTarget::open(self.disk, dir, base, next_base, cursor)?;
+        for (position, data) in writes {
+            let outcome = if self.verify {
+                target.restore(*position, data)?
+            } else {
+                target.restore_unchecked(*position, data)?
+            };
+
+            match outcome {
+                RestoreOutcome::BytesWritten(bytes) => self.stats.bytes += bytes,
+                RestoreOutcome::Rejected(reason) => {
+                    let path = dir.segment_file_path(base, "log");
+                    let message = format!("{}: {reason}", path.display());
+
+                    self.stats.skipped_segments.push(message);
+                    self.segments.insert(id, SegmentState::Rejected);
+                    return Ok(());
+                }
+            }
+        }
+
+        self.segments
+            .insert(id, SegmentState::Restoring(target.cursor()));
+        Ok(())
+    }
 }
 
-fn apply_truncation(
-    segments: &mut BTreeMap<Offset, Vec<(u64, &[u8])>>,
-    base: Offset,
-    position: u64,
-) {
-    segments.retain(|known, _| *known <= base);
-    let Some(writes) = segments.get_mut(&base) else {
+/// Splits the live blocks into windows, in write order. No window is empty.
+fn split_into_windows(live: &LiveBlocks) -> Vec<&[Range<u64>]> {
+    let max_window_bytes = live.region_bytes / WINDOWS_PER_REGION;
+    let mut windows = Vec::new();
+
+    for region in &live.regions {
+        let mut blocks = region.as_slice();
+
+        while let Some(first) = blocks.first() {
+            let limit = first.start + max_window_bytes;
+            let fitting_count = blocks.partition_point(|block| block.end <= limit);
+
+            let (window, rest) = blocks.split_at(fitting_count.max(1));
+            windows.push(window);
+            blocks = rest;
+        }
+    }
+
+    windows
+}
+
+/// Returns the writes among `records` that no later truncation among them discards.
+fn plan_window(records: Vec<Record<'_>>) -> WindowPlan<'_> {
+    let mut plan = WindowPlan::new();
+
+    for record in records {
+        let log = (record.dir_name, record.topic_id);
+
+        match record.change {
+            RecordOperation::Bytes(data) => {
+                let writes = plan.entry(log).or_default().entry(record.base).or_default();
+                writes.push((record.position, data));
+            }
+            RecordOperation::Truncation => {
+                if let Some(writes) = plan.get_mut(&log) {
+                    apply_truncation(writes, record.base, record.position);
+                }
+            }
+            RecordOperation::PrevBlockCount => {}
+        }
+    }
+
+    plan
+}
+
+/// Discards the bytes of `log` at and after `position` in the segment with base offset `base`.
+fn apply_truncation(log: &mut LogWrites<'_>, base: Offset, position: u64) {
+    log.retain(|known, _| *known <= base);
+
+    let Some(writes) = log.get_mut(&base) else {
         return;
     };
-    writes.retain_mut(|(at, data)| {
-        let retained_len = usize::try_from(position.saturating_sub(*at))
-            .unwrap_or(usize::MAX)
-            .min(data.len());
-        *data = &data[..retained_len];
-        retained_len > 0
+
+    writes.retain_mut(|(start, data)| {
+        let retained_len = position.saturating_sub(*start).min(data.len() as u64);
+        *data = &data[..retained_len as usize];
+
+        !data.is_empty()
     });
 }
 
-fn restore_writes(
-    disk: &dyn Disk,
-    dir: &PartitionDirPath,
-    topic_id: Uuid,
-    segments: &BTreeMap<Offset, Vec<(u64, &[u8])>>,
-    verify: bool,
-    replayed: &mut WalReplayStats,
-) -> Result<(), LogError> {
-    let path = dir.path();
-    match read_owner_allowing_corruption(disk, &path, topic_id)? {
-        PartitionDirOwner::Expected => {}
-        // Skip this directory. Either its creation never completed, so none of its records were acknowledged, or it now
-        // belongs to another topic.
-        PartitionDirOwner::Unassigned | PartitionDirOwner::OtherTopic(_) => return Ok(()),
-    }
-    let names = disk
-        .list_entries(&path)
-        .map_err(DiskError::context("list", &path))?;
-    let bases: Vec<Offset> = names
+/// Returns the base offsets of the segments in a partition directory, in ascending order.
+fn list_segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<Offset>, DiskError> {
+    let entries = disk
+        .list_entries(dir)
+        .map_err(DiskError::context("list", dir))?;
+
+    let files = entries
         .iter()
-        .filter_map(|entry| {
-            crate::file_names::parse_file_name(&entry.name).filter(|(_, suffix)| *suffix == "log")
-        })
-        .map(|(base, _)| base)
-        .collect();
-    for (base, writes) in segments {
-        let Ok(at) = bases.binary_search(base) else {
-            continue;
-        };
-        let mut target = RestoreTarget::open(disk, dir, *base, bases.get(at + 1).copied())?;
-        for (position, data) in writes {
-            let outcome = if verify {
-                target.restore(*position, data)
-            } else {
-                target.restore_unchecked(*position, data)
-            };
-            match outcome? {
-                RestoreOutcome::BytesWritten(bytes) => replayed.bytes += bytes,
-                RestoreOutcome::Rejected(reason) => {
-                    let log = dir.segment_file_path(*base, "log");
-                    replayed
-                        .skipped_segments
-                        .push(format!("{}: {reason}", log.display()));
-                    break;
-                }
-            }
-        }
-        replayed.segments += 1;
-    }
-    Ok(())
+        .filter_map(|entry| parse_file_name(&entry.name));
+    let segments = files.filter(|(_, suffix)| *suffix == "log");
+
+    Ok(segments.map(|(base, _)| base).collect())
 }

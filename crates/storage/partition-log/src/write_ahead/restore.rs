@@ -39,6 +39,12 @@ pub(super) struct RestoreTarget<'d> {
     known_boundary: (u64, Offset),
 }
 
+/// What a [`RestoreTarget`] has learned about its segment, so that the next one need not scan the same batches.
+#[derive(Clone, Copy)]
+pub(super) struct RestoreCursor {
+    known_boundary: (u64, Offset),
+}
+
 /// The outcome of restoring one write.
 pub(super) enum RestoreOutcome {
     /// The write was restored. Holds the number of bytes that had to be written; all other bytes were already in the
@@ -59,20 +65,26 @@ enum BoundaryCheck {
 }
 
 impl<'d> RestoreTarget<'d> {
+    /// Opens a segment. `cursor` is that of the previous target for this segment, if there was one.
     pub(super) fn open(
         disk: &'d dyn Disk,
         dir: &PartitionDirPath,
         base: Offset,
         next_base: Option<Offset>,
+        cursor: Option<RestoreCursor>,
     ) -> Result<Self, LogError> {
         let log = dir.segment_file_path(base, "log");
         let file = disk
             .open(&log, OpenMode::Write)
             .map_err(DiskError::context("open", &log))?;
+
         // Drop the file from the page cache so that the checks see what is really on disk. After a failed sync, the
         // cache can hold data that never reached the device.
-        file.drop_cache()
-            .map_err(DiskError::context("drop the page cache of", &log))?;
+        if cursor.is_none() {
+            file.drop_cache()
+                .map_err(DiskError::context("drop the page cache of", &log))?;
+        }
+
         let len = file.len().map_err(DiskError::context("measure", &log))?;
         Ok(Self {
             disk,
@@ -82,8 +94,14 @@ impl<'d> RestoreTarget<'d> {
             next_base,
             file,
             len,
-            known_boundary: (0, base),
+            known_boundary: cursor.map_or((0, base), |cursor| cursor.known_boundary),
         })
+    }
+
+    pub(super) fn cursor(&self) -> RestoreCursor {
+        RestoreCursor {
+            known_boundary: self.known_boundary,
+        }
     }
 
     /// Overwrites the segment without checking for conflicts. Used only by tests, to prove that they fail without the

@@ -2,6 +2,7 @@ mod background;
 mod corruption;
 mod foreign_writes;
 mod model;
+mod retirement;
 mod tail;
 mod tail_writes;
 
@@ -236,7 +237,7 @@ fn write_ahead_file_reuses_space_and_stays_within_size_limit() {
         passed_by += usize::from(
             commit_logs(&disk, &write_ahead, &mut logs).unwrap() != SyncMethod::WalSynced,
         );
-        if write_ahead.should_retire_active_region() {
+        if write_ahead.is_retirement_urgent() {
             retired += usize::from(write_ahead.sync_and_retire_region().unwrap());
         }
     }

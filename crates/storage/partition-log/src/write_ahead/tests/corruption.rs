@@ -2,7 +2,6 @@
 //! dropped.
 
 use super::super::block::CONTROL_SLOT_POSITIONS;
-use super::super::live_blocks::find_live_blocks;
 use super::{
     TEST_WAL_REGION_BYTES, append_to_each_log, commit_logs, create_logs_with_wal, read_wal_file,
 };
@@ -159,9 +158,7 @@ fn area_with_too_many_invalid_blocks_is_reported_as_corrupt() {
         let len = u32::try_from(to - at).unwrap();
         bad[at + 24..at + 28].copy_from_slice(&len.to_be_bytes());
     }
-    let error = find_live_blocks(&wal_path(), &bad, true)
-        .err()
-        .expect("refused");
+    let error = replay_block_count(&disk, &bad).unwrap_err();
     assert!(
         error
             .to_string()

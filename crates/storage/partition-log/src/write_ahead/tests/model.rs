@@ -23,6 +23,8 @@ use types::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
 
 const ROOT: &str = "/d";
 const LOG_COUNT: usize = 5;
+/// The time between two steps of a paced retirement, which then has three steps.
+const RETIREMENT_STEP_MS: i64 = 1_000;
 
 /// A durability mechanism that is deliberately disabled, to check that the model test detects its absence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,6 +109,7 @@ struct ModelRun {
     logs: Vec<ModelPartition>,
     rng: SeededRng,
     next_value: i64,
+    now: types::MonotonicTime,
 }
 
 type CheckResult = Result<(), String>;
@@ -126,6 +129,7 @@ impl ModelRun {
             logs: Vec::new(),
             rng,
             next_value: 0,
+            now: types::MonotonicTime::default(),
         };
         run.dummy_wal = new_wal(&run.disk, disabled, &mut run.rng);
         for at in 0..LOG_COUNT {
@@ -223,6 +227,15 @@ impl ModelRun {
             self.wal.assume_tails_written();
         }
         self.wal.sync_and_retire_region().unwrap();
+    }
+
+    /// Performs one step of a paced retirement, so that other operations and crashes happen between its steps.
+    fn advance_retirement(&mut self) {
+        self.now = self.now.plus_millis(RETIREMENT_STEP_MS);
+
+        if self.wal.on_retirement_interval() || self.wal.is_retiring() {
+            self.wal.advance_retirement(self.now).unwrap();
+        }
     }
 
     fn write_and_expire_tails(&self) {
@@ -452,7 +465,8 @@ impl ModelRun {
                 (known.values.clone(), Offset(i64::MAX));
         }
         match kind % 32 {
-            0..=11 => self.append(at, arg / 5),
+            0..=9 => self.append(at, arg / 5),
+            10..=11 => self.advance_retirement(),
             12 => (0..LOG_COUNT).for_each(|at| self.append(at, arg)),
             13..=18 => self.commit_all(),
             19 => self.retire_wal_region(),

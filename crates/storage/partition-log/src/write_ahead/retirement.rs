@@ -1,0 +1,317 @@
+//! Frees ("retires") a region of the write-ahead file by syncing the segments that have data in it.
+//!
+//! Syncing hundreds of segments at once occupies the device, and commits would wait behind them. A retirement therefore
+//! proceeds in steps while commits go to the other region. It is spread over [`RETIREMENT_DURATION`], but ends earlier
+//! if the other region fills quickly.
+
+use super::block::CONTROL_SLOT_POSITIONS;
+use super::{
+    CoveredSegment, SegmentId, WRITE_BACK_CHUNK_BYTES, WalFileRegion, WriteAheadLog, write_back,
+};
+use crate::bulk_sync::{BulkSync, sync_dir_if_exists};
+use crate::disk::{DiskFile, OpenMode};
+use crate::error::DiskError;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::Duration;
+use types::MonotonicTime;
+
+/// The time over which the segment syncs of one retirement are spread.
+const RETIREMENT_DURATION: Duration = Duration::from_secs(2);
+/// The number of segments whose syncs one retirement interval pays for. See
+/// [`WriteAheadLog::on_retirement_interval`].
+const SEGMENTS_PER_RETIREMENT_INTERVAL: usize = 50;
+/// The maximum number of retirement intervals for which a region stays active.
+const MAX_RETIREMENT_INTERVALS: usize = 12;
+
+/// A retirement in progress.
+#[derive(Debug)]
+pub(super) struct Retirement {
+    /// The generation of the region's blocks.
+    generation: u64,
+    /// The segments that have data in the region, in the order in which they are synced.
+    segments: Vec<(SegmentId, CoveredSegment)>,
+    /// The number of `segments` that have been synced.
+    synced_count: usize,
+    /// The time of the first paced step, if there has been one.
+    started_at: Option<MonotonicTime>,
+}
+
+impl WalFileRegion {
+    /// Returns whether the region has been active for long enough to be retired. Retiring costs one sync per segment,
+    /// so a region with many segments stays active for several intervals.
+    fn is_old(&self) -> bool {
+        let needed_intervals = self
+            .segments
+            .len()
+            .div_ceil(SEGMENTS_PER_RETIREMENT_INTERVAL);
+
+        self.intervals >= needed_intervals.clamp(1, MAX_RETIREMENT_INTERVALS)
+    }
+}
+
+impl WriteAheadLog {
+    /// Returns whether the active region has filled so far that [`WriteAheadLog::advance_retirement`] must be called
+    /// now. This is early enough that commits do not run out of space.
+    #[must_use]
+    pub fn is_retirement_urgent(&self) -> bool {
+        let inner = self.lock();
+
+        match inner.retiring_region {
+            Some(_) => inner.active.end >= self.retirement_deadline_bytes(),
+            None => inner.active.end >= self.retirement_threshold_bytes(),
+        }
+    }
+
+    /// Returns whether a retirement is in progress. Never waits for the disk.
+    #[must_use]
+    pub fn is_retiring(&self) -> bool {
+        self.is_retiring.load(Ordering::Relaxed)
+    }
+
+    /// Returns the fill of the active region at which its retirement starts.
+    pub(super) fn retirement_threshold_bytes(&self) -> u64 {
+        self.region_bytes / 2
+    }
+
+    /// Returns the fill of the active region at which the retirement of the other region should be complete.
+    fn retirement_deadline_bytes(&self) -> u64 {
+        self.region_bytes / 4
+    }
+
+    /// Counts one retirement interval, and returns whether the active region is now old enough to be retired.
+    #[must_use]
+    pub fn on_retirement_interval(&self) -> bool {
+        let mut inner = self.lock();
+        if inner.active.block_count == 0 {
+            return false;
+        }
+
+        inner.active.intervals += 1;
+        inner.active.is_old()
+    }
+
+    fn is_active_region_due(&self) -> bool {
+        let inner = self.lock();
+
+        inner.active.is_old() || inner.active.end >= self.retirement_threshold_bytes()
+    }
+
+    /// Performs one step of a retirement. Starts one if none is in progress and the active region is old or half full.
+    /// Then syncs the segments that are due at `now`, and frees the region after the last one. Call this several times
+    /// per second while [`WriteAheadLog::is_retiring`] is true.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error, which must not be retried.
+    pub fn advance_retirement(&self, now: MonotonicTime) -> Result<(), DiskError> {
+        let mut in_progress = self.lock_retirement();
+
+        if in_progress.is_none() && self.is_active_region_due() {
+            *in_progress = self.switch_regions()?;
+        }
+
+        let Some(retirement) = in_progress.as_mut() else {
+            return Ok(());
+        };
+
+        let elapsed = now.since(*retirement.started_at.get_or_insert(now));
+        let due_count = self.due_segment_count(retirement.segments.len(), elapsed);
+
+        if due_count < retirement.segments.len() {
+            self.sync_segments(retirement, due_count, self.bulk_sync())
+        } else {
+            self.finish_retirement(&mut in_progress, self.bulk_sync())
+        }
+    }
+
+    /// Returns how many of `segment_count` segments should be synced when a retirement has lasted for `elapsed`.
+    fn due_segment_count(&self, segment_count: usize, elapsed: Duration) -> usize {
+        let share_of = |part: u128, whole: u128| {
+            let count = segment_count as u128 * part.min(whole) / whole;
+            usize::try_from(count).expect("a share should not exceed the whole")
+        };
+
+        let active_bytes = self.lock().active.end;
+        let due_by_space = share_of(active_bytes.into(), self.retirement_deadline_bytes().into());
+        let due_by_time = share_of(elapsed.as_millis(), RETIREMENT_DURATION.as_millis());
+
+        // The first step syncs one segment, so that a region with only one is freed at once.
+        due_by_space.max(due_by_time).max(1)
+    }
+
+    /// Syncs all segments that have data in the write-ahead file, without pacing, and frees their space. Meanwhile, new
+    /// blocks are written to the other region. Returns false if there was nothing to free.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error, which must not be retried.
+    pub fn sync_and_retire_region(&self) -> Result<bool, DiskError> {
+        self.retire_all(self.bulk_sync())
+    }
+
+    pub(super) fn retire_all(&self, method: BulkSync<'_>) -> Result<bool, DiskError> {
+        let mut retirement = self.lock_retirement();
+
+        let was_retiring = retirement.is_some();
+        self.finish_retirement(&mut retirement, method)?;
+
+        *retirement = self.switch_regions()?;
+        let had_active_blocks = retirement.is_some();
+        self.finish_retirement(&mut retirement, method)?;
+
+        Ok(was_retiring || had_active_blocks)
+    }
+
+    /// Locks the retirement in progress. Mutex poisoning is ignored, because progress is recorded only after its I/O.
+    fn lock_retirement(&self) -> MutexGuard<'_, Option<Retirement>> {
+        self.retirement
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes the free region active, and returns the retirement of the other one. Returns `None` and changes nothing if
+    /// the active region is empty.
+    fn switch_regions(&self) -> Result<Option<Retirement>, DiskError> {
+        self.run_unless_failed(|this, inner| {
+            assert!(
+                inner.retiring_region.is_none(),
+                "a region would be reused before it is retired"
+            );
+
+            if inner.active.block_count == 0 {
+                return Ok(None);
+            }
+
+            let next = inner.active.next();
+            let full = std::mem::replace(&mut inner.active, next);
+            let retirement = Retirement {
+                generation: full.generation,
+                segments: Vec::from_iter(full.segments.clone()),
+                synced_count: 0,
+                started_at: None,
+            };
+
+            inner.buffer = Vec::new();
+            inner.retiring_region = Some(full);
+            this.is_retiring.store(true, Ordering::Relaxed);
+
+            Ok(Some(retirement))
+        })
+    }
+
+    /// Syncs the remaining segments of the retirement in progress, if there is one, and frees its region.
+    fn finish_retirement(
+        &self,
+        in_progress: &mut Option<Retirement>,
+        method: BulkSync<'_>,
+    ) -> Result<(), DiskError> {
+        let Some(retirement) = in_progress.as_mut() else {
+            return Ok(());
+        };
+
+        self.sync_segments(retirement, retirement.segments.len(), method)?;
+        self.await_commit_and_check_failure()?;
+
+        self.write_control(retirement.generation + 1)
+            .inspect_err(|error| self.mark_failed(error))?;
+
+        self.lock().retiring_region = None;
+        self.is_retiring.store(false, Ordering::Relaxed);
+        *in_progress = None;
+
+        Ok(())
+    }
+
+    /// Syncs more segments of `retirement`, until `due_count` of them are synced.
+    fn sync_segments(
+        &self,
+        retirement: &mut Retirement,
+        due_count: usize,
+        method: BulkSync<'_>,
+    ) -> Result<(), DiskError> {
+        self.check_not_failed()?;
+
+        if due_count <= retirement.synced_count {
+            return Ok(());
+        }
+
+        let due = &retirement.segments[retirement.synced_count..due_count];
+        for (_, segment) in due {
+            if let Some(file) = segment.file.upgrade() {
+                file.write_tail()?;
+            }
+        }
+
+        // Record a failure at once, because other threads must not trust their syncs while these ones continue.
+        let record_failure = |error: &DiskError| self.mark_failed(error);
+        let sync = |(id, segment): &(SegmentId, CoveredSegment)| {
+            self.sync_segment(id, segment.from)
+                .inspect_err(record_failure)
+        };
+        method
+            .run(self.disk.as_ref(), due, sync)
+            .inspect_err(record_failure)?;
+
+        retirement.synced_count = due_count;
+        Ok(())
+    }
+
+    /// Syncs one segment, whose unsynced data starts at or after position `from`.
+    fn sync_segment(&self, (dir_name, base): &SegmentId, from: u64) -> Result<(), DiskError> {
+        let disk = self.disk.as_ref();
+        let dir = self.root.join(&**dir_name);
+        let path = crate::file_names::segment_file_path(&dir, *base, "log");
+
+        match disk.open(&path, OpenMode::Read) {
+            Ok(file) => self
+                .sync_in_slices(file.as_ref(), from)
+                .map_err(DiskError::context("sync", &path)),
+            // The segment was deleted in the meantime. Make the deletion durable instead. Otherwise a power loss could
+            // bring the segment back without its end, and recovery would drop all later segments.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                if !sync_dir_if_exists(disk, &dir)? {
+                    disk.sync_dir(&self.root)
+                        .map_err(DiskError::context("sync", &self.root))?;
+                }
+                Ok(())
+            }
+            Err(error) => Err(DiskError::context("open", &path)(error)),
+        }
+    }
+
+    /// Syncs a file. If it has much data after position `from`, that is first written to the device in slices, so that
+    /// concurrent syncs of other data are not blocked behind one large write.
+    fn sync_in_slices(&self, file: &dyn DiskFile, from: u64) -> std::io::Result<()> {
+        let len = file.len()?;
+
+        if len.saturating_sub(from) > WRITE_BACK_CHUNK_BYTES {
+            write_back(file, from.max(len.saturating_sub(self.region_bytes)), len)?;
+        }
+        file.sync_data()
+    }
+
+    /// Makes a control record durable that frees all generations before `first_live_generation`. Commits continue
+    /// meanwhile.
+    fn write_control(&self, first_live_generation: u64) -> Result<(), DiskError> {
+        let (file, record) = self.run_unless_failed(|this, inner| {
+            let file = Arc::clone(&this.get_or_open_file(inner)?.control);
+
+            inner.control.sequence += 1;
+            inner.control.first_live_generation = first_live_generation;
+
+            Ok((file, inner.control.encode()))
+        })?;
+
+        // Write the two copies of the control record one at a time, so that a power loss can damage only one. Once both
+        // are written, the second copy protects against a bit flip.
+        let path = self.path();
+        for position in CONTROL_SLOT_POSITIONS {
+            file.write_all_at(&[&record], position)
+                .map_err(DiskError::context("write", &path))?;
+            file.sync_data()
+                .map_err(DiskError::context("sync", &path))?;
+        }
+        Ok(())
+    }
+}
