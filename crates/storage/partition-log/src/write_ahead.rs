@@ -122,8 +122,9 @@ pub struct WriteAheadLog {
     overflows: AtomicU64,
 }
 
-/// Two descriptors of the write-ahead file. The kernel reports a write error once per descriptor. If blocks and control
-/// records shared one, the sync of a control record could consume the error of a block, whose commit would succeed.
+/// Two descriptors of the write-ahead file. The kernel reports a write error once per descriptor. If blocks and
+/// control records shared one, the sync of a control record could consume the error of a block, whose commit would
+/// succeed.
 #[derive(Debug)]
 struct WalFile {
     blocks: Arc<dyn DiskFile>,

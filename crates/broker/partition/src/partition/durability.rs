@@ -1,5 +1,5 @@
-//! A partition's part in the commits and flushes of its log directory. Each starts and ends under the partition's lock,
-//! and syncs in between without it.
+//! A partition's part in the commits and flushes of its log directory. Each starts and ends under the partition's
+//! lock, and syncs in between without it.
 
 use super::{CommitQueueStatus, Partition, PartitionEvent};
 use log_dirs::{Committer, GroupCommitMember};
@@ -19,8 +19,8 @@ pub(crate) enum FlushReason {
 }
 
 impl Partition {
-    /// Starts a flush. Returns the files that must be synced, or `None` if there are none or the partition is no longer
-    /// in log directory `dir`.
+    /// Starts a flush. Returns the files that must be synced, or `None` if there are none or the partition is no
+    /// longer in log directory `dir`.
     pub(crate) fn prepare_flush(
         &self,
         dir: usize,

@@ -5,10 +5,10 @@
 //! another program, such as Apache Kafka, has since written to a log, the write-ahead data is stale; `restore` detects
 //! this.
 //!
-//! The file is replayed in windows of consecutive blocks, and only one window is in memory at a time. A truncation also
-//! discards the writes of earlier windows, so a first pass collects all truncations.
+//! The file is replayed in windows of consecutive blocks, and only one window is in memory at a time. A truncation
+//! also discards the writes of earlier windows, so a first pass collects all truncations.
 
-use super::block::{self, HEADER_BYTES, Record, RecordOperation};
+use super::block::{self, BlockHeader, HEADER_BYTES, Record, RecordOperation};
 use super::live_blocks::{LiveBlocks, corruption_error, find_live_blocks};
 use super::reader::WalReader;
 use super::restore::{RestoreCursor, RestoreOutcome, RestoreTarget};
@@ -19,6 +19,7 @@ use crate::file_names::parse_file_name;
 use crate::partition_dir::PartitionDirPath;
 use crate::topic_id::{PartitionDirOwner, read_owner_allowing_corruption};
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -78,6 +79,8 @@ struct Replay<'d> {
     disk: &'d dyn Disk,
     log_dir: Arc<Path>,
     verify: bool,
+    /// The base offsets of the segments of each log that has been looked up, by directory name and topic ID.
+    listings: BTreeMap<(Arc<str>, Uuid), Arc<[Offset]>>,
     /// The segments that have been opened, by directory name and base offset.
     segments: BTreeMap<(Arc<str>, Offset), SegmentState>,
     stats: WalReplayStats,
@@ -152,6 +155,7 @@ pub(super) fn replay_with_optional_checks(
         disk,
         log_dir: Arc::from(root),
         verify,
+        listings: BTreeMap::new(),
         segments: BTreeMap::new(),
         stats: WalReplayStats::default(),
     };
@@ -238,10 +242,19 @@ impl Replay<'_> {
 
         let mut records = Vec::new();
         for block in window {
-            let from = (block.start - start) as usize + HEADER_BYTES;
+            let from = (block.start - start) as usize;
             let to = (block.end - start) as usize;
+            let contents = &bytes[from..to];
 
-            match block::parse_records(&bytes[from..to]) {
+            // The block was intact when it was found, but this read may have come from the device again.
+            let is_intact =
+                BlockHeader::parse(contents).is_some_and(|header| header.is_intact(contents));
+            if self.verify && !is_intact {
+                let reason = "a block that was intact is corrupt when it is read again";
+                return Err(corruption_error(&path, block.start, reason));
+            }
+
+            match block::parse_records(&contents[HEADER_BYTES..]) {
                 Some(parsed) => records.extend(parsed),
                 None if self.verify => {
                     let reason = "a block has a valid checksum but cannot be parsed";
@@ -261,16 +274,15 @@ impl Replay<'_> {
         writes: &LogWrites<'_>,
     ) -> Result<(), LogError> {
         let dir = PartitionDirPath::new(&self.log_dir, dir_name);
-        let path = dir.path();
 
-        match read_owner_allowing_corruption(self.disk, &path, topic_id)? {
-            PartitionDirOwner::Expected => {}
-            // Either the creation of the directory never completed, so none of its records were acknowledged, or it now
-            // belongs to another topic.
-            PartitionDirOwner::Unassigned | PartitionDirOwner::OtherTopic(_) => return Ok(()),
-        }
+        let bases = match self.listings.entry((Arc::clone(dir.name()), topic_id)) {
+            Entry::Occupied(known) => Arc::clone(known.get()),
+            Entry::Vacant(new) => {
+                let bases = list_segments(self.disk, &dir.path(), topic_id)?;
+                Arc::clone(new.insert(bases.into()))
+            }
+        };
 
-        let bases = list_segments(self.disk, &path)?;
         for (base, writes) in writes {
             if let Ok(index) = bases.binary_search(base) {
                 let next_base = bases.get(index + 1).copied();
@@ -382,8 +394,15 @@ fn apply_truncation(log: &mut LogWrites<'_>, base: Offset, position: u64) {
     });
 }
 
-/// Returns the base offsets of the segments in a partition directory, in ascending order.
-fn list_segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<Offset>, DiskError> {
+/// Returns the base offsets of the segments of `topic_id` in a partition directory, in ascending order.
+fn list_segments(disk: &dyn Disk, dir: &Path, topic_id: Uuid) -> Result<Vec<Offset>, LogError> {
+    match read_owner_allowing_corruption(disk, dir, topic_id)? {
+        PartitionDirOwner::Expected => {}
+        // Either the creation of the directory never completed, so none of its records were acknowledged, or it now
+        // belongs to another topic.
+        PartitionDirOwner::Unassigned | PartitionDirOwner::OtherTopic(_) => return Ok(Vec::new()),
+    }
+
     let entries = disk
         .list_entries(dir)
         .map_err(DiskError::context("list", dir))?;

@@ -1,8 +1,8 @@
 //! Frees ("retires") a region of the write-ahead file by syncing the segments that have data in it.
 //!
-//! Syncing hundreds of segments at once occupies the device, and commits would wait behind them. A retirement therefore
-//! proceeds in steps while commits go to the other region. It is spread over [`RETIREMENT_DURATION`], but ends earlier
-//! if the other region fills quickly.
+//! Syncing hundreds of segments at once occupies the device, and commits would wait behind them. A retirement
+//! therefore proceeds in steps while commits go to the other region. It is spread over [`RETIREMENT_DURATION`], but
+//! ends earlier if the other region fills quickly.
 
 use super::block::CONTROL_SLOT_POSITIONS;
 use super::{
@@ -97,6 +97,16 @@ impl WriteAheadLog {
         inner.active.is_old() || inner.active.end >= self.retirement_threshold_bytes()
     }
 
+    fn start_retirement_if_due(
+        &self,
+        in_progress: &mut Option<Retirement>,
+    ) -> Result<(), DiskError> {
+        if in_progress.is_none() && self.is_active_region_due() {
+            *in_progress = self.switch_regions()?;
+        }
+        Ok(())
+    }
+
     /// Performs one step of a retirement. Starts one if none is in progress and the active region is old or half full.
     /// Then syncs the segments that are due at `now`, and frees the region after the last one. Call this several times
     /// per second while [`WriteAheadLog::is_retiring`] is true.
@@ -106,10 +116,7 @@ impl WriteAheadLog {
     /// Fails on a disk error, which must not be retried.
     pub fn advance_retirement(&self, now: MonotonicTime) -> Result<(), DiskError> {
         let mut in_progress = self.lock_retirement();
-
-        if in_progress.is_none() && self.is_active_region_due() {
-            *in_progress = self.switch_regions()?;
-        }
+        self.start_retirement_if_due(&mut in_progress)?;
 
         let Some(retirement) = in_progress.as_mut() else {
             return Ok(());
@@ -119,10 +126,13 @@ impl WriteAheadLog {
         let due_count = self.due_segment_count(retirement.segments.len(), elapsed);
 
         if due_count < retirement.segments.len() {
-            self.sync_segments(retirement, due_count, self.bulk_sync())
-        } else {
-            self.finish_retirement(&mut in_progress, self.bulk_sync())
+            return self.sync_segments(retirement, due_count, self.bulk_sync());
         }
+
+        self.finish_retirement(&mut in_progress, self.bulk_sync())?;
+
+        // The active region may have filled meanwhile, and commits can use the file again only after a switch.
+        self.start_retirement_if_due(&mut in_progress)
     }
 
     /// Returns how many of `segment_count` segments should be synced when a retirement has lasted for `elapsed`.
@@ -140,8 +150,8 @@ impl WriteAheadLog {
         due_by_space.max(due_by_time).max(1)
     }
 
-    /// Syncs all segments that have data in the write-ahead file, without pacing, and frees their space. Meanwhile, new
-    /// blocks are written to the other region. Returns false if there was nothing to free.
+    /// Syncs all segments that have data in the write-ahead file, without pacing, and frees their space. Meanwhile,
+    /// new blocks are written to the other region. Returns false if there was nothing to free.
     ///
     /// # Errors
     ///
@@ -170,8 +180,8 @@ impl WriteAheadLog {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes the free region active, and returns the retirement of the other one. Returns `None` and changes nothing if
-    /// the active region is empty.
+    /// Makes the free region active, and returns the retirement of the other one. Returns `None` and changes nothing
+    /// if the active region is empty.
     fn switch_regions(&self) -> Result<Option<Retirement>, DiskError> {
         self.run_unless_failed(|this, inner| {
             assert!(
@@ -303,8 +313,8 @@ impl WriteAheadLog {
             Ok((file, inner.control.encode()))
         })?;
 
-        // Write the two copies of the control record one at a time, so that a power loss can damage only one. Once both
-        // are written, the second copy protects against a bit flip.
+        // Write the two copies of the control record one at a time, so that a power loss can damage only one. Once
+        // both are written, the second copy protects against a bit flip.
         let path = self.path();
         for position in CONTROL_SLOT_POSITIONS {
             file.write_all_at(&[&record], position)

@@ -183,6 +183,21 @@ fn retirement_ends_when_the_other_region_is_a_quarter_full() {
 }
 
 #[test]
+fn region_that_fills_during_a_retirement_is_replaced_when_that_ends() {
+    let mut fixture = Fixture::new(1);
+    fixture.step(0);
+
+    (0..16).for_each(|_| fixture.commit_one_block());
+    append_to_each_log(&mut fixture.logs, 10);
+    let method = commit_logs(&fixture.disk, &fixture.write_ahead, &mut fixture.logs).unwrap();
+    assert_eq!(method, SyncMethod::Files, "the region should be full");
+
+    fixture.step(0);
+    assert!(fixture.write_ahead.is_retiring());
+    fixture.commit_one_block();
+}
+
+#[test]
 fn no_sync_of_a_retirement_blocks_commits() {
     let fixture = Fixture::new(1);
 
