@@ -209,8 +209,10 @@ fn commit_of_many_logs_is_durable_and_respects_open_file_limit() {
     )
     .unwrap();
     assert_eq!(committed, SyncMethod::WalSynced);
+
+    // The write-ahead file has one descriptor for its blocks and one for its control record.
     assert!(
-        many.open_file_count() <= FILES_MAX + 1,
+        many.open_file_count() <= FILES_MAX + 2,
         "{} files are open",
         many.open_file_count()
     );
