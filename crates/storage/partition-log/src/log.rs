@@ -587,10 +587,12 @@ impl Log {
         }
         self.store_producers(base)?;
         self.schedule_index_sync(rolled);
+        self.extend_segment_list(may_have_holes)?;
+
         let segment = Segment::create(disk.as_ref(), &self.partition_dir, base)?;
         self.segments.push(segment);
         self.dir_entries_dirty = true;
-        self.extend_segment_list()
+        Ok(())
     }
 
     /// Schedules a segment's indexes to be synced by the next flush. They must be durable before the recovery point

@@ -311,6 +311,7 @@ impl Log {
             .retain(|(base, suffix)| exists(*base, suffix));
         let segment = self.load_cleaned_segment(new)?;
         self.segments.insert(from, segment);
+        self.refresh_segment_list()?;
         self.max_timestamp_scan = None;
         self.dir_entries_dirty = true;
         self.require_flush();

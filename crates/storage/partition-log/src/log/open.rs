@@ -115,10 +115,8 @@ impl Log {
         }
 
         let dir = options.partition_dir.path();
-        let list = SegmentList::load(disk.as_ref(), &dir, &files)?;
-        if options.config.is_compacted {
-            list.remove_emptied_segments(disk.as_ref(), &dir, &mut files)?;
-        }
+        let mut list = SegmentList::load(disk.as_ref(), &dir, &files)?;
+        list.check_sizes(disk.as_ref(), &options, &mut files)?;
 
         let mut segments = files.segments();
         if !options.config.disabled_checks.skip_segment_list.is_active() {

@@ -7,23 +7,46 @@
 //! The file's name ends in `.deleted` on purpose. Apache Kafka, which does not maintain the list, removes such files
 //! when it opens a log, before it deletes or compacts any segment. The next start of Thalweg then begins a new list.
 //!
-//! The format is text: the line `version 1`, and one line for each segment, with its base offset and the CRC-32C of
-//! that offset's digits. A reader stops at the first invalid line.
+//! The list also has the size of each segment. Compaction leaves offset gaps between segments, so only its size shows
+//! that a segment of a compacted log has lost its last batches.
+//!
+//! The format is text: the line `version 2`, and one line for each segment. It has the base offset, the size in bytes
+//! (0 if unknown) and the CRC-32C of both. Version 1 had no sizes. A reader stops at the first invalid line.
 
-use super::Log;
 use super::files::SegmentFileListing;
-use crate::disk::{Disk, OpenMode};
-use crate::error::DiskError;
+use super::{Log, LogOptions};
+use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::error::{DiskError, ReadError};
 use crate::file_names::segment_file_path;
 use crate::removal::{RemovalReason, log_removal};
 use crate::segment::Segment;
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 use types::Offset;
 
 /// The name of the segment list in a partition directory. The file exists only if the log has had a closed segment.
 pub const SEGMENT_LIST_FILE: &str = ".thalweg-segment-list.deleted";
-const HEADER: &str = "version 1";
+const HEADER: &str = "version 2";
+const HEADER_WITHOUT_SIZES: &str = "version 1";
+const UNKNOWN_SIZE: u64 = 0;
+
+/// One line of the list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct ListedSegment {
+    base: Offset,
+    /// The size in bytes, or [`UNKNOWN_SIZE`].
+    size: u64,
+}
+
+impl ListedSegment {
+    fn of_unknown_size(base: Offset) -> Self {
+        Self {
+            base,
+            size: UNKNOWN_SIZE,
+        }
+    }
+}
 
 impl Log {
     /// Returns the offsets of the segments whose files are missing, oldest first. Omits those below the local log start
@@ -58,48 +81,78 @@ impl Log {
             return Ok(());
         }
 
-        let mut remaining = base_offsets(&self.segments);
+        // A crash can leave either the replacement or the old segment with that base offset.
+        let replacement = replacement.map(ListedSegment::of_unknown_size);
+
+        let mut remaining = list_entries(&self.segments);
         remaining.splice(removed, replacement);
         let _active = remaining.pop();
         self.replace_segment_list(&remaining)
     }
 
-    /// Adds the segment that has just been closed to the list. Does not sync, because a roll is on the produce path.
-    /// The earlier lines are overwritten with the same bytes, so an interrupted write cannot damage them.
-    pub(super) fn extend_segment_list(&self) -> Result<(), DiskError> {
+    /// Adds the active segment, which is about to be closed, to the list. A roll is on the produce path, so the list
+    /// is synced only if `may_have_gaps`, in which case nothing else would reveal that the segment has lost its end.
+    pub(super) fn extend_segment_list(&self, may_have_gaps: bool) -> Result<(), DiskError> {
+        let file = self.overwrite_segment_list(&list_entries(&self.segments))?;
+        if !may_have_gaps {
+            return Ok(());
+        }
+
         let path = self.partition_dir.join(SEGMENT_LIST_FILE);
-        let text = encode(&self.closed_base_offsets());
+        file.sync_data()
+            .map_err(DiskError::context("sync", &path))?;
+
+        let may_be_new_file = self.segments.len() == 1;
+        if may_be_new_file {
+            self.sync_dir()?;
+        }
+        Ok(())
+    }
+
+    /// Writes the current sizes to a list that has the right segments or does not exist. Does not sync.
+    pub(super) fn refresh_segment_list(&self) -> Result<(), DiskError> {
+        match self.overwrite_segment_list(&self.closed_entries()) {
+            // The log must stay open, so that retention can free the disk. The next roll writes the list.
+            Err(error) if error.is_resource_shortage() => Ok(()),
+            result => result.map(drop),
+        }
+    }
+
+    /// Writes the list in place. Lines keep their positions, so an interrupted write damages only those that change.
+    fn overwrite_segment_list(
+        &self,
+        entries: &[ListedSegment],
+    ) -> Result<Arc<dyn DiskFile>, DiskError> {
+        let path = self.partition_dir.join(SEGMENT_LIST_FILE);
 
         let file = self
             .disk
             .open(&path, OpenMode::Write)
             .map_err(DiskError::context("open", &path))?;
-        file.write_all_at(&[text.as_bytes()], 0)
-            .map_err(DiskError::context("write", &path))
+        file.write_all_at(&[encode(entries).as_bytes()], 0)
+            .map_err(DiskError::context("write", &path))?;
+
+        Ok(file)
     }
 
     /// Makes the list match the segments of a log that has just been opened. `found` is the list before recovery.
     pub(super) fn reconcile_segment_list(&self, found: &SegmentList) -> Result<(), DiskError> {
-        let closed = self.closed_base_offsets();
-        let is_unchanged = found.is_well_formed && found.bases == closed;
+        let closed = self.closed_entries();
+        let is_unchanged = found.matches_file && found.entries == closed;
         if is_unchanged {
             return Ok(());
         }
 
         // A log that Kafka wrote has no list yet. Writing it without a sync keeps the first start fast.
-        let is_first_list = found.is_well_formed && found.bases.is_empty();
+        let is_first_list = found.matches_file && found.entries.is_empty();
         if is_first_list {
-            return match self.extend_segment_list() {
-                // The log must open, so that retention can free the disk. The next roll writes the list.
-                Err(error) if error.is_resource_shortage() => Ok(()),
-                result => result,
-            };
+            return self.refresh_segment_list();
         }
 
         self.replace_segment_list(&closed)
     }
 
-    fn replace_segment_list(&self, closed: &[Offset]) -> Result<(), DiskError> {
+    fn replace_segment_list(&self, closed: &[ListedSegment]) -> Result<(), DiskError> {
         let path = self.partition_dir.join(SEGMENT_LIST_FILE);
         let replaced = self
             .disk
@@ -115,18 +168,18 @@ impl Log {
         }
     }
 
-    fn closed_base_offsets(&self) -> Vec<Offset> {
-        let mut bases = base_offsets(&self.segments);
-        let _active = bases.pop();
-        bases
+    fn closed_entries(&self) -> Vec<ListedSegment> {
+        let mut entries = list_entries(&self.segments);
+        let _active = entries.pop();
+        entries
     }
 }
 
 /// The segment list that was found when a log was opened.
 pub(super) struct SegmentList {
-    bases: Vec<Offset>,
-    /// Whether the file is absent, or has nothing but the lines of `bases`.
-    is_well_formed: bool,
+    entries: Vec<ListedSegment>,
+    /// Whether the file is absent, or has nothing but the lines of `entries`.
+    matches_file: bool,
 }
 
 impl SegmentList {
@@ -138,8 +191,8 @@ impl SegmentList {
     ) -> Result<SegmentList, DiskError> {
         if !files.has_segment_list {
             return Ok(SegmentList {
-                bases: Vec::new(),
-                is_well_formed: true,
+                entries: Vec::new(),
+                matches_file: true,
             });
         }
 
@@ -149,43 +202,88 @@ impl SegmentList {
             .map_err(DiskError::context("read", &path))?;
         let bytes = bytes.unwrap_or_default();
 
-        let bases = decode(&String::from_utf8_lossy(&bytes));
-        let is_well_formed = encode(&bases).as_bytes() == bytes;
+        let entries = decode(&String::from_utf8_lossy(&bytes));
+        let matches_file = encode(&entries).as_bytes() == bytes;
         Ok(SegmentList {
-            bases,
-            is_well_formed,
+            entries,
+            matches_file,
         })
     }
 
-    /// Removes the empty file of each listed segment whose time index shows that it had records, so that the segment
-    /// counts as missing. Otherwise it would pass for a segment that compaction has emptied, whose indexes are empty.
-    pub(super) fn remove_emptied_segments(
-        &self,
+    /// Compares the closed segments with their listed sizes. Records that a segment has lost from its end then count
+    /// as a missing segment, until the file is restored.
+    pub(super) fn check_sizes(
+        &mut self,
         disk: &dyn Disk,
-        dir: &Path,
+        options: &LogOptions,
         files: &mut SegmentFileListing,
     ) -> Result<(), DiskError> {
-        let Some((&last, _)) = files.logs.last_key_value() else {
+        for entry in self.entries.clone() {
+            self.check_size(disk, options, files, entry)?;
+        }
+        Ok(())
+    }
+
+    fn check_size(
+        &mut self,
+        disk: &dyn Disk,
+        options: &LogOptions,
+        files: &mut SegmentFileListing,
+        entry: ListedSegment,
+    ) -> Result<(), DiskError> {
+        let Some(&size) = files.logs.get(&entry.base) else {
+            return Ok(());
+        };
+        let Some((&next_base, _)) = files.logs.range(entry.base.plus(1)..).next() else {
             return Ok(());
         };
 
-        for base in self.bases.iter().take_while(|base| **base < last) {
-            if files.logs.get(base) != Some(&0) {
-                continue;
-            }
+        // In any other log, recovery and the scrubber recognize the gap, and a crash can cause one.
+        let may_have_gap = options.config.is_compacted || next_base <= options.first_dirty_offset;
+        let is_cut = may_have_gap && size < entry.size;
+        let has_grown = entry.size != UNKNOWN_SIZE && size > entry.size;
 
-            let time_index = files.other_file_sizes.get(&(*base, "timeindex".to_owned()));
-            let had_records = time_index.is_some_and(|bytes| *bytes > 0);
-            if !had_records {
-                continue;
-            }
-
-            let path = segment_file_path(dir, *base, "log");
+        let is_emptied =
+            size == 0 && (is_cut || (may_have_gap && has_time_entries(files, entry.base)));
+        if is_emptied {
+            let path = options.partition_dir.segment_file_path(entry.base, "log");
             disk.remove_file(&path)
                 .map_err(DiskError::context("remove", &path))?;
-            files.logs.remove(base);
+
+            files.logs.remove(&entry.base);
+            return Ok(());
+        }
+
+        if !is_cut && !has_grown {
+            return Ok(());
+        }
+
+        let segment = Segment::from_dir_listing(entry.base, size);
+        let Some(end) = find_end(disk, options, segment, next_base)? else {
+            return Ok(());
+        };
+        remove_indexes(disk, &options.partition_dir.path(), entry.base, files)?;
+
+        // A restored file has the records that counted as missing.
+        self.remove_entries_in(entry.base.plus(1)..end);
+
+        if is_cut && end < next_base {
+            self.add_entry(end);
         }
         Ok(())
+    }
+
+    fn remove_entries_in(&mut self, offsets: Range<Offset>) {
+        self.entries.retain(|entry| !offsets.contains(&entry.base));
+        self.matches_file = false;
+    }
+
+    fn add_entry(&mut self, base: Offset) {
+        if let Err(index) = self.entries.binary_search_by_key(&base, |entry| entry.base) {
+            self.entries
+                .insert(index, ListedSegment::of_unknown_size(base));
+            self.matches_file = false;
+        }
     }
 
     /// Adds a placeholder to `segments` for each listed segment that has no file, so that the log start offset does
@@ -194,14 +292,14 @@ impl SegmentList {
     /// Segments after the last file get none. A crash can remove those, and the recovery point and the high watermark
     /// reveal whether they had been synced.
     pub(super) fn add_placeholders(&self, segments: &mut Vec<Segment>) {
-        let present = base_offsets(segments);
+        let present = Vec::from_iter(segments.iter().map(|segment| segment.base));
         let Some(last) = present.last() else {
             return;
         };
 
-        for base in self.bases.iter().take_while(|base| *base < last) {
-            if present.binary_search(base).is_err() {
-                segments.push(Segment::missing(*base));
+        for entry in self.entries.iter().take_while(|entry| entry.base < *last) {
+            if present.binary_search(&entry.base).is_err() {
+                segments.push(Segment::missing(entry.base));
             }
         }
         segments.sort_by_key(|segment| segment.base);
@@ -220,46 +318,111 @@ pub fn listed_segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<Offset>, DiskE
         .read(&path)
         .map_err(DiskError::context("read", &path))?;
 
-    Ok(decode(&String::from_utf8_lossy(&bytes.unwrap_or_default())))
+    let entries = decode(&String::from_utf8_lossy(&bytes.unwrap_or_default()));
+    Ok(entries.iter().map(|entry| entry.base).collect())
 }
 
-fn base_offsets(segments: &[Segment]) -> Vec<Offset> {
-    segments.iter().map(|segment| segment.base).collect()
+/// Returns whether the time index of a segment has entries. That of a segment which compaction has emptied has none.
+fn has_time_entries(files: &SegmentFileListing, base: Offset) -> bool {
+    let bytes = files.other_file_sizes.get(&(base, "timeindex".to_owned()));
+
+    bytes.is_some_and(|bytes| *bytes > 0)
 }
 
-fn encode(bases: &[Offset]) -> String {
+/// Returns the offset after the last batch of `segment`. Returns `None` if the segment is corrupt, which recovery and
+/// the scrubber detect without the list.
+fn find_end(
+    disk: &dyn Disk,
+    options: &LogOptions,
+    mut segment: Segment,
+    next_base: Offset,
+) -> Result<Option<Offset>, DiskError> {
+    let mut end = segment.base;
+    let scanned = segment.scan_for_batch(disk, &options.partition_dir, 0, |header| {
+        end = header.next_offset();
+        false
+    });
+
+    match scanned {
+        Ok(_) => Ok((segment.base < end && end <= next_base).then_some(end)),
+        Err(ReadError::Disk(error)) => Err(error),
+        Err(_) => Ok(None),
+    }
+}
+
+/// Durably removes the indexes of a segment whose size has changed, so that they are rebuilt.
+fn remove_indexes(
+    disk: &dyn Disk,
+    dir: &Path,
+    base: Offset,
+    files: &mut SegmentFileListing,
+) -> Result<(), DiskError> {
+    for suffix in ["index", "timeindex"] {
+        let path = segment_file_path(dir, base, suffix);
+
+        disk.remove_file_if_exists(&path)
+            .map_err(DiskError::context("remove", &path))?;
+        files.other_file_sizes.remove(&(base, suffix.to_owned()));
+    }
+
+    disk.sync_dir(dir).map_err(DiskError::context("sync", dir))
+}
+
+fn list_entries(segments: &[Segment]) -> Vec<ListedSegment> {
+    let entry = |segment: &Segment| ListedSegment {
+        base: segment.base,
+        size: segment.size,
+    };
+
+    segments.iter().map(entry).collect()
+}
+
+fn encode(entries: &[ListedSegment]) -> String {
     let mut text = format!("{HEADER}\n");
-    for base in bases {
-        text.push_str(&encode_line(*base));
-        text.push('\n');
+
+    for entry in entries {
+        let fields = format!("{:020} {:010}", entry.base.0, entry.size);
+        text.push_str(&format!("{fields} {}\n", checksum(&fields)));
     }
     text
 }
 
-fn encode_line(base: Offset) -> String {
-    let digits = format!("{:020}", base.0);
-    let crc = record::crc32c(digits.as_bytes());
-    format!("{digits} {crc:08x}")
+fn checksum(fields: &str) -> String {
+    format!("{:08x}", record::crc32c(fields.as_bytes()))
 }
 
-fn decode(text: &str) -> Vec<Offset> {
+fn decode(text: &str) -> Vec<ListedSegment> {
     let mut lines = text.lines();
-    if lines.next() != Some(HEADER) {
+    if !matches!(lines.next(), Some(HEADER | HEADER_WITHOUT_SIZES)) {
         return Vec::new();
     }
 
-    let mut bases: Vec<Offset> = Vec::new();
-    for base in lines.map_while(decode_line) {
-        if bases.last().is_some_and(|previous| *previous >= base) {
+    let mut entries: Vec<ListedSegment> = Vec::new();
+    for entry in lines.map_while(decode_line) {
+        if entries
+            .last()
+            .is_some_and(|previous| previous.base >= entry.base)
+        {
             break;
         }
-        bases.push(base);
+        entries.push(entry);
     }
-    bases
+    entries
 }
 
-fn decode_line(line: &str) -> Option<Offset> {
-    let (digits, _crc) = line.split_once(' ')?;
-    let base = Offset(digits.parse().ok()?);
-    (encode_line(base) == line).then_some(base)
+fn decode_line(line: &str) -> Option<ListedSegment> {
+    let (fields, crc) = line.rsplit_once(' ')?;
+    if checksum(fields) != crc {
+        return None;
+    }
+
+    let (base, size) = match fields.split_once(' ') {
+        Some((base, size)) => (base, size.parse().ok()?),
+        None => (fields, UNKNOWN_SIZE),
+    };
+
+    Some(ListedSegment {
+        base: Offset(base.parse().ok()?),
+        size,
+    })
 }

@@ -577,6 +577,10 @@ fn create_log_with_emptied_segment(disk: &FaultyMemDisk) -> Offset {
             &[],
         );
     }
+
+    // Kafka removes the segment list before it compacts the log.
+    disk.remove_file(&Path::new(PARTITION_DIR).join(crate::SEGMENT_LIST_FILE))
+        .unwrap();
     log.log_end()
 }
 

@@ -26,7 +26,7 @@ fn append_at_time(log: &mut Log, now: i64, bytes: &[u8]) -> Result<AppendInfo, A
     )
 }
 
-fn log_with_config(disk: &FaultyMemDisk, change: impl FnOnce(&mut LogConfig)) -> Log {
+pub(super) fn log_with_config(disk: &FaultyMemDisk, change: impl FnOnce(&mut LogConfig)) -> Log {
     let mut log = new_log(disk);
     let mut config = LogConfig {
         segment_bytes: 1 << 20,
@@ -160,6 +160,10 @@ fn segment_emptied_by_compaction_does_not_block_retention() {
         log.roll().unwrap();
     }
     log.close().unwrap();
+
+    // Kafka removes the segment list before it compacts the log.
+    disk.remove_file(&Path::new(PARTITION_DIR).join(crate::SEGMENT_LIST_FILE))
+        .unwrap();
     for suffix in ["log", "index", "timeindex"] {
         disk.overwrite(
             &crate::file_names::segment_file_path(Path::new(PARTITION_DIR), Offset(0), suffix),

@@ -1,6 +1,7 @@
 //! Tests of missing segments, and of reopening and repairing a log.
 
 use super::recovery::{append_abort_marker, append_producer_batch};
+use super::rolling::log_with_config;
 use super::*;
 use crate::{DamagedSuffix, PatchOutcome, SEGMENT_LIST_FILE};
 
@@ -71,13 +72,85 @@ fn emptied_segment_of_a_compacted_log_is_missing() {
 
         // The second start shows that the loss is remembered.
         for _ in 0..2 {
-            let mut options = log_options(is_clean);
-            Arc::make_mut(&mut options.config).is_compacted = true;
-
-            let (log, _) = Log::open(Arc::new(disk.clone()), options).unwrap();
-            assert_eq!(missing_bases(&log), [bases[1]]);
+            assert_eq!(missing_bases(&open_compacted(&disk, is_clean)), [bases[1]]);
         }
     }
+}
+
+fn open_compacted(disk: &FaultyMemDisk, is_clean: bool) -> Log {
+    let mut options = log_options(is_clean);
+    Arc::make_mut(&mut options.config).is_compacted = true;
+
+    Log::open(Arc::new(disk.clone()), options).unwrap().0
+}
+
+/// Regression test: the gap passed for one that compaction had left, so the replica could lead without the records.
+#[test]
+fn end_of_a_compacted_segment_is_missing_until_the_file_is_restored() {
+    for is_clean in [true, false] {
+        let disk = FaultyMemDisk::new(1);
+        let (mut log, bases) = filled_log(&disk);
+        log.close().unwrap();
+        let end = log.log_end();
+
+        let path = segment_path(bases[1]);
+        let intact = disk.read(&path).unwrap().unwrap();
+        let first_batch = record::BatchHeader::parse(&intact).unwrap();
+        disk.overwrite(&path, &intact[..first_batch.size]);
+
+        // The second start shows that the loss is remembered.
+        for _ in 0..2 {
+            let mut log = open_compacted(&disk, is_clean);
+            let missing = Vec::from_iter(log.missing_segments());
+
+            assert_eq!(missing, vec![first_batch.next_offset()..bases[2]]);
+            assert_eq!(
+                log.read(bases[1], end, 1 << 20, true).unwrap().len,
+                first_batch.size
+            );
+            assert_eq!(log.log_end(), end);
+        }
+
+        disk.overwrite(&path, &intact);
+        let mut log = open_compacted(&disk, is_clean);
+        assert_eq!(missing_bases(&log), []);
+        assert_values_match_offsets(&mut log);
+    }
+}
+
+#[test]
+fn size_of_a_compacted_segment_survives_a_power_loss_right_after_the_roll() {
+    for seed in 0..20 {
+        let disk = FaultyMemDisk::new(seed);
+        let mut log = log_with_config(&disk, |config| config.is_compacted = true);
+        append_batch(&mut log, 2, 200);
+        sync_log(&disk, &mut log);
+        log.roll().unwrap();
+
+        let disk = disk.crash();
+        disk.overwrite(&segment_path(Offset::ZERO), &[]);
+        let log = open_compacted(&disk, false);
+
+        let hides_loss = log.log_end() > Offset::ZERO && missing_bases(&log).is_empty();
+        assert!(!hides_loss, "seed {seed}");
+    }
+}
+
+#[test]
+fn list_without_sizes_still_reveals_a_missing_segment() {
+    let disk = FaultyMemDisk::new(1);
+    let (mut log, bases) = filled_log(&disk);
+    log.close().unwrap();
+
+    let base = format!("{:020}", 0);
+    let list = format!(
+        "version 1\n{base} {:08x}\n",
+        record::crc32c(base.as_bytes())
+    );
+    disk.overwrite(&list_path(), list.as_bytes());
+    disk.remove_file(&segment_path(bases[0])).unwrap();
+
+    assert_eq!(missing_bases(&open_compacted(&disk, true)), [bases[0]]);
 }
 
 #[test]
@@ -103,7 +176,7 @@ fn corrupt_line_does_not_invent_a_missing_segment() {
     let (mut log, _) = filled_log(&disk);
     log.close().unwrap();
 
-    let last_digit_of_first_line = "version 1\n".len() as u64 + 19;
+    let last_digit_of_first_line = "version 2\n".len() as u64 + 19;
     let list = disk.open(&list_path(), OpenMode::Write).unwrap();
     list.write_all_at(&[b"1"], last_digit_of_first_line)
         .unwrap();
