@@ -51,7 +51,7 @@ pub use interrupted_txns::InterruptedTxn;
 pub use read::{SegmentSlice, TimestampLookupResult};
 pub use recover::{RecoveryListener, RecoveryStats};
 pub use repair::{DamagedSuffix, PendingReopen};
-pub use segment_list::{SEGMENT_LIST_FILE, listed_segments};
+pub use segment_list::{SEGMENT_LIST_FILE, forget_segment_size, listed_segments};
 pub(crate) use swap::SWAP_SUFFIX;
 pub use synced_offset::CommitProgress;
 pub use tiered::{ClosedSegment, SegmentFiles, SegmentIndexes};

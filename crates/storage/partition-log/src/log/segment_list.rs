@@ -313,13 +313,37 @@ impl SegmentList {
 ///
 /// Fails on a disk error.
 pub fn listed_segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<Offset>, DiskError> {
+    let entries = read_entries(disk, dir)?;
+
+    Ok(entries.iter().map(|entry| entry.base).collect())
+}
+
+/// Durably removes the size of the segment with base offset `base` from the list in the partition directory `dir`.
+/// Call this before replacing a segment of a log that is not open. A shorter file would otherwise count as damaged.
+///
+/// # Errors
+///
+/// Fails on a disk error.
+pub fn forget_segment_size(disk: &dyn Disk, dir: &Path, base: Offset) -> Result<(), DiskError> {
+    let mut entries = read_entries(disk, dir)?;
+
+    let Some(entry) = entries.iter_mut().find(|entry| entry.base == base) else {
+        return Ok(());
+    };
+    entry.size = UNKNOWN_SIZE;
+
+    let path = dir.join(SEGMENT_LIST_FILE);
+    disk.replace_atomically(&path, encode(&entries).as_bytes())
+        .map_err(DiskError::context("write", &path))
+}
+
+fn read_entries(disk: &dyn Disk, dir: &Path) -> Result<Vec<ListedSegment>, DiskError> {
     let path = dir.join(SEGMENT_LIST_FILE);
     let bytes = disk
         .read(&path)
         .map_err(DiskError::context("read", &path))?;
 
-    let entries = decode(&String::from_utf8_lossy(&bytes.unwrap_or_default()));
-    Ok(entries.iter().map(|entry| entry.base).collect())
+    Ok(decode(&String::from_utf8_lossy(&bytes.unwrap_or_default())))
 }
 
 /// Returns whether the time index of a segment has entries. That of a segment which compaction has emptied has none.
@@ -357,15 +381,18 @@ fn remove_indexes(
     base: Offset,
     files: &mut SegmentFileListing,
 ) -> Result<(), DiskError> {
-    for suffix in ["index", "timeindex"] {
+    // A transaction index is rebuilt only if the offset index is missing too, so that one goes first.
+    for suffix in ["index", "timeindex", "txnindex"] {
         let path = segment_file_path(dir, base, suffix);
 
         disk.remove_file_if_exists(&path)
             .map_err(DiskError::context("remove", &path))?;
+        disk.sync_dir(dir)
+            .map_err(DiskError::context("sync", dir))?;
+
         files.other_file_sizes.remove(&(base, suffix.to_owned()));
     }
-
-    disk.sync_dir(dir).map_err(DiskError::context("sync", dir))
+    Ok(())
 }
 
 fn list_entries(segments: &[Segment]) -> Vec<ListedSegment> {

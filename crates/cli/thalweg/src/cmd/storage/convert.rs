@@ -7,7 +7,7 @@ use super::path_error;
 use super::write_ahead::{lock_log_dir, warn_if_not_replayed};
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure, format_thousands};
-use partition_log::{parse_file_name, parse_partition_dir};
+use partition_log::{RealDisk, forget_segment_size, parse_file_name, parse_partition_dir};
 use record::{BATCH_OVERHEAD, BatchHeader, LegacyMessage};
 use serde_json::json;
 use std::fs::{self, File};
@@ -163,8 +163,14 @@ fn replace_segment(segment: &Path) -> io::Result<()> {
             Ok(()) | Err(_) => {}
         }
     }
-    let dir = File::open(segment.parent().expect("a segment is in a directory"))?;
+    let dir_path = segment.parent().expect("a segment is in a directory");
+    let dir = File::open(dir_path)?;
     dir.sync_all()?;
+
+    let name = segment.file_name().and_then(|name| name.to_str());
+    if let Some((base, _)) = name.and_then(parse_file_name) {
+        forget_segment_size(&RealDisk::default(), dir_path, base).map_err(io::Error::other)?;
+    }
 
     fs::rename(&replacement, segment)?;
     dir.sync_all()

@@ -12,7 +12,7 @@ use cli_common::output::{self, Failure};
 use config::NodeConfig;
 use partition_log::{
     Disk, LeaderEpochs, LogError, MetaProperties, OffsetCheckpoint, PartitionDir, RealDisk,
-    SEGMENT_LIST_FILE, checkpoint_name, listed_segments, parse_file_name, parse_partition_dir,
+    checkpoint_name, forget_segment_size, listed_segments, parse_file_name, parse_partition_dir,
 };
 use raft_runtime::{METADATA_DIR, MetadataCopy};
 use segment::{SalvagedSegment, SegmentBounds, SegmentEnd};
@@ -300,15 +300,12 @@ impl DamagedLog {
                 continue;
             };
 
+            forget_segment_size(&disk, &self.dir, self.bases[*at]).map_err(Failure::msg)?;
+
             let path = self.segment_path(*at);
             replace_segment(&disk, &path, &salvaged.bytes, stray_dir).map_err(path_error(&path))?;
         }
-
-        // The list has the old sizes. No segment is missing now, so the node can start a new one.
-        let list = self.dir.join(SEGMENT_LIST_FILE);
-        disk.remove_file_if_exists(&list)
-            .map_err(path_error(&list))?;
-        disk.sync_dir(&self.dir).map_err(path_error(&self.dir))
+        Ok(())
     }
 }
 

@@ -118,6 +118,57 @@ fn end_of_a_compacted_segment_is_missing_until_the_file_is_restored() {
     }
 }
 
+/// Returns the contents of the first segment of a closed log. It has one transaction and its abort marker.
+fn close_log_with_aborted_txn(disk: &FaultyMemDisk) -> Vec<u8> {
+    let mut log = new_log(disk);
+    append_producer_batch(&mut log, 7, 0, 1_000, true);
+    append_abort_marker(&mut log, 7);
+
+    log.roll().unwrap();
+    append_batch(&mut log, 1, 20);
+    log.close().unwrap();
+
+    disk.read(&segment_path(Offset::ZERO)).unwrap().unwrap()
+}
+
+/// A stale entry would abort the records that later get the same offsets.
+#[test]
+fn txn_index_follows_a_segment_that_is_cut_and_restored() {
+    for is_clean in [true, false] {
+        let disk = FaultyMemDisk::new(1);
+        let intact = close_log_with_aborted_txn(&disk);
+
+        let path = segment_path(Offset::ZERO);
+        let read_txn_index = || {
+            let bytes = disk.read(&path.with_extension("txnindex")).unwrap();
+            bytes.unwrap_or_default()
+        };
+        let original = read_txn_index();
+        assert!(!original.is_empty());
+
+        let first_batch = record::BatchHeader::parse(&intact).unwrap();
+        disk.overwrite(&path, &intact[..first_batch.size]);
+        open_compacted(&disk, is_clean).close().unwrap();
+        assert!(read_txn_index().is_empty());
+
+        disk.overwrite(&path, &intact);
+        open_compacted(&disk, is_clean);
+        assert_eq!(read_txn_index(), original);
+    }
+}
+
+#[test]
+fn segment_whose_size_was_forgotten_may_be_replaced_by_a_shorter_one() {
+    let disk = FaultyMemDisk::new(1);
+    let intact = close_log_with_aborted_txn(&disk);
+
+    crate::forget_segment_size(&disk, Path::new(PARTITION_DIR), Offset::ZERO).unwrap();
+    let first_batch = record::BatchHeader::parse(&intact).unwrap();
+    disk.overwrite(&segment_path(Offset::ZERO), &intact[..first_batch.size]);
+
+    assert_eq!(missing_bases(&open_compacted(&disk, true)), []);
+}
+
 #[test]
 fn size_of_a_compacted_segment_survives_a_power_loss_right_after_the_roll() {
     for seed in 0..20 {
