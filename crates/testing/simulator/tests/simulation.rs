@@ -21,7 +21,7 @@ const RARE_SCENARIOS: [RiskyScenario; 2] = [
 const CLUSTER_SEED_COUNT: u64 = 24;
 const CLUSTER_STEPS: u64 = Options::DEFAULT_CLUSTER_STEPS;
 /// The number of seeds within which each negative control (injected bug) must be detected. Most controls are detected
-/// with the first seed; the hardest needs ten seeds.
+/// with the first seed; the hardest needs about 25 seeds.
 const MAX_SEEDS_TO_DETECT_BUG: u64 = 60;
 
 /// The number and the length of the runs for each fault that lasts for an episode.
@@ -248,13 +248,23 @@ fn invariants_hold_with_separate_process_roles() {
     );
 }
 
+/// The seeds with which [`InjectedBug::IndexNotRebuilt`] must be detected. Only about one seed in 40 detects it, so 60
+/// seeds would miss it after about every fifth change to the broker. One of the first few in this range detects it.
+const STALE_INDEX_SEEDS: std::ops::Range<u64> = 400..700;
+
 #[test]
 fn simulator_detects_each_injected_single_node_bug() {
     for control in SINGLE_NODE_INJECTED_BUGS {
-        let caught = find_detecting_seed(control, 0..MAX_SEEDS_TO_DETECT_BUG, STEPS);
+        let seeds = if control == InjectedBug::IndexNotRebuilt {
+            STALE_INDEX_SEEDS
+        } else {
+            0..MAX_SEEDS_TO_DETECT_BUG
+        };
+
+        let caught = find_detecting_seed(control, seeds.clone(), STEPS);
         assert!(
             caught.is_some(),
-            "{control:?} was not caught within {MAX_SEEDS_TO_DETECT_BUG} seeds"
+            "{control:?} was not caught with seeds {seeds:?}"
         );
     }
 }
