@@ -7,6 +7,7 @@ pub(crate) mod awaited_commits;
 pub(crate) mod caller;
 pub mod change_logging;
 pub mod client_telemetry;
+pub(crate) mod last_fetch;
 pub(crate) mod leadership_check;
 pub mod liveness;
 pub mod recently_fenced;

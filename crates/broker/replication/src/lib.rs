@@ -7,6 +7,7 @@ mod fetch_rotation;
 mod fetch_sessions;
 mod replica;
 mod response_limit;
+mod sessionless_fetch;
 
 pub use commit_batching::CommitBatchingPolicy;
 pub use fetch_rotation::{FetchRotation, FetchTurn};
@@ -19,3 +20,4 @@ pub use replica::{
     LeaderCompactionState, Replica,
 };
 pub use response_limit::ResponseLimit;
+pub use sessionless_fetch::{IdleOffsets, ListedPartition, SessionlessFetch};

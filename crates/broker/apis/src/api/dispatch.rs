@@ -254,7 +254,7 @@ fn require_connection<'a>(
 fn handler_for(key: ApiKey) -> Option<Handler> {
     let handler: Handler = match key {
         ApiKey::Produce => |broker, caller, _, body| Ok(api::records::produce::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::Fetch => |broker, caller, _, body| Ok(match caller.is_on_controller_listener() {
+        ApiKey::Fetch => |broker, caller, cx, body| Ok(match caller.is_on_controller_listener() {
             true => {
                 let request = decode(caller, body)?;
                 match caller.check(Operation::ClusterAction, Resource::CLUSTER) {
@@ -262,7 +262,7 @@ fn handler_for(key: ApiKey) -> Option<Handler> {
                     Err(error) => caller.reply_error(&request, &error),
                 }
             }
-            false => api::records::fetch::handle(broker, caller, &decode(caller, body)?),
+            false => api::records::fetch::handle(broker, caller, cx.map(|cx| &mut cx.session), &decode(caller, body)?),
         }),
         ApiKey::ListOffsets => |broker, caller, _, body| Ok(api::records::list_offsets::handle(broker, caller, decode(caller, body)?)),
         ApiKey::Metadata => |broker, caller, cx, body| Ok(api::topics::metadata::handle(broker, caller, cx.map(|cx| &cx.client), decode(caller, body)?)),

@@ -2,6 +2,7 @@
 
 use crate::request::authorization::Authorization;
 use crate::request::caller::{AuthenticationMethod, Caller, Identity, Principal};
+use crate::request::last_fetch::{LastFetch, LastFetchSlot, RememberedPartitions};
 use crate::request::reply_to::ReplyTo;
 use crate::request::sasl_state::{SaslSessionState, VerifiedLogin};
 use crate::request::throttle::ClientQuotaManager;
@@ -10,6 +11,7 @@ use network::{ProtocolError, TimerPool};
 use partition::partition::Partition;
 use protocol::ApiKey;
 use record::CompressionScratch;
+use replication::{FetchContext, PartitionKey, PartitionRequest};
 use std::cell::{Cell, RefCell, RefMut};
 use std::fmt;
 use std::net::IpAddr;
@@ -26,6 +28,7 @@ pub struct EventLoopState {
     /// The memory address of the partition that this event loop last produced to. It is only compared with other
     /// addresses and is never dereferenced.
     last_produced_partition_ptr: Cell<usize>,
+    remembered_partitions: RememberedPartitions,
 }
 
 impl fmt::Debug for EventLoopState {
@@ -45,6 +48,7 @@ impl EventLoopState {
             authorization,
             throttle,
             last_produced_partition_ptr: Cell::new(0),
+            remembered_partitions: RememberedPartitions::default(),
         }
     }
 
@@ -81,6 +85,8 @@ pub struct Session {
     rejection_reason: Option<Box<str>>,
     /// The share group members that fetch on this connection.
     share_members: Option<Box<coordinator_runtime::share_partitions::ConnectionShareSessions>>,
+    /// The last Fetch without a session. It was authorized for `identity`, so a new principal or address clears it.
+    last_fetch: LastFetchSlot,
     event_loop_state: Rc<EventLoopState>,
 }
 
@@ -106,6 +112,7 @@ impl Session {
             sasl: None,
             rejection_reason: None,
             share_members: None,
+            last_fetch: LastFetchSlot::default(),
             event_loop_state,
         }
     }
@@ -133,6 +140,8 @@ impl Session {
     ) {
         let identity = Arc::make_mut(&mut self.identity);
         (identity.principal, identity.auth_method) = (principal, auth_method);
+
+        self.last_fetch.clear();
     }
 
     /// Attributes all further requests on the connection to the user of a SASL login.
@@ -194,6 +203,17 @@ impl Session {
                 coordinator_runtime::share_partitions::ConnectionShareSessions::new(coordinators),
             )
         })
+    }
+
+    /// Remembers a Fetch without a session. See [`LastFetchSlot::remember`].
+    pub(crate) fn remember_fetch(
+        &mut self,
+        version: i16,
+        context: FetchContext,
+        requested: &[(PartitionKey, PartitionRequest)],
+    ) -> Option<Rc<LastFetch>> {
+        let total = &self.event_loop_state.remembered_partitions;
+        self.last_fetch.remember(total, version, context, requested)
     }
 
     /// Returns whether the connection was accepted by a controller listener.

@@ -37,6 +37,8 @@ pub(crate) struct Consumer {
     rng: SeededRng,
     in_flight: InFlightRequests<SentRequest>,
     version: i16,
+    /// Whether the consumer asks for a fetch session. Java does, and librdkafka does not.
+    uses_sessions: bool,
     positions: BTreeMap<PartitionKey, i64>,
     /// The fetch session ID and the epoch of its next request.
     session: (i32, i32),
@@ -52,6 +54,7 @@ impl Consumer {
             rng,
             in_flight: InFlightRequests::new(format!("consumer-{number}")),
             version,
+            uses_sessions: version % 2 == 1,
             positions: BTreeMap::new(),
             session: (0, 0),
             session_offsets: BTreeMap::new(),
@@ -92,7 +95,11 @@ impl Consumer {
             max_bytes: 60_000,
             isolation_level: self.rng.below(2) as i8,
             session_id: self.session.0,
-            session_epoch: self.session.1,
+            session_epoch: if self.uses_sessions {
+                self.session.1
+            } else {
+                -1
+            },
             ..FetchRequest::default()
         };
         let mut floors = BTreeMap::new();

@@ -6,6 +6,7 @@
 use crate::Broker;
 use crate::request::awaited_commits::COMMIT_WAIT_MS_MAX;
 use crate::request::caller::Caller;
+use crate::request::session::Session;
 use network::Reply;
 use partition::partition::{FollowerFetch, Partition, ReadOutcome, ReadRequest, ReadWatch};
 use protocol::messages::fetch_request::FetchRequest;
@@ -26,7 +27,12 @@ pub use followers::DelayedFollowerFetches;
 use plan::{ClientLocation, FetchPlan, FetchTarget};
 pub use sessions::FetchSessions;
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    connection: Option<&mut Session>,
+    request: &FetchRequest<'_>,
+) -> Reply {
     let kind = match plan::follower_of(request, caller.version()) {
         Some(_) => RequestKind::FollowerFetch,
         None => RequestKind::ConsumerFetch,
@@ -41,7 +47,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchReque
     if let Err(reason) = crate::api::check_item_count(&broker.context.metrics.limits, named) {
         return Reply::Close(reason.into());
     }
-    let mut plan = match FetchPlan::from_request(broker, caller, request) {
+    let mut plan = match FetchPlan::from_request(broker, caller, connection, request) {
         Ok(plan) => plan,
         Err(code) => {
             return caller.reply_error(
@@ -263,7 +269,7 @@ impl<'a> PartitionReader<'a> {
         };
         let mut read = partition.read_and_watch(
             &request,
-            (bytes_wanted > 0 || plan.session.id() != 0).then_some(watch),
+            (bytes_wanted > 0 || plan.session.outlives_request()).then_some(watch),
         )?;
         // A partition that is held back gains nothing from coming first in the next response.
         read.has_omitted_records &= !is_held_back;

@@ -5,6 +5,7 @@ use super::*;
 use protocol::messages::create_partitions_request::{
     CreatePartitionsRequest, CreatePartitionsTopic,
 };
+use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 
 const PARTITIONS: i32 = 800;
 
@@ -56,4 +57,76 @@ async fn metadata_change_and_isr_check_do_not_visit_all_partitions() {
         (512..600).contains(&in_check),
         "the ISR check took {in_check} partition locks"
     );
+}
+
+/// Sends a `read_committed` Fetch without a session for pairs of partition and offset, and returns the response as text.
+fn fetch_without_session(fixture: &mut SteppedNodeFixture, offsets: &[(i32, i64)]) -> String {
+    let partitions = offsets.iter().map(|(partition, offset)| FetchPartition {
+        partition: *partition,
+        fetch_offset: *offset,
+        partition_max_bytes: 1_000,
+        ..FetchPartition::default()
+    });
+    let topic = FetchTopic {
+        topic: "t".into(),
+        partitions: partitions.collect(),
+        ..FetchTopic::default()
+    };
+    let request = FetchRequest {
+        replica_id: -1,
+        max_bytes: 100_000,
+        min_bytes: 1,
+        isolation_level: 1,
+        session_epoch: -1,
+        topics: vec![topic],
+        ..FetchRequest::default()
+    };
+
+    fixture.send(12, &request, |response| format!("{response:?}"))
+}
+
+/// Asserts that the fixture's connection, which remembers its last fetch, gets the same response as a new one.
+#[track_caller]
+fn assert_same_as_on_new_connection(fixture: &mut SteppedNodeFixture, offsets: &[(i32, i64)]) {
+    let remembered = fetch_without_session(fixture, offsets);
+
+    let new = fixture.node.connect(([127, 0, 0, 1], 2).into());
+    let original = std::mem::replace(&mut fixture.connection, new);
+    let expected = fetch_without_session(fixture, offsets);
+    fixture.connection = original;
+
+    assert_eq!(remembered, expected);
+}
+
+#[tokio::test]
+async fn fetch_without_a_session_skips_idle_partitions_but_reports_every_change() {
+    let disk = FaultyMemDisk::new(1);
+    format_storage(&disk, &["/d1"]);
+    let mut fixture = SteppedNodeFixture::start(Arc::new(disk), &["/d1"]);
+    fixture.create_topic("t", 3);
+    fixture.produce("t", 3, -1);
+
+    let at_end = [(0, 1), (1, 1), (2, 1)];
+    let rotated = [(2, 1), (0, 1), (1, 1)];
+    assert_same_as_on_new_connection(&mut fixture, &at_end);
+
+    let locks = count_locks(|| drop(fetch_without_session(&mut fixture, &rotated)));
+    assert_eq!(locks, 0);
+    assert_same_as_on_new_connection(&mut fixture, &rotated);
+
+    // The consumer receives a record twice if it does not advance, and can seek in an idle partition.
+    fixture.produce_to("t", 1..2, -1);
+    assert_same_as_on_new_connection(&mut fixture, &at_end);
+    assert_same_as_on_new_connection(&mut fixture, &rotated);
+    assert_same_as_on_new_connection(&mut fixture, &[(0, 1), (1, 2), (2, 0)]);
+
+    let at_end = [(0, 1), (1, 2), (2, 1)];
+    assert!(fixture.delete_records("t", 1).is_ready());
+    assert_same_as_on_new_connection(&mut fixture, &at_end);
+
+    fixture.delete_topic("t");
+    assert_same_as_on_new_connection(&mut fixture, &at_end);
+
+    fixture.create_topic("t", 3);
+    assert_same_as_on_new_connection(&mut fixture, &at_end);
 }

@@ -3,6 +3,7 @@
 use super::sessions::{self, SessionUse, StartedFetch};
 use crate::Broker;
 use crate::request::caller::Caller;
+use crate::request::session::Session;
 use authorizer::{Operation, Resource};
 use metadata::BrokerRegistration;
 use partition::partition::{Isolation, Partition};
@@ -28,6 +29,18 @@ pub(super) struct ClientLocation {
 }
 
 impl ClientLocation {
+    /// Returns the client's location, if it has named its rack and this broker redirects consumers by rack.
+    fn of(broker: &Broker, caller: &Caller, request: &FetchRequest<'_>) -> Option<Self> {
+        if request.rack_id.is_empty() || !broker.context.config.rack_aware_fetch {
+            return None;
+        }
+
+        Some(Self {
+            rack: String::from(&*request.rack_id),
+            listener: caller.listener().to_owned(),
+        })
+    }
+
     /// Returns whether the broker is unfenced, in this rack and reachable on the consumer's listener.
     pub(super) fn is_served_by(&self, broker: &BrokerRegistration) -> bool {
         !broker.is_fenced()
@@ -113,6 +126,7 @@ impl FetchPlan {
     pub(super) fn from_request(
         broker: &Broker,
         caller: &Caller,
+        connection: Option<&mut Session>,
         request: &FetchRequest<'_>,
     ) -> Result<FetchPlan, ErrorCode> {
         let version = caller.version();
@@ -153,8 +167,28 @@ impl FetchPlan {
             uses_topic_ids: version >= 13,
             context,
         };
-        let (session, to_read) =
-            start_session_fetch(broker, request.session_id, is_replica, session_request)?;
+
+        let is_consumer = replica == CONSUMER_REPLICA_ID;
+        let client_location =
+            ClientLocation::of(broker, caller, request).filter(|_| follower.is_none());
+
+        // A consumer in a known rack is redirected as soon as a nearer replica can serve it, which no partition reports.
+        let may_skip_idle_partitions = is_consumer && client_location.is_none();
+        let remembered = connection
+            .filter(|_| may_skip_idle_partitions)
+            .and_then(|connection| {
+                sessions::start_remembered_fetch(
+                    connection,
+                    version,
+                    request.session_id,
+                    &session_request,
+                )
+            });
+        let (session, to_read) = match remembered {
+            Some(started) => started,
+            None => start_session_fetch(broker, request.session_id, is_replica, session_request)?,
+        };
+
         Ok(FetchPlan {
             session_partitions_unchanged: session.is_incremental() && request.topics.is_empty(),
             is_replica,
@@ -171,15 +205,8 @@ impl FetchPlan {
             isolation,
             follower,
             purpose,
-            is_consumer: replica == CONSUMER_REPLICA_ID,
-            client_location: Some(&*request.rack_id)
-                .filter(|rack| {
-                    follower.is_none() && !rack.is_empty() && broker.context.config.rack_aware_fetch
-                })
-                .map(|rack| ClientLocation {
-                    rack: rack.to_owned(),
-                    listener: caller.listener().to_owned(),
-                }),
+            is_consumer,
+            client_location,
             leader_only: follower.is_some() || version < RACK_ID_MIN_VERSION,
         })
     }

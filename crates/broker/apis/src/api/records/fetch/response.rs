@@ -3,11 +3,12 @@
 
 use super::FetchAttempt;
 use super::plan::{FetchPlan, FetchTarget};
+use super::sessions::SessionUse;
 use crate::Broker;
 use crate::request::caller::Caller;
 use log_dirs::SegmentFile;
 use network::{FileRange, OutgoingResponse, ProtocolError};
-use partition::partition::ReadOutcome;
+use partition::partition::{Isolation, ReadOutcome};
 use partition_log::TxnEntry;
 use protocol::custom_tagged_fields::{FETCH_PURPOSE_TAG, LEADER_COMPACTION_TAG};
 use protocol::messages::fetch_response::{
@@ -16,7 +17,10 @@ use protocol::messages::fetch_response::{
 };
 use protocol::wire::{Records, UnknownTags};
 use remote_log_runtime as tiers;
-use replication::{LeaderCompactionState, PartitionResponseSummary, SessionTopic};
+use replication::{
+    IdleOffsets, LeaderCompactionState, PartitionKey, PartitionResponseSummary, SessionTopic,
+    SessionlessFetch,
+};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,68 +33,197 @@ const CURRENT_LEADER_MIN_VERSION: i16 = 16;
 /// The first version that has tagged fields (KIP-482).
 const TAGGED_FIELDS_MIN_VERSION: i16 = 12;
 
+/// The result of reading one partition.
+type PartitionRead<'a> = (&'a FetchTarget, Result<ReadOutcome, ApiError>);
+
 pub(super) fn encode(
     broker: &Broker,
     caller: &Caller,
     plan: &FetchPlan,
     attempt: FetchAttempt,
 ) -> Result<OutgoingResponse, ProtocolError> {
-    let summaries = plan.targets.iter().zip(&attempt.outcomes);
-    let included = plan
-        .session
-        .record_response(summaries.map(|(target, read)| (target.token, summarize_outcome(read))));
-    let mut response = FetchResponse {
-        session_id: plan.session.id(),
-        ..FetchResponse::default()
-    };
-    if plan.purpose.is_some() && !plan.session.is_incremental() {
-        response.unknown_tags = UnknownTags::single(FETCH_PURPOSE_TAG, Vec::new());
+    if plan.is_consumer {
+        let partitions = plan.targets.iter().flat_map(|target| &target.partition);
+        partitions.for_each(|partition| partition.topic_traffic_stats.fetches.add(1));
     }
-    let (mut files, mut leaders) = (Vec::new(), BTreeSet::new());
-    let (mut bytes, mut records) = (0, 0);
-    for ((target, outcome), is_included) in plan.targets.iter().zip(attempt.outcomes).zip(included)
-    {
-        let traffic = target
-            .partition
-            .as_ref()
-            .ok()
-            .filter(|_| plan.is_consumer)
-            .map(|partition| &partition.topic_traffic_stats);
-        traffic.iter().for_each(|traffic| traffic.fetches.add(1));
-        if !is_included {
-            continue;
+
+    let mut builder = ResponseBuilder::new(broker, caller, plan);
+    match &plan.session {
+        SessionUse::Remembered { last, .. } => {
+            builder.add_listed_partitions(&mut last.partitions.borrow_mut(), attempt)?;
         }
+        SessionUse::Sessionless(_) | SessionUse::InSession { .. } => {
+            builder.add_changed_partitions(attempt)?;
+        }
+    }
+
+    builder.encode()
+}
+
+struct ResponseBuilder<'a> {
+    broker: &'a Broker,
+    caller: &'a Caller,
+    plan: &'a FetchPlan,
+    response: FetchResponse<'static>,
+    /// The records that are not copied into the response, in its order.
+    files: Vec<FileRange>,
+    /// The leaders to which errors refer the client.
+    leaders: BTreeSet<i32>,
+    consumed_bytes: u64,
+    consumed_records: u64,
+}
+
+impl<'a> ResponseBuilder<'a> {
+    fn new(broker: &'a Broker, caller: &'a Caller, plan: &'a FetchPlan) -> Self {
+        let mut response = FetchResponse {
+            session_id: plan.session.id(),
+            ..FetchResponse::default()
+        };
+
+        if plan.purpose.is_some() && !plan.session.is_incremental() {
+            response.unknown_tags = UnknownTags::single(FETCH_PURPOSE_TAG, Vec::new());
+        }
+
+        Self {
+            broker,
+            caller,
+            plan,
+            response,
+            files: Vec::new(),
+            leaders: BTreeSet::new(),
+            consumed_bytes: 0,
+            consumed_records: 0,
+        }
+    }
+
+    /// Adds the partitions that the session must report, or all of them if there is no session.
+    fn add_changed_partitions(&mut self, attempt: FetchAttempt) -> Result<(), ProtocolError> {
+        let targets = &self.plan.targets;
+
+        let summaries = targets.iter().zip(&attempt.outcomes);
+        let summaries = summaries.map(|(target, read)| (target.token, summarize_outcome(read)));
+        let included = self.plan.session.record_response(summaries);
+
+        let reads = targets.iter().zip(attempt.outcomes);
+        for (read, is_included) in reads.zip(included) {
+            if is_included {
+                self.add_read(read)?;
+            }
+        }
+
+        Ok(())
+    }
+
+    /// Adds all partitions in the order of the request, and records which of them have become idle.
+    fn add_listed_partitions(
+        &mut self,
+        listed: &mut SessionlessFetch,
+        attempt: FetchAttempt,
+    ) -> Result<(), ProtocolError> {
+        let reads = self.plan.targets.iter().zip(attempt.outcomes);
+        let mut reads = Vec::from_iter(reads.map(|read| (read.0.token, Some(read))));
+        reads.sort_unstable_by_key(|(token, _)| *token);
+
+        for (token, read) in &reads {
+            if let Some((_, Ok(outcome))) = read
+                && outcome.is_idle
+            {
+                listed.set_idle(*token, idle_offsets(outcome));
+            }
+        }
+
+        for (token, partition) in listed.listed_partitions() {
+            if let Some(offsets) = partition.idle {
+                self.add_idle(&partition.key, offsets);
+                continue;
+            }
+
+            let index = reads.binary_search_by_key(&token, |(token, _)| *token);
+            let read = index.ok().and_then(|index| reads[index].1.take());
+            self.add_read(read.expect("every partition that is not idle has been read"))?;
+        }
+
+        Ok(())
+    }
+
+    fn add_idle(&mut self, key: &PartitionKey, offsets: IdleOffsets) {
+        let lists_aborted = self.plan.isolation == Isolation::ReadCommitted;
+
+        let data = PartitionData {
+            partition_index: key.1,
+            high_watermark: offsets.high_watermark.0,
+            last_stable_offset: encode_last_stable_offset(self.caller, offsets.last_stable_offset),
+            log_start_offset: offsets.log_start.0,
+            aborted_transactions: lists_aborted.then(Vec::new),
+            records: Records::Bytes(Cow::Borrowed(&[])),
+            ..PartitionData::default()
+        };
+
+        push_partition_data(&mut self.response, &key.0, data);
+    }
+
+    fn add_read(&mut self, (target, outcome): PartitionRead<'_>) -> Result<(), ProtocolError> {
         let data = match outcome {
             Ok(read) => {
-                if let Some(traffic) = traffic {
-                    bytes += read.len();
-                    records += read
-                        .slice
-                        .as_ref()
-                        .map_or(0, |slice| slice.estimated_records);
-                    traffic.fetched_bytes.add(read.len() as u64);
-                }
-                partition_data(broker, caller, target, read, &mut files)?
+                self.count_consumed(target, &read);
+                partition_data(self.broker, self.caller, target, read, &mut self.files)?
             }
-            Err(error) => {
-                let data = partition_error(broker, caller, target, &error);
-                leaders.extend(Some(data.current_leader.leader_id).filter(|leader| *leader >= 0));
-                data
-            }
+            Err(error) => partition_error(self.broker, self.caller, target, &error),
         };
-        push_partition_data(&mut response, target, data);
+
+        let leader = data.current_leader.leader_id;
+        if leader >= 0 {
+            self.leaders.insert(leader);
+        }
+
+        push_partition_data(&mut self.response, &target.key.0, data);
+        Ok(())
     }
-    // As in Kafka, include the leaders' endpoints only for consumers. Followers already know the brokers' endpoints.
-    if plan.follower.is_none() {
-        response.node_endpoints = node_endpoints(broker, caller, &leaders);
+
+    fn count_consumed(&mut self, target: &FetchTarget, read: &ReadOutcome) {
+        if self.plan.is_consumer
+            && let Ok(partition) = &target.partition
+        {
+            let bytes = read.len() as u64;
+            partition.topic_traffic_stats.fetched_bytes.add(bytes);
+
+            self.consumed_bytes += bytes;
+            self.consumed_records += read
+                .slice
+                .as_ref()
+                .map_or(0, |slice| slice.estimated_records);
+        }
     }
-    broker.context.metrics.fetched_bytes.add(bytes as u64);
-    broker.context.metrics.fetched_records.add(records);
-    let encoded = caller.encode(&response, files)?;
-    Ok(OutgoingResponse {
-        is_inter_broker: plan.follower.is_some(),
-        ..encoded
-    })
+
+    fn encode(mut self) -> Result<OutgoingResponse, ProtocolError> {
+        let is_inter_broker = self.plan.follower.is_some();
+
+        // As in Kafka, only consumers get the leaders' endpoints. Followers already know them.
+        if !is_inter_broker {
+            self.response.node_endpoints = node_endpoints(self.broker, self.caller, &self.leaders);
+        }
+
+        let metrics = &self.broker.context.metrics;
+        metrics.fetched_bytes.add(self.consumed_bytes);
+        metrics.fetched_records.add(self.consumed_records);
+
+        Ok(OutgoingResponse {
+            is_inter_broker,
+            ..self.caller.encode(&self.response, self.files)?
+        })
+    }
+}
+
+fn idle_offsets(read: &ReadOutcome) -> IdleOffsets {
+    IdleOffsets {
+        high_watermark: read.high_watermark,
+        last_stable_offset: read.last_stable_offset,
+        log_start: read.log_start,
+    }
+}
+
+fn encode_last_stable_offset(caller: &Caller, offset: Offset) -> i64 {
+    if caller.version() >= 4 { offset.0 } else { -1 }
 }
 
 /// Returns the endpoints of the leaders named in the response, which saves the client a Metadata request (KIP-951).
@@ -146,10 +279,10 @@ fn summarize_outcome(outcome: &Result<ReadOutcome, ApiError>) -> PartitionRespon
 /// Adds a partition's data to the response. Consecutive partitions of a topic share one entry.
 fn push_partition_data(
     response: &mut FetchResponse<'static>,
-    target: &FetchTarget,
+    identifier: &SessionTopic,
     data: PartitionData<'static>,
 ) {
-    let same = |topic: &FetchableTopicResponse<'static>| match &target.key.0 {
+    let same = |topic: &FetchableTopicResponse<'static>| match identifier {
         SessionTopic::Id(id) => topic.topic_id == *id,
         SessionTopic::Name(name) => *topic.topic == **name,
     };
@@ -161,7 +294,7 @@ fn push_partition_data(
         partitions: vec![data],
         ..FetchableTopicResponse::default()
     };
-    match &target.key.0 {
+    match identifier {
         SessionTopic::Id(id) => topic.topic_id = *id,
         SessionTopic::Name(name) => topic.topic = Cow::Owned(String::from(&**name)),
     }
@@ -220,11 +353,7 @@ fn partition_data(
     Ok(PartitionData {
         partition_index: target.key.1,
         high_watermark: read.high_watermark.0,
-        last_stable_offset: if caller.version() >= 4 {
-            read.last_stable_offset.0
-        } else {
-            -1
-        },
+        last_stable_offset: encode_last_stable_offset(caller, read.last_stable_offset),
         log_start_offset: read.log_start.0,
         diverging_epoch: diverging.unwrap_or_default(),
         preferred_read_replica: read.preferred_read_replica.map_or(-1, |node| node.0),

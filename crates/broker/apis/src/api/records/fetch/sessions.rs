@@ -2,14 +2,19 @@
 //!
 //! Each session has its own lock, and one signal that all of its partitions notify. The node-wide table is locked only
 //! to look up a session or to record a change of its size.
+//!
+//! A consumer that does not ask for a session gets the same savings from its connection's [`LastFetch`].
 
 use crate::Broker;
+use crate::request::last_fetch::{LastFetch, OwnedSignal};
+use crate::request::session::Session;
 use parking_lot::Mutex;
 use partition::partition::WakeupSignal;
 use replication::{
     FetchClient, FetchSession, FetchSessionCache, PartitionKey, PartitionResponseSummary,
     PartitionToRead, SessionCounters, SessionRequest,
 };
+use std::rc::Rc;
 use std::sync::Arc;
 use telemetry::HardLimit;
 use types::{ErrorCode, SeededRng};
@@ -19,6 +24,8 @@ const INITIAL_EPOCH: i32 = 0;
 /// The session epoch with which a client fetches without a session. If the request has a session ID, that session is
 /// closed.
 const FINAL_EPOCH: i32 = -1;
+/// A fetch of a single partition has nothing to skip, because the next one usually has a new offset.
+const REMEMBERED_PARTITIONS_MIN: usize = 2;
 
 /// The fetch sessions of a node.
 pub struct FetchSessions(Mutex<FetchSessionCache<Arc<SharedSession>>>);
@@ -41,16 +48,6 @@ impl FetchSessions {
     }
 }
 
-/// A signal that is closed when its owner is dropped.
-#[derive(Default)]
-pub(super) struct OwnedSignal(Arc<WakeupSignal>);
-
-impl Drop for OwnedSignal {
-    fn drop(&mut self) {
-        self.0.close();
-    }
-}
-
 pub(super) struct SharedSession {
     state: Mutex<FetchSession>,
     signal: OwnedSignal,
@@ -60,6 +57,11 @@ pub(super) struct SharedSession {
 pub(super) enum SessionUse {
     /// The response includes all partitions, and no session is created.
     Sessionless(OwnedSignal),
+    /// The response includes all partitions, but the request does not read those that the last one left idle.
+    Remembered {
+        has_idle_partitions: bool,
+        last: Rc<LastFetch>,
+    },
     InSession {
         id: i32,
         /// The session's epoch after this request. It differs once a later request has superseded this one.
@@ -95,19 +97,29 @@ impl SessionUse {
     }
 
     pub(super) fn has_idle_partitions(&self) -> bool {
-        matches!(
-            self,
-            Self::InSession {
-                has_idle_partitions: true,
+        match self {
+            Self::Sessionless(_) => false,
+            Self::Remembered {
+                has_idle_partitions,
                 ..
             }
-        )
+            | Self::InSession {
+                has_idle_partitions,
+                ..
+            } => *has_idle_partitions,
+        }
+    }
+
+    /// Returns whether a later request will learn of the changes that the partitions report.
+    pub(super) fn outlives_request(&self) -> bool {
+        !matches!(self, Self::Sessionless(_))
     }
 
     /// Returns the signal that the partitions notify.
     pub(super) fn signal(&self) -> &Arc<WakeupSignal> {
         match self {
             Self::Sessionless(signal) => &signal.0,
+            Self::Remembered { last, .. } => &last.signal.0,
             Self::InSession { shared, .. } => &shared.signal.0,
         }
     }
@@ -115,15 +127,24 @@ impl SessionUse {
     /// Returns the sorted tokens of the partitions that have changed since the last call, and those of them that the
     /// request has not read yet. Returns `None` if a later request has taken over the session.
     pub(super) fn take_changes(&self) -> Option<(Vec<usize>, Vec<PartitionToRead>)> {
-        let Self::InSession { epoch, shared, .. } = self else {
-            return Some((self.signal().take_changed_tokens(), Vec::new()));
-        };
-        let mut state = shared.state.lock();
-        (state.epoch() == *epoch).then(|| {
-            let tokens = shared.signal.0.take_changed_tokens();
-            let activated = state.activate(&tokens);
-            (tokens, activated)
-        })
+        match self {
+            Self::Sessionless(signal) => Some((signal.0.take_changed_tokens(), Vec::new())),
+            Self::Remembered { last, .. } => {
+                let tokens = last.signal.0.take_changed_tokens();
+                let activated = last.partitions.borrow_mut().activate(&tokens);
+                Some((tokens, activated))
+            }
+            Self::InSession { epoch, shared, .. } => {
+                let mut state = shared.state.lock();
+                if state.epoch() != *epoch {
+                    return None;
+                }
+
+                let tokens = shared.signal.0.take_changed_tokens();
+                let activated = state.activate(&tokens);
+                Some((tokens, activated))
+            }
+        }
     }
 
     /// Records the response that is about to be sent, and returns for each partition whether it must be included.
@@ -148,6 +169,33 @@ impl SessionUse {
             .map(|(token, summary)| state.record_response(token, summary) || *is_full)
             .collect()
     }
+}
+
+/// Starts a consumer's request from the last one on its connection. Returns `None` if the request concerns a session, or
+/// cannot be remembered.
+pub(super) fn start_remembered_fetch(
+    connection: &mut Session,
+    version: i16,
+    id: i32,
+    request: &SessionRequest,
+) -> Option<(SessionUse, Vec<PartitionToRead>)> {
+    let is_sessionless = id == 0 && request.epoch == FINAL_EPOCH;
+    if !is_sessionless || request.partitions.len() < REMEMBERED_PARTITIONS_MIN {
+        return None;
+    }
+
+    let last = connection.remember_fetch(version, request.context, &request.partitions)?;
+
+    let mut partitions = last.partitions.borrow_mut();
+    partitions.activate(&last.signal.0.take_changed_tokens());
+    let to_read = partitions.active_partitions();
+    drop(partitions);
+
+    let session = SessionUse::Remembered {
+        has_idle_partitions: to_read.len() < request.partitions.len(),
+        last,
+    };
+    Some((session, to_read))
 }
 
 /// Applies a request to the session `id`, which is 0 for none.
