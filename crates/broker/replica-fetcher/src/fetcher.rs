@@ -5,7 +5,8 @@
 //!
 //! After a large response, the fetcher *pipelines*: it requests the next records first, in a fetch that acknowledges
 //! nothing, and sends a separate acknowledgement after the sync. The link then stays busy while the disk works. Small
-//! responses are not worth the additional request, and a Kafka leader does not support it.
+//! responses are not worth the additional request, and a Kafka leader does not support it. On a long link, the fetcher
+//! also keeps several fetches in flight; see [`read_ahead`].
 //!
 //! A follower that is catching up syncs in the background instead, and waits for the disk only when
 //! [`disk_sync::exceeds_unsynced_limit`] requires it. Without that limit, each sync of the log directory would be
@@ -21,6 +22,7 @@
 
 mod log_starts;
 mod problems;
+mod read_ahead;
 mod remote_restart;
 mod requests;
 mod truncate;
@@ -29,16 +31,21 @@ use super::disk_sync::{FetcherCommitState, FollowerSyncMode};
 use super::{PartitionKey, ReplicationRole, disk_sync};
 use crate::ReplicationContext;
 use crate::mailbox::{FetcherMailbox, PartitionChanges};
-use network::{PeerError, PeerTransport};
+use network::{PeerAddress, PeerError, PeerTransport, PendingResponse};
 use partition::partition::{FetchPosition, Partition};
 use partition::truncation::{Truncation, TruncationTarget};
 use protocol::custom_tagged_fields::FETCH_PURPOSE_TAG;
+use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use protocol::replica_status::ReplicaCondition;
 use protocol::wire::Records;
+use read_ahead::RoundTripProbe;
 use record::BatchHeader;
 use remote_restart::PendingRestart;
-use replication::{FetchPurpose, FetchRotation, FetchTurn, ResponseLimit};
+use replication::{
+    FetchMode, FetchPurpose, FetchRotation, FetchTurn, LeaderSupport, READ_AHEAD_DEPTH,
+    ReadAheadStep, ResponseLimit,
+};
 use requests::send_and_forget;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -73,8 +80,8 @@ struct SessionState {
     epoch: i32,
     /// Whether the leader had no room for a session, so that each request must list all partitions.
     is_denied: bool,
-    /// Whether the leader that created the session supports pipelining.
-    supports_pipelining: bool,
+    /// The fetch modes that the leader announced when it created the session.
+    leader_support: LeaderSupport,
 }
 
 /// The fetch state of one partition.
@@ -119,8 +126,13 @@ enum FetchOutcome {
     DiskFull,
     /// The leader's copy of the next batch is corrupt.
     Corrupt(ApiError),
+    /// The leader could not read ahead, or did so from a position at which the local log does not end.
+    NotContinued,
     Failed,
 }
+
+/// A partition's outcome, and the leader epoch in which it was fetched.
+type PartitionOutcome = (PartitionKey, LeaderEpoch, FetchOutcome);
 
 pub(super) struct Fetcher {
     deps: Arc<ReplicationContext>,
@@ -146,8 +158,9 @@ pub(super) struct Fetcher {
     rotation: FetchRotation<PartitionKey>,
     /// Whether the last request left out partitions because of [`MAX_ADDED_PARTITIONS`].
     has_more_to_add: bool,
-    /// The size of the records in the last response.
-    last_response_bytes: usize,
+    /// How long the latest large response took, if there was one since the last ordinary fetch was sent.
+    large_response_time: Option<Duration>,
+    probe: RoundTripProbe,
     /// `replica.fetch.max.bytes`.
     partition_bytes_max: usize,
     /// `replica.fetch.min.bytes`.
@@ -205,7 +218,8 @@ impl Fetcher {
             session: SessionState::default(),
             rotation: FetchRotation::default(),
             has_more_to_add: false,
-            last_response_bytes: 0,
+            large_response_time: None,
+            probe: RoundTripProbe::default(),
             unsynced_bytes: 0,
         }
     }
@@ -218,12 +232,12 @@ impl Fetcher {
             self.apply_changes();
             self.apply_checkpoints();
             self.finish_remote_restarts();
-            let purpose = self.next_purpose();
-            if purpose == FetchPurpose::Standard {
+            let mode = self.next_mode();
+            if mode.purpose == FetchPurpose::Standard {
                 self.changed_partitions.extend(&self.pipelined_partitions);
                 self.wait_for_commits().await;
             }
-            let to_fetch = self.session_updates(purpose);
+            let to_fetch = self.session_updates(mode.purpose);
             if to_fetch.is_empty()
                 && !self
                     .partitions
@@ -238,7 +252,7 @@ impl Fetcher {
                 .map(|(key, _)| *key)
                 .filter(|key| self.is_out_of_space(*key))
                 .collect();
-            if !self.fetch_once(&to_fetch, purpose).await {
+            if !self.fetch_once(&to_fetch, mode).await {
                 self.reset_session();
                 tokio::time::sleep(self.max_backoff).await;
             }
@@ -253,26 +267,38 @@ impl Fetcher {
             .collect()
     }
 
+    /// Decides whether the next fetch is pipelined, and whether it reads ahead. Both pay off only after a large response.
+    fn next_mode(&mut self) -> FetchMode {
+        let is_incremental = self.session.epoch != 0;
+        let Some(elapsed) = self.large_response_time.take().filter(|_| is_incremental) else {
+            self.pipelining_since = None;
+            return FetchMode::STANDARD;
+        };
+
+        FetchMode {
+            purpose: self.purpose_after_large_response(),
+            read_ahead: self
+                .should_read_ahead(elapsed)
+                .then_some(ReadAheadStep::First),
+        }
+    }
+
     /// Decides whether to pipeline the next fetch. A standard fetch follows at least once per
     /// `replica.fetch.wait.max.ms`. It repeats the acknowledgements in case one was lost, and lets the leader see that
     /// the follower is keeping up.
-    fn next_purpose(&mut self) -> FetchPurpose {
-        let is_possible = self.session.supports_pipelining && self.session.epoch != 0;
-        let is_useful = std::mem::take(&mut self.last_response_bytes)
-            >= PIPELINING_MIN_BYTES.min(self.partition_bytes_max);
-        if is_possible
-            && is_useful
-            && self
-                .pipelining_since
-                .get_or_insert_with(Instant::now)
-                .elapsed()
-                < self.max_wait
+    fn purpose_after_large_response(&mut self) -> FetchPurpose {
+        let since = *self.pipelining_since.get_or_insert_with(Instant::now);
+
+        let may_pipeline = self.session.leader_support >= LeaderSupport::Pipelining
+            && since.elapsed() < self.max_wait;
+        if may_pipeline
             && !self
                 .unsynced_partitions(self.changed_partitions.iter())
                 .is_empty()
         {
             return FetchPurpose::RecordsOnly;
         }
+
         self.pipelining_since = None;
         FetchPurpose::Standard
     }
@@ -336,19 +362,28 @@ impl Fetcher {
         partitions.filter(is_unsynced).cloned().collect()
     }
 
-    /// Waits until the partitions that are catching up have their records on disk. The next fetch is already in flight.
-    async fn wait_for_background_commits(&self, to_fetch: &[(PartitionKey, FetchPosition)]) {
-        let partitions = to_fetch
-            .iter()
-            .filter_map(|(key, _)| Some(&self.partitions.get(key)?.partition));
-        let unsynced: Vec<Arc<Partition>> = partitions
+    /// Waits until the partitions among `keys` that are catching up have their records on disk, if the next response
+    /// could put them too far ahead of it. The next fetch is already in flight.
+    async fn limit_unsynced_bytes<'k>(&mut self, keys: impl Iterator<Item = &'k PartitionKey>) {
+        let requested_bytes = self
+            .partition_bytes_max
+            .saturating_mul(self.partitions.len());
+        let response_bytes = requested_bytes.min(self.response_limit.bytes());
+
+        let log_dirs = self.deps.replica_manager.log_dirs.iter();
+        let committers = log_dirs.map(|dir| &*dir.committer);
+        if !disk_sync::exceeds_unsynced_limit(self.unsynced_bytes, response_bytes, committers) {
+            return;
+        }
+
+        let unsynced: Vec<Arc<Partition>> = keys
+            .filter_map(|key| Some(&self.partitions.get(key)?.partition))
             .filter(|partition| partition.has_unsynced_records())
             .cloned()
             .collect();
-        if !unsynced.is_empty() {
-            disk_sync::wait_until_synced(&self.deps, &unsynced, FollowerSyncMode::CommittersOnly)
-                .await;
-        }
+        disk_sync::wait_until_synced(&self.deps, &unsynced, FollowerSyncMode::CommittersOnly).await;
+
+        self.unsynced_bytes = 0;
     }
 
     /// Returns the earliest time at which a paused partition may be fetched again. Only `changed_partitions` is
@@ -445,11 +480,12 @@ impl Fetcher {
         }
     }
 
-    /// Sends one fetch and processes its response. Returns false if the session has ended.
+    /// Sends one fetch and processes its response, followed by the rest of its series if it reads ahead. Returns false
+    /// if the session has ended.
     async fn fetch_once(
         &mut self,
         to_fetch: &[(PartitionKey, FetchPosition)],
-        purpose: FetchPurpose,
+        mode: FetchMode,
     ) -> bool {
         let Some(address) = self.deps.context.broker_address(self.leader) else {
             let reason = format!(
@@ -459,117 +495,174 @@ impl Fetcher {
             self.report_failed_request(ReplicaCondition::LeaderUnreachable, &reason);
             return false;
         };
-        let request = self.build_request(to_fetch, purpose);
+
+        let request = self.build_request(to_fetch, mode);
         let max_wait = Duration::from_millis(u64::from(request.max_wait_ms.unsigned_abs()));
-        let waits = max_wait + self.request_timeout;
-        let (peers, mailbox, nudge) = (
-            Arc::clone(&self.peers),
-            Arc::clone(&self.mailbox),
-            self.sessionless_request(),
-        );
-        let started = peers.start_request(&address, &request, FETCH_VERSION, waits);
-        let started = started
-            .inspect_err(|error| self.report_failed_request(ReplicaCondition::FetchFailed, error));
-        let Ok(in_flight) = started else { return false };
-        if purpose == FetchPurpose::RecordsOnly {
-            self.sync_and_acknowledge(&address, to_fetch).await;
-        }
-        if disk_sync::exceeds_unsynced_limit(
-            self.unsynced_bytes,
-            self.response_limit.bytes().min(
-                self.partition_bytes_max
-                    .saturating_mul(self.partitions.len()),
-            ),
-            self.deps
-                .replica_manager
-                .log_dirs
-                .iter()
-                .map(|dir| &*dir.committer),
-        ) {
-            self.wait_for_background_commits(to_fetch).await;
-            self.unsynced_bytes = 0;
-        }
-        let has_more = mailbox.wait(self.next_resume_time());
-        let mut outcomes = Vec::new();
-        let result = {
-            let started_at = Instant::now();
-            let take = |response: FetchResponse<'_>| {
-                self.last_response_bytes = record_bytes(&response);
-                self.response_limit.on_response(
-                    self.last_response_bytes,
-                    started_at.elapsed(),
-                    max_wait,
-                );
-                self.process_response(&response, &mut outcomes)
-            };
-            let mut response_future = std::pin::pin!(in_flight.response(take));
-            tokio::select! {
-                biased;
-                result = &mut response_future => result,
-                () = has_more => {
-                    send_and_forget(&*peers, &address, &nudge, waits);
-                    response_future.await
-                }
+        let timeout = max_wait + self.request_timeout;
+
+        let pending = match self
+            .peers
+            .start_request(&address, &request, FETCH_VERSION, timeout)
+        {
+            Ok(pending) => pending,
+            Err(error) => {
+                self.report_failed_request(ReplicaCondition::FetchFailed, &error);
+                return false;
             }
         };
+        let series = mode.read_ahead.map(|_| self.start_series(&address));
+
+        let listed = to_fetch.iter().map(|(key, _)| key);
+        if mode.purpose == FetchPurpose::RecordsOnly {
+            self.sync_and_acknowledge(&address, listed.clone()).await;
+        }
+        self.limit_unsynced_bytes(listed).await;
+
+        let mut outcomes = Vec::new();
+        let result = self
+            .receive_or_nudge(&address, pending, mode, &mut outcomes)
+            .await;
+        if !self.check_response(result) {
+            return false;
+        }
+
+        match series {
+            Some(series) => self.run_series(&address, series, outcomes).await,
+            None => {
+                self.handle_outcomes(outcomes).await;
+                true
+            }
+        }
+    }
+
+    /// Waits for a response and processes it. Nudges the leader if another partition needs fetching meanwhile.
+    async fn receive_or_nudge(
+        &mut self,
+        leader: &PeerAddress,
+        pending: PendingResponse<FetchRequest<'static>>,
+        mode: FetchMode,
+        outcomes: &mut Vec<PartitionOutcome>,
+    ) -> Result<Result<(), ErrorCode>, PeerError> {
+        let peers = Arc::clone(&self.peers);
+        let nudge = self.sessionless_request();
+        let timeout = self.max_wait + self.request_timeout;
+
+        let mailbox = Arc::clone(&self.mailbox);
+        let has_more = mailbox.wait(self.next_resume_time());
+
+        let started_at = Instant::now();
+        let mut response = std::pin::pin!(pending.response(|response| {
+            self.process_response(&response, mode.read_ahead, started_at, outcomes)
+        }));
+
+        tokio::select! {
+            biased;
+            result = &mut response => result,
+            () = has_more => {
+                send_and_forget(&*peers, leader, &nudge, timeout);
+                response.await
+            }
+        }
+    }
+
+    /// Reports a fetch that has failed as a whole. Returns false in that case, because the session has ended.
+    fn check_response(&mut self, result: Result<Result<(), ErrorCode>, PeerError>) -> bool {
         match result {
-            Ok(Ok(())) => {}
+            Ok(Ok(())) => return true,
             Ok(Err(code)) => {
                 // If the session was evicted because it grew too large, growing another one would end the same way.
                 self.session.is_denied |= code == ErrorCode::FetchSessionIdNotFound;
                 tracing::debug!(leader = %self.leader, ?code, "fetch session with the leader ended");
                 self.report_failed_request(ReplicaCondition::FetchFailed, &code.name());
-                return false;
             }
-            Err(
-                error @ (PeerError::PeerExited | PeerError::Disconnected(_) | PeerError::TimedOut),
-            ) => {
-                if matches!(error, PeerError::TimedOut) {
+            Err(error) => {
+                if error == PeerError::TimedOut {
                     self.response_limit.on_timeout();
                 }
                 self.report_failed_request(ReplicaCondition::LeaderUnreachable, &error);
-                return false;
             }
         }
-        self.handle_outcomes(outcomes).await;
-        true
+
+        false
     }
 
-    /// Appends the fetched records directly from the response buffer.
+    /// Appends the fetched records directly from the response buffer. The fetcher has awaited it since `started_at`.
     fn process_response(
         &mut self,
         response: &FetchResponse<'_>,
-        outcomes: &mut Vec<(PartitionKey, LeaderEpoch, FetchOutcome)>,
+        read_ahead: Option<ReadAheadStep>,
+        started_at: Instant,
+        outcomes: &mut Vec<PartitionOutcome>,
     ) -> Result<(), ErrorCode> {
+        self.record_transfer(record_bytes(response), started_at.elapsed(), read_ahead);
+
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {}
             code => return Err(code.unwrap_or(ErrorCode::UnknownServerError)),
         }
+
         if self.session.epoch == 0 {
             self.session.is_denied = response.session_id == 0;
-            self.session.supports_pipelining =
-                response.unknown_tags.get(FETCH_PURPOSE_TAG).is_some();
+            self.session.leader_support =
+                LeaderSupport::from_tag(response.unknown_tags.get(FETCH_PURPOSE_TAG));
         }
         self.session.id = response.session_id;
-        self.session.epoch = self.session.epoch.checked_add(1).unwrap_or(1);
+        self.session.epoch = next_session_epoch(self.session.epoch);
+
         for topic in &response.responses {
             for data in &topic.partitions {
                 let key = (topic.topic_id, data.partition_index);
-                let Some(followed) = self.partitions.get(&key) else {
-                    continue;
-                };
-                let Some(position) = followed.session_position else {
-                    continue;
-                };
-                let outcome = self.process_partition(key, &followed.partition, position, data);
-                outcomes.extend(outcome.map(|outcome| (key, position.leader_epoch, outcome)));
+                outcomes.extend(self.process_listed_partition(key, data, read_ahead));
             }
         }
+
         if self.session.id == 0 {
             self.rotate_partitions(response);
             self.reset_session();
         }
+
         Ok(())
+    }
+
+    /// Adapts the next fetches to a response with `bytes` of records.
+    fn record_transfer(
+        &mut self,
+        bytes: usize,
+        elapsed: Duration,
+        read_ahead: Option<ReadAheadStep>,
+    ) {
+        if bytes >= PIPELINING_MIN_BYTES.min(self.partition_bytes_max) {
+            self.large_response_time = Some(elapsed);
+        }
+
+        // The responses of a series share the limit, and each waits behind the others.
+        let responses_in_flight = read_ahead.map_or(1, |_| READ_AHEAD_DEPTH);
+        self.response_limit
+            .on_response(bytes * responses_in_flight, elapsed, self.max_wait);
+    }
+
+    /// Processes a partition of a response, unless it has left the session since.
+    fn process_listed_partition(
+        &self,
+        key: PartitionKey,
+        data: &PartitionData<'_>,
+        read_ahead: Option<ReadAheadStep>,
+    ) -> Option<PartitionOutcome> {
+        let followed = self.partitions.get(&key)?;
+        let listed = followed.session_position?;
+
+        let position = match read_ahead {
+            Some(ReadAheadStep::Continuation) => {
+                read_ahead::continued_position(&followed.partition, listed, data)
+            }
+            Some(ReadAheadStep::First) | None => Some(listed),
+        };
+        let outcome = match position {
+            Some(position) => self.process_partition(key, &followed.partition, position, data)?,
+            None => FetchOutcome::NotContinued,
+        };
+
+        Some((key, listed.leader_epoch, outcome))
     }
 
     /// Chooses the first partition of the fetch that follows a response without a session.
@@ -682,7 +775,7 @@ impl Fetcher {
     }
 
     /// Acts on the outcomes of a fetch: truncates logs, pauses partitions and checkpoints new log start offsets.
-    async fn handle_outcomes(&mut self, outcomes: Vec<(PartitionKey, LeaderEpoch, FetchOutcome)>) {
+    async fn handle_outcomes(&mut self, outcomes: Vec<PartitionOutcome>) {
         let (mut truncations, mut new_log_starts, mut urgent_dirs) =
             (Vec::new(), Vec::new(), BTreeSet::new());
         for (key, leader_epoch, outcome) in outcomes {
@@ -696,7 +789,7 @@ impl Fetcher {
             self.changed_partitions.insert(key);
             new_log_starts.extend(partition.has_pending_log_start().then_some(key));
             let target = match outcome {
-                FetchOutcome::LogStartAdvanced => continue,
+                FetchOutcome::LogStartAdvanced | FetchOutcome::NotContinued => continue,
                 FetchOutcome::Appended {
                     bytes,
                     contains_log_start,
@@ -833,6 +926,11 @@ impl Fetcher {
             }
         }
     }
+}
+
+/// Returns the session epoch that follows `epoch`. Epochs wrap around to 1 (KIP-227).
+fn next_session_epoch(epoch: i32) -> i32 {
+    epoch.checked_add(1).unwrap_or(1)
 }
 
 /// Returns the total size of the records in a response.

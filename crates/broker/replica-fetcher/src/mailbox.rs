@@ -62,15 +62,18 @@ impl FetcherMailbox {
         self.is_stopping.load(Ordering::Acquire)
     }
 
-    /// Waits until a partition is added, removed or checkpointed, a download ends, the fetcher must stop, or the
-    /// deadline `until` passes.
+    /// Returns whether a partition was added, removed or checkpointed, a download has ended, or the fetcher must stop.
+    pub(crate) fn has_changes(&self) -> bool {
+        !self.changes.lock().is_empty()
+            || !self.checkpointed.lock().is_empty()
+            || !self.downloaded.lock().is_empty()
+            || self.is_stopping()
+    }
+
+    /// Waits until the mailbox [has changes](Self::has_changes), or the deadline `until` passes.
     pub(crate) async fn wait(&self, until: Option<Instant>) {
         let changed = async {
-            while self.changes.lock().is_empty()
-                && self.checkpointed.lock().is_empty()
-                && self.downloaded.lock().is_empty()
-                && !self.is_stopping()
-            {
+            while !self.has_changes() {
                 self.change_notify.notified().await;
             }
         };

@@ -4,11 +4,14 @@
 //! A partition of which the client has everything is *idle*. Fetches skip it until a request lists it or the partition
 //! reports a change, so the cost of a fetch depends on what has changed and not on the size of the session. A partition
 //! reports a change with its *token*, which is its position in the session.
+//!
+//! A follower that [reads ahead](crate::ReadAheadStep) may discard any part of the response to a continuation. The
+//! session therefore keeps the positions of a series apart from the listed ones, and drops them with the series.
 
 mod cache;
 
 use crate::fetch_rotation::{FetchRotation, FetchTurn};
-use crate::{FetchPurpose, FollowerIdentity, Isolation};
+use crate::{FetchPurpose, FollowerIdentity, Isolation, ReadPosition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::{ErrorCode, Uuid};
@@ -67,6 +70,8 @@ pub struct SessionRequest {
     pub forgotten_partitions: Vec<PartitionKey>,
     /// Whether topics are identified by ID.
     pub uses_topic_ids: bool,
+    /// Whether the request continues from the end of the previous response. It then lists and forgets no partitions.
+    pub is_continuation: bool,
     /// The reader.
     pub context: FetchContext,
 }
@@ -100,6 +105,8 @@ pub struct PartitionResponseSummary {
     pub failed: bool,
     /// Whether the client has everything, and the partition will report its next change.
     pub is_idle: bool,
+    /// The position after the returned records, if the follower reads ahead.
+    pub end: Option<ReadPosition>,
 }
 
 impl PartitionResponseSummary {
@@ -135,6 +142,10 @@ pub struct FetchSession {
     rotation: FetchRotation<usize>,
     /// The tokens of the partitions that are not idle.
     active: BTreeSet<usize>,
+    /// Whether the latest request is a continuation.
+    is_continuing: bool,
+    /// The tokens for which the current series has responded, each with the end of its records if there were any.
+    series: BTreeMap<usize, Option<ReadPosition>>,
 }
 
 impl FetchSession {
@@ -150,6 +161,8 @@ impl FetchSession {
             tokens,
             rotation: FetchRotation::default(),
             active,
+            is_continuing: false,
+            series: BTreeMap::new(),
         }
     }
 
@@ -200,6 +213,18 @@ impl FetchSession {
         } else {
             self.epoch + 1
         };
+
+        self.is_continuing = request.is_continuation;
+        if self.is_continuing {
+            // Removing a partition can change the tokens in `series`.
+            assert!(
+                request.forgotten_partitions.is_empty(),
+                "a continuation forgets a partition"
+            );
+        } else {
+            self.end_series();
+        }
+
         self.rotation.begin_response();
         let removed = self.remove_partitions(request.forgotten_partitions);
         for (key, partition) in request.partitions {
@@ -209,6 +234,19 @@ impl FetchSession {
             self.active = self.tokens.values().copied().collect();
         }
         Ok(removed)
+    }
+
+    /// Makes the next response repeat everything that the series has reported.
+    fn end_series(&mut self) {
+        for token in std::mem::take(&mut self.series).into_keys() {
+            let cached = self.partitions[token]
+                .as_mut()
+                .expect("a token should refer to a cached partition");
+
+            cached.high_watermark = -1;
+            cached.log_start = -1;
+            self.active.insert(token);
+        }
     }
 
     fn add_partition(&mut self, key: PartitionKey, request: PartitionRequest) -> usize {
@@ -272,9 +310,20 @@ impl FetchSession {
 
     fn to_read(&self, token: usize) -> Option<PartitionToRead> {
         let cached = self.partitions.get(token)?.as_ref()?;
+
+        let mut request = cached.request;
+        if self.is_continuing {
+            request.purpose = FetchPurpose::RecordsOnly;
+
+            if let Some(Some(end)) = self.series.get(&token) {
+                request.fetch_offset = end.offset.0;
+                request.last_fetched_epoch = end.last_epoch.0;
+            }
+        }
+
         Some(PartitionToRead {
             key: cached.key.clone(),
-            request: cached.request,
+            request,
             token,
         })
     }
@@ -321,7 +370,15 @@ impl FetchSession {
             true => self.active.remove(&token),
             false => self.active.insert(token),
         };
-        changed || fetched.must_respond
+
+        let is_included = changed || fetched.must_respond;
+        if fetched.end.is_some() {
+            self.series.insert(token, fetched.end);
+        } else if is_included && self.is_continuing {
+            self.series.entry(token).or_insert(None);
+        }
+
+        is_included
     }
 }
 

@@ -5,6 +5,7 @@
 mod commit_batching;
 mod fetch_rotation;
 mod fetch_sessions;
+mod read_ahead;
 mod replica;
 mod response_limit;
 mod sessionless_fetch;
@@ -14,6 +15,9 @@ pub use fetch_rotation::{FetchRotation, FetchTurn};
 pub use fetch_sessions::{
     FetchClient, FetchContext, FetchSession, FetchSessionCache, PartitionKey, PartitionRequest,
     PartitionResponseSummary, PartitionToRead, SessionCounters, SessionRequest, SessionTopic,
+};
+pub use read_ahead::{
+    FetchMode, LeaderSupport, READ_AHEAD_DEPTH, ReadAheadStep, ReadPosition, RoundTrips,
 };
 pub use replica::{
     DisabledSafetyChecks, FetchPurpose, FollowerIdentity, Isolation, IsrProposal, LeaderAndIsr,

@@ -26,6 +26,7 @@
 mod compaction;
 mod slow_followers;
 
+use crate::FetchMode;
 use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset};
 
 pub use compaction::LeaderCompactionState;
@@ -84,24 +85,6 @@ pub enum FetchPurpose {
     AcknowledgementOnly = 2,
 }
 
-impl FetchPurpose {
-    /// Returns the value of the tagged field that carries the purpose.
-    #[must_use]
-    pub fn to_bytes(self) -> Vec<u8> {
-        vec![self as u8]
-    }
-
-    /// Parses the tagged field. An unknown value acknowledges nothing, which is always safe.
-    #[must_use]
-    pub fn from_bytes(bytes: &[u8]) -> Self {
-        match bytes {
-            [0] => Self::Standard,
-            [2] => Self::AcknowledgementOnly,
-            _ => Self::RecordsOnly,
-        }
-    }
-}
-
 /// An ISR change that a leader proposes to the controller (AlterPartition).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrProposal {
@@ -124,6 +107,8 @@ pub struct DisabledSafetyChecks {
     pub skip_catch_up_before_join: types::NegativeControl,
     /// Disables the rule that, with fsync durability, only records that are on disk count toward the high watermark.
     pub skip_durable_high_watermark: types::NegativeControl,
+    /// Disables the rule that a fetch which reads ahead acknowledges nothing.
+    pub acknowledge_read_ahead: types::NegativeControl,
 }
 
 /// The leader's view of one follower.
@@ -561,6 +546,16 @@ impl Replica {
             progress.last_caught_up = progress.last_caught_up.max(time);
             progress.last_fetch_log_end_and_time.1 = fetched_at.max(time);
         }
+    }
+
+    /// Returns whether a fetch proves that the follower has stored the records below its offset.
+    #[must_use]
+    pub fn is_acknowledgement(&self, mode: FetchMode) -> bool {
+        if mode == FetchMode::CONTINUATION {
+            return self.disabled_checks.acknowledge_read_ahead.is_active();
+        }
+
+        mode.purpose != FetchPurpose::RecordsOnly
     }
 
     /// Returns the log start offset and the fetch offset of a follower's last recorded fetch.

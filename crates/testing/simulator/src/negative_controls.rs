@@ -56,6 +56,8 @@ pub enum InjectedBug {
     IsrJoinedTooEarly,
     /// Records that are only in a follower's page cache count as replicated.
     FollowerAcksBeforeSync,
+    /// Records count as replicated as soon as a follower that reads ahead is sent the next ones.
+    ReadAheadAcknowledged,
     /// A follower omits its last fetched epoch, so log divergence goes undetected.
     EpochNotCompared,
     /// A node forgets its Raft vote in a crash.
@@ -110,10 +112,11 @@ pub const SINGLE_NODE_INJECTED_BUGS: [InjectedBug; 14] = [
 ];
 
 /// The negative controls (injected bugs) that only a multi-node run can detect.
-pub const CLUSTER_INJECTED_BUGS: [InjectedBug; 11] = [
+pub const CLUSTER_INJECTED_BUGS: [InjectedBug; 12] = [
     InjectedBug::PendingIsrIgnored,
     InjectedBug::IsrJoinedTooEarly,
     InjectedBug::FollowerAcksBeforeSync,
+    InjectedBug::ReadAheadAcknowledged,
     InjectedBug::EpochNotCompared,
     InjectedBug::VoteNotPersisted,
     InjectedBug::ElrIgnored,
@@ -227,6 +230,9 @@ impl InjectedBug {
                 ),
                 skip_durable_high_watermark: types::NegativeControl::new(
                     self == InjectedBug::FollowerAcksBeforeSync,
+                ),
+                acknowledge_read_ahead: types::NegativeControl::new(
+                    self == InjectedBug::ReadAheadAcknowledged,
                 ),
             },
             allow_unsafe_replica_recreate: types::NegativeControl::new(

@@ -8,7 +8,7 @@ use super::{
 };
 use partition_log::{InterruptedTxn, ReadError, SegmentSlice, TxnEntry};
 use remote_storage::RemoteRecords;
-use replication::{FetchPurpose, FollowerIdentity};
+use replication::{FetchMode, FetchPurpose, FollowerIdentity, ReadPosition};
 use std::ops::Range;
 use std::sync::Arc;
 use types::{
@@ -55,8 +55,8 @@ pub struct FollowerFetch {
     pub time: MonotonicTime,
     /// The follower's log start offset.
     pub log_start: Offset,
-    /// Whether the fetch acknowledges records, requests them, or both.
-    pub purpose: FetchPurpose,
+    /// Whether the fetch acknowledges records, requests them, or both, and whether it reads ahead.
+    pub mode: FetchMode,
 }
 
 /// Asks a partition to report its next change, if a read finds too few bytes or leaves the partition idle.
@@ -81,6 +81,8 @@ pub struct ReadOutcome {
     pub log_start: Offset,
     /// The batches, as a range of a segment.
     pub slice: Option<SegmentSlice>,
+    /// The position after the batches. Set only for a follower that reads ahead.
+    pub end: Option<ReadPosition>,
     /// Whether there are records to read, but the first batch exceeds [`ReadRequest::bytes_max`].
     pub has_omitted_records: bool,
     /// Whether the requested records exist only in tiered storage and must be fetched from there.
@@ -188,14 +190,14 @@ impl LockedPartitionState {
             identity,
             time,
             log_start,
-            purpose,
+            mode,
         } = fetch;
         let Some((known_start, known_end)) = self.replica.follower_offsets(identity.node) else {
             return HighWatermarkWakeups::default();
         };
         // An acknowledgement has its own connection, so it can arrive after a later fetch.
-        let is_stale = purpose == FetchPurpose::AcknowledgementOnly && offset <= known_end;
-        if is_stale || purpose == FetchPurpose::RecordsOnly {
+        let is_stale = mode.purpose == FetchPurpose::AcknowledgementOnly && offset <= known_end;
+        if is_stale || !self.replica.is_acknowledgement(mode) {
             return HighWatermarkWakeups::default();
         }
         let before = self.replica.high_watermark();
@@ -286,7 +288,7 @@ impl super::PartitionGuard<'_> {
         }
 
         let offsets = request.offset..upper;
-        let slice = if request.isolation == Isolation::ReadCommitted {
+        let mut slice = if request.isolation == Isolation::ReadCommitted {
             let (slice, aborted) = self.read_committed(request, offsets)?;
             outcome.aborted = Some(aborted);
             slice
@@ -300,9 +302,31 @@ impl super::PartitionGuard<'_> {
             slice
         };
 
+        if request
+            .follower
+            .is_some_and(|fetch| fetch.mode.read_ahead.is_some())
+        {
+            outcome.end = self.trim_for_read_ahead(&mut slice);
+        }
+
         outcome.has_omitted_records = slice.len == 0;
         outcome.slice = (slice.len > 0).then_some(slice);
         Ok(())
+    }
+
+    /// Ends `slice` after a complete batch, and returns the position from which a continuation reads.
+    fn trim_for_read_ahead(&mut self, slice: &mut SegmentSlice) -> Option<ReadPosition> {
+        match self.log.trim_to_whole_batches(slice) {
+            Ok(last) => last.map(|header| ReadPosition {
+                offset: header.next_offset(),
+                last_epoch: header.leader_epoch,
+            }),
+            // The follower still needs the batches before the damage. The fetch that starts there will report it.
+            Err(error) => {
+                tracing::debug!(%error, "cannot read ahead");
+                None
+            }
+        }
     }
 
     /// Reads batches within `offsets`, and lists the transactions whose records the reader must discard.
@@ -383,6 +407,7 @@ impl LockedPartitionState {
             last_stable_offset: self.last_stable_offset(),
             log_start: self.log.log_start(),
             slice: None,
+            end: None,
             has_omitted_records: false,
             is_tiered: false,
             fetched: None,
@@ -432,9 +457,13 @@ impl LockedPartitionState {
         let positions = slice.position..slice.position + slice.len as u64;
         let has_failed_before = slice.file.take_failed_read(positions.clone());
 
-        let Some(follower) = request.follower.map(|fetch| fetch.identity.node) else {
+        // A continuation sends the next records, not the same ones again.
+        let may_be_repeated = |fetch: &FollowerFetch| fetch.mode != FetchMode::CONTINUATION;
+        let Some(fetch) = request.follower.filter(may_be_repeated) else {
             return has_failed_before;
         };
+
+        let follower = fetch.identity.node;
         if self.has_corruption_within(request.offset, &positions) {
             self.replica.on_corrupt_records_sent(follower);
             return false;

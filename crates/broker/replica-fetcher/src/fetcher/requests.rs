@@ -10,7 +10,7 @@ use protocol::messages::fetch_request::{
     FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState,
 };
 use protocol::wire::UnknownTags;
-use replication::FetchPurpose;
+use replication::{FetchMode, READ_AHEAD_DEPTH};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -78,69 +78,99 @@ impl Fetcher {
         }
     }
 
-    pub(super) fn build_request(
-        &mut self,
-        to_fetch: &[(PartitionKey, FetchPosition)],
-        purpose: FetchPurpose,
+    /// Returns a request within the session that changes no partition.
+    pub(super) fn session_request(
+        &self,
+        mode: FetchMode,
+        epoch: i32,
+        max_wait: Duration,
     ) -> FetchRequest<'static> {
-        let forgotten = std::mem::take(&mut self.forgotten_partitions)
-            .into_iter()
-            .map(|(topic_id, index)| ForgottenTopic {
-                topic_id,
-                partitions: vec![index],
-                ..ForgottenTopic::default()
-            });
-        let is_full = self.session.epoch == 0;
+        let bytes_max = match mode.read_ahead {
+            Some(_) => self.response_limit.bytes().div_ceil(READ_AHEAD_DEPTH),
+            None => self.response_limit.bytes(),
+        };
+
+        // In a full fetch, the tag asks the leader which modes it supports.
+        let unknown_tags = if epoch == 0 || mode != FetchMode::STANDARD {
+            UnknownTags::single(FETCH_PURPOSE_TAG, mode.to_bytes())
+        } else {
+            UnknownTags::default()
+        };
+
         FetchRequest {
-            max_wait_ms: if self.has_more_to_add {
-                0
-            } else {
-                i32::try_from(self.max_wait.as_millis()).unwrap_or(i32::MAX)
-            },
+            max_wait_ms: i32::try_from(max_wait.as_millis()).unwrap_or(i32::MAX),
             min_bytes: self.bytes_min,
-            max_bytes: i32::try_from(self.response_limit.bytes()).unwrap_or(i32::MAX),
+            max_bytes: i32::try_from(bytes_max).unwrap_or(i32::MAX),
             session_id: self.session.id,
-            session_epoch: self.session.epoch,
-            forgotten_topics_data: if is_full {
-                Vec::new()
-            } else {
-                forgotten.collect()
-            },
-            topics: self.fetch_topics(to_fetch),
-            unknown_tags: match is_full || purpose != FetchPurpose::Standard {
-                true => UnknownTags::single(FETCH_PURPOSE_TAG, purpose.to_bytes()),
-                false => UnknownTags::default(),
-            },
+            session_epoch: epoch,
+            unknown_tags,
             ..self.sessionless_request()
         }
     }
 
-    /// Syncs the partitions that a pipelined fetch has listed, and acknowledges their records.
-    pub(super) async fn sync_and_acknowledge(
+    /// Returns the session's next request, which lists `to_fetch` and the forgotten partitions.
+    pub(super) fn build_request(
+        &mut self,
+        to_fetch: &[(PartitionKey, FetchPosition)],
+        mode: FetchMode,
+    ) -> FetchRequest<'static> {
+        let max_wait = if self.has_more_to_add {
+            Duration::ZERO
+        } else {
+            self.max_wait
+        };
+
+        let mut request = self.session_request(mode, self.session.epoch, max_wait);
+        request.topics = self.fetch_topics(to_fetch);
+
+        let forgotten = std::mem::take(&mut self.forgotten_partitions);
+        let is_incremental = self.session.epoch != 0;
+        if is_incremental {
+            let topics = forgotten
+                .into_iter()
+                .map(|(topic_id, index)| ForgottenTopic {
+                    topic_id,
+                    partitions: vec![index],
+                    ..ForgottenTopic::default()
+                });
+            request.forgotten_topics_data = topics.collect();
+        }
+
+        request
+    }
+
+    /// Syncs partitions whose next records have already been requested, and acknowledges their records.
+    pub(super) async fn sync_and_acknowledge<'k>(
         &self,
         leader: &PeerAddress,
-        listed: &[(PartitionKey, FetchPosition)],
+        keys: impl Iterator<Item = &'k PartitionKey> + Clone,
     ) {
-        let unsynced = self.unsynced_partitions(listed.iter().map(|(key, _)| key));
         // This thread must stay free to send the fetch and receive its response.
+        let unsynced = self.unsynced_partitions(keys.clone());
         disk_sync::wait_until_synced(&self.deps, &unsynced, FollowerSyncMode::CommittersOnly).await;
-        let current = |(key, _): &(PartitionKey, _)| {
-            Some((*key, self.partitions.get(key)?.partition.fetch_position()?))
+
+        let with_position = |key: &PartitionKey| {
+            let position = self.partitions.get(key)?.partition.fetch_position()?;
+            Some((*key, position))
         };
+        let positions = Vec::from_iter(keys.filter_map(with_position));
+
+        // A request without partitions would be a nudge.
+        if positions.is_empty() {
+            return;
+        }
+
         let request = FetchRequest {
-            topics: self.fetch_topics(&listed.iter().filter_map(current).collect::<Vec<_>>()),
+            topics: self.fetch_topics(&positions),
             unknown_tags: UnknownTags::single(
                 FETCH_PURPOSE_TAG,
-                FetchPurpose::AcknowledgementOnly.to_bytes(),
+                FetchMode::ACKNOWLEDGEMENT.to_bytes(),
             ),
             ..self.sessionless_request()
         };
-        send_and_forget(
-            &*self.acknowledgements,
-            leader,
-            &request,
-            self.max_wait + self.request_timeout,
-        );
+
+        let timeout = self.max_wait + self.request_timeout;
+        send_and_forget(&*self.acknowledgements, leader, &request, timeout);
     }
 }
 

@@ -2,8 +2,8 @@ use super::{
     FetchContext, FetchSession, PartitionKey, PartitionRequest, PartitionResponseSummary,
     PartitionToRead, SessionRequest, SessionTopic,
 };
-use crate::{FetchPurpose, Isolation};
-use types::{ErrorCode, Uuid};
+use crate::{FetchPurpose, Isolation, ReadPosition};
+use types::{ErrorCode, LeaderEpoch, Offset, Uuid};
 
 const CONTEXT: FetchContext = FetchContext {
     follower: None,
@@ -18,6 +18,7 @@ const UNCHANGED: PartitionResponseSummary = PartitionResponseSummary {
     has_omitted_records: false,
     failed: false,
     is_idle: false,
+    end: None,
 };
 const IDLE: PartitionResponseSummary = PartitionResponseSummary {
     is_idle: true,
@@ -53,6 +54,7 @@ fn request(epoch: i32, partitions: &[i32], forgotten: &[i32]) -> SessionRequest 
             .collect(),
         forgotten_partitions: forgotten.iter().copied().map(partition_key).collect(),
         uses_topic_ids: true,
+        is_continuation: false,
         context: CONTEXT,
     }
 }
@@ -213,4 +215,58 @@ fn forgotten_partitions_are_compacted_only_when_they_are_the_majority() {
         "the partitions must get their new tokens"
     );
     assert_eq!(session.partitions.len(), 3);
+}
+
+#[test]
+fn continuation_reads_past_the_previous_response_and_leaves_no_trace() {
+    let reads = |session: &FetchSession| {
+        let requests = session
+            .active_partitions()
+            .into_iter()
+            .map(|one| one.request);
+        Vec::from_iter(requests.map(|one| (one.fetch_offset, one.last_fetched_epoch, one.purpose)))
+    };
+    let end = ReadPosition {
+        offset: Offset(7),
+        last_epoch: LeaderEpoch(3),
+    };
+
+    let mut session = open_session(2, UNCHANGED);
+    fetch(&mut session, request(1, &[], &[]));
+    session.record_response(
+        0,
+        PartitionResponseSummary {
+            end: Some(end),
+            ..WITH_RECORDS
+        },
+    );
+    session.record_response(1, UNCHANGED);
+
+    let continuation = SessionRequest {
+        is_continuation: true,
+        ..request(2, &[], &[])
+    };
+    session.update(continuation).unwrap();
+    let mut continued = reads(&session);
+    continued.sort_by_key(|(offset, ..)| *offset);
+    assert_eq!(
+        continued,
+        [
+            (0, -1, FetchPurpose::RecordsOnly),
+            (7, 3, FetchPurpose::RecordsOnly)
+        ]
+    );
+
+    let committed = PartitionResponseSummary {
+        high_watermark: 7,
+        ..IDLE
+    };
+    assert!(session.record_response(0, committed));
+    assert!(session.record_response(1, committed));
+
+    // The follower has discarded that response, and its positions have not changed.
+    fetch(&mut session, request(3, &[], &[]));
+    assert_eq!(reads(&session), [(0, -1, FetchPurpose::Standard); 2]);
+    assert!(session.record_response(0, committed));
+    assert!(session.record_response(1, committed));
 }

@@ -228,6 +228,12 @@ pub struct PendingResponse<R> {
 }
 
 impl<R: Request> PendingResponse<R> {
+    /// Returns whether the response or an error has arrived, so that [`PendingResponse::response`] does not wait.
+    #[must_use]
+    pub fn has_arrived(&self) -> bool {
+        !self.receiver.is_empty()
+    }
+
     /// Waits for the response, decodes it, and returns the result of calling the `see` callback on it.
     ///
     /// # Errors

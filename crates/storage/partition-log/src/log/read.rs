@@ -5,7 +5,7 @@ use crate::commit::sync_files;
 use crate::disk::{OpenMode, SegmentReader};
 use crate::error::{DiskError, ReadError};
 use crate::segment::LocatedBatch;
-use record::{BatchView, CompressionScratch, TimestampType};
+use record::{BatchHeader, BatchView, CompressionScratch, TimestampType};
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,6 +20,8 @@ const TOPIC_ID_TEMP_FILE: &str = "partition.metadata.tmp";
 pub struct SegmentSlice {
     /// The segment file, which stays open until it is removed from disk.
     pub file: SegmentReader,
+    /// The base offset of the segment.
+    pub segment_base: Offset,
     /// Position of the first batch.
     pub position: u64,
     /// Length in bytes. 0 if there are no records below the upper bound.
@@ -103,6 +105,7 @@ impl Log {
                 let file = self.segments[at].reader(disk.as_ref(), &self.partition_dir)?;
                 return Ok(SegmentSlice {
                     file,
+                    segment_base: self.segments[at].base,
                     position: 0,
                     len: 0,
                     page_cache_start_position: 0,
@@ -127,6 +130,7 @@ impl Log {
                 next_base.map_or(upper, |base| base.min(upper)).0 - first.header.base_offset.0;
             return Ok(SegmentSlice {
                 file,
+                segment_base: segment.base,
                 position: first.position,
                 len,
                 page_cache_start_position: segment.page_cache_start_position(next_base.is_none()),
@@ -134,6 +138,52 @@ impl Log {
                     as u64,
             });
         }
+    }
+
+    /// Removes the partial batch from the end of `slice`, and returns the header of its last batch. Returns `None` if
+    /// the slice has no complete batch. The log must not have changed since [`Log::read`] returned the slice.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error or corrupt data, and leaves the slice unchanged.
+    pub fn trim_to_whole_batches(
+        &mut self,
+        slice: &mut SegmentSlice,
+    ) -> Result<Option<BatchHeader>, ReadError> {
+        let disk = self.disk.as_ref();
+        let dir = &self.partition_dir;
+        let index = self
+            .segments
+            .partition_point(|segment| segment.base < slice.segment_base);
+        let segment = &mut self.segments[index];
+
+        // The second iteration is needed if the partial batch has an index entry.
+        let mut limit = slice.position + slice.len as u64;
+        while limit > slice.position {
+            let start = segment.indexed_position_before(disk, dir, limit - 1)?;
+            let start = start.max(slice.position);
+
+            let mut end = start;
+            let mut last = None;
+            segment.scan_for_batch(disk, dir, start, |header| {
+                let fits = end + header.size as u64 <= limit;
+                if fits {
+                    end += header.size as u64;
+                    last = Some(*header);
+                }
+
+                !fits || end == limit
+            })?;
+
+            if last.is_some() {
+                slice.len = usize::try_from(end - slice.position).expect("the slice only shrinks");
+                return Ok(last);
+            }
+
+            limit = start;
+        }
+
+        Ok(None)
     }
 
     /// Returns the first record with a timestamp at or after `time`.

@@ -11,7 +11,7 @@ use network::Reply;
 use partition::partition::{FollowerFetch, Partition, ReadOutcome, ReadRequest, ReadWatch};
 use protocol::messages::fetch_request::FetchRequest;
 use replica_fetcher::{ReplicationRole, THROTTLED_FETCH_BYTES_MAX};
-use replication::{FetchPurpose, SessionTopic};
+use replication::{FetchMode, FetchPurpose, SessionTopic};
 use std::sync::Arc;
 use std::time::Duration;
 use telemetry::{RequestKind, RequestPhase};
@@ -19,6 +19,7 @@ use types::{ApiError, MonotonicTime, NodeId, Offset};
 
 mod followers;
 mod plan;
+mod read_ahead;
 mod response;
 mod sessions;
 mod tiered;
@@ -47,6 +48,21 @@ pub(crate) fn handle(
     if let Err(reason) = crate::api::check_item_count(&broker.context.metrics.limits, named) {
         return Reply::Close(reason.into());
     }
+
+    if plan::mode_of(request, caller.version()) == Some(FetchMode::CONTINUATION) {
+        return read_ahead::handle_continuation(broker, caller, request);
+    }
+
+    read_or_wait(broker, caller, connection, request)
+}
+
+/// Applies the request to its session, and responds as soon as there are enough records.
+fn read_or_wait(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    connection: Option<&mut Session>,
+    request: &FetchRequest<'_>,
+) -> Reply {
     let mut plan = match FetchPlan::from_request(broker, caller, connection, request) {
         Ok(plan) => plan,
         Err(code) => {
@@ -257,7 +273,10 @@ impl<'a> PartitionReader<'a> {
                 identity,
                 time: now,
                 log_start: target.log_start,
-                purpose: target.purpose,
+                mode: FetchMode {
+                    purpose: target.purpose,
+                    read_ahead: plan.mode.and_then(|mode| mode.read_ahead),
+                },
             }),
             leader_only: plan.leader_only,
         };

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::partition::{FollowerFetch, Isolation, ReadOutcome, ReadRequest};
-use replication::{FetchPurpose, FollowerIdentity};
+use replication::{FetchMode, FollowerIdentity};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use types::{ApiError, BrokerEpoch, Clock, SeededRng, Uuid};
 
@@ -86,7 +86,7 @@ impl LeaderFollowerFixture {
                 identity,
                 time,
                 log_start: Offset::ZERO,
-                purpose: FetchPurpose::Standard,
+                mode: FetchMode::STANDARD,
             }),
             leader_only: true,
         })

@@ -3,7 +3,7 @@
 use super::*;
 use crate::partition::{FollowerFetch, Isolation, ReadOutcome, ReadRequest, ReadWatch};
 use metadata::MetadataImage;
-use replication::{FetchPurpose, FollowerIdentity};
+use replication::{FetchMode, FetchPurpose, FollowerIdentity};
 use types::BrokerEpoch;
 
 const TOKEN: usize = 7;
@@ -42,11 +42,11 @@ impl Fixture {
         drain_commits(&self.disk, &self.committer, &[]);
     }
 
-    /// Reads as the follower, or as a consumer if there is no `purpose`.
+    /// Reads as the follower, or as a consumer if there is no `mode`.
     fn read(
         &self,
         offset: i64,
-        purpose: Option<FetchPurpose>,
+        mode: Option<FetchMode>,
         signal: Option<&Arc<WakeupSignal>>,
     ) -> ReadOutcome {
         let identity = FollowerIdentity {
@@ -58,14 +58,14 @@ impl Fixture {
             offset: Offset(offset),
             bytes_max: 1 << 20,
             min_one_batch: true,
-            isolation: purpose.map_or(Isolation::ReadUncommitted, |_| Isolation::LogEnd),
+            isolation: mode.map_or(Isolation::ReadUncommitted, |_| Isolation::LogEnd),
             current_leader_epoch: LeaderEpoch::NONE,
             last_fetched_epoch: LeaderEpoch::NONE,
-            follower: purpose.map(|purpose| FollowerFetch {
+            follower: mode.map(|mode| FollowerFetch {
                 identity,
                 time,
                 log_start,
-                purpose,
+                mode,
             }),
             leader_only: true,
         };
@@ -89,15 +89,18 @@ impl Fixture {
 fn pipelined_fetch_commits_nothing_until_it_is_acknowledged() {
     let leader = Fixture::new();
     leader.append_and_sync();
+
+    let pipelined = FetchMode {
+        purpose: FetchPurpose::RecordsOnly,
+        read_ahead: None,
+    };
+    for mode in [pipelined, FetchMode::CONTINUATION] {
+        assert_eq!(leader.read(1, Some(mode), None).high_watermark, Offset(0));
+    }
+
     assert_eq!(
         leader
-            .read(1, Some(FetchPurpose::RecordsOnly), None)
-            .high_watermark,
-        Offset(0)
-    );
-    assert_eq!(
-        leader
-            .read(1, Some(FetchPurpose::AcknowledgementOnly), None)
+            .read(1, Some(FetchMode::ACKNOWLEDGEMENT), None)
             .high_watermark,
         Offset(1)
     );
@@ -121,7 +124,7 @@ fn follower_of_idle_partition_stays_in_the_isr_while_its_session_fetches() {
     let leader = Fixture::new();
     assert!(
         leader
-            .read(0, Some(FetchPurpose::Standard), Some(&leader.signal))
+            .read(0, Some(FetchMode::STANDARD), Some(&leader.signal))
             .is_idle
     );
     leader
@@ -148,17 +151,17 @@ fn delayed_fetch_from_a_closed_connection_makes_the_session_read_again() {
     leader.append_and_sync();
     assert!(
         leader
-            .read(1, Some(FetchPurpose::Standard), Some(&leader.signal))
+            .read(1, Some(FetchMode::STANDARD), Some(&leader.signal))
             .is_idle
     );
-    leader.read(0, Some(FetchPurpose::Standard), None);
+    leader.read(0, Some(FetchMode::STANDARD), None);
     assert_eq!(leader.signal.take_changed_tokens(), [TOKEN]);
 }
 
 #[test]
 fn fetch_from_before_a_followers_restart_does_not_wake_itself() {
     let leader = Fixture::new();
-    leader.read(0, Some(FetchPurpose::Standard), Some(&leader.signal));
+    leader.read(0, Some(FetchMode::STANDARD), Some(&leader.signal));
     // The restarted follower has a record that this leader has since rolled back.
     let restarted = FollowerIdentity {
         node: NodeId(2),
@@ -169,7 +172,7 @@ fn fetch_from_before_a_followers_restart_does_not_wake_itself() {
         .lock()
         .replica
         .on_follower_fetch(MonotonicTime(0), restarted, Offset(1));
-    leader.read(0, Some(FetchPurpose::Standard), Some(&leader.signal));
+    leader.read(0, Some(FetchMode::STANDARD), Some(&leader.signal));
     assert!(leader.signal.take_changed_tokens().is_empty());
 }
 

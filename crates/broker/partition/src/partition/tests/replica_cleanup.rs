@@ -11,7 +11,7 @@ use partition_log::{
     OffsetCheckpoint,
 };
 use record::{BatchBuilder, BatchOptions, Batches, NewRecord};
-use replication::{FetchPurpose, FollowerIdentity, LeaderCompactionState};
+use replication::{FetchMode, FollowerIdentity, LeaderCompactionState};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -204,7 +204,6 @@ impl Fixture {
             node: NodeId(2),
             broker_epoch: BrokerEpoch(1),
         };
-        let purpose = FetchPurpose::Standard;
         let request = ReadRequest {
             offset: Offset(offset),
             bytes_max: 1 << 20,
@@ -216,7 +215,7 @@ impl Fixture {
                 identity,
                 time: MonotonicTime(0),
                 log_start: Offset::ZERO,
-                purpose,
+                mode: FetchMode::STANDARD,
             }),
             leader_only: true,
         };

@@ -10,8 +10,8 @@ use partition::partition::{Isolation, Partition};
 use protocol::custom_tagged_fields::FETCH_PURPOSE_TAG;
 use protocol::messages::fetch_request::FetchRequest;
 use replication::{
-    FetchClient, FetchContext, FetchPurpose, FollowerIdentity, PartitionKey, PartitionRequest,
-    PartitionToRead, SessionRequest, SessionTopic,
+    FetchClient, FetchContext, FetchMode, FetchPurpose, FollowerIdentity, PartitionKey,
+    PartitionRequest, PartitionToRead, SessionRequest, SessionTopic,
 };
 use std::sync::Arc;
 use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset};
@@ -89,8 +89,8 @@ pub(super) struct FetchPlan {
     pub(super) isolation: Isolation,
     /// The fetching follower; `None` for a consumer.
     pub(super) follower: Option<FollowerIdentity>,
-    /// The purpose that a follower has stated; `None` if the fetcher does not know pipelined replication.
-    pub(super) purpose: Option<FetchPurpose>,
+    /// The mode that a follower has stated, if any.
+    pub(super) mode: Option<FetchMode>,
     /// Whether the fetcher is a consumer, rather than a follower or a debugging tool.
     pub(super) is_consumer: bool,
     /// The consumer's location, if it should read from a replica in its own rack (KIP-392).
@@ -109,6 +109,15 @@ pub(super) fn follower_of(request: &FetchRequest<'_>, version: i16) -> Option<Fo
         node: NodeId(replica),
         broker_epoch: BrokerEpoch(epoch),
     })
+}
+
+/// Returns the mode that a follower states in its request, if any.
+pub(super) fn mode_of(request: &FetchRequest<'_>, version: i16) -> Option<FetchMode> {
+    follower_of(request, version)?;
+    request
+        .unknown_tags
+        .get(FETCH_PURPOSE_TAG)
+        .map(FetchMode::from_bytes)
 }
 
 fn replica_id_and_epoch(request: &FetchRequest<'_>, version: i16) -> (i32, i64) {
@@ -146,9 +155,7 @@ impl FetchPlan {
             (None, READ_COMMITTED) => Isolation::ReadCommitted,
             (None, _) => Isolation::ReadUncommitted,
         };
-        let purpose = follower
-            .and(request.unknown_tags.get(FETCH_PURPOSE_TAG))
-            .map(FetchPurpose::from_bytes);
+        let mode = mode_of(request, version);
         let context = FetchContext {
             follower,
             isolation,
@@ -161,10 +168,11 @@ impl FetchPlan {
             partitions: requested_partitions(
                 request,
                 version >= 13,
-                purpose.unwrap_or(FetchPurpose::Standard),
+                mode.unwrap_or(FetchMode::STANDARD).purpose,
             ),
             forgotten_partitions: forgotten_partitions(request, version >= 13),
             uses_topic_ids: version >= 13,
+            is_continuation: mode == Some(FetchMode::CONTINUATION),
             context,
         };
 
@@ -204,7 +212,7 @@ impl FetchPlan {
             max_wait_ms: request.max_wait_ms,
             isolation,
             follower,
-            purpose,
+            mode,
             is_consumer,
             client_location,
             leader_only: follower.is_some() || version < RACK_ID_MIN_VERSION,

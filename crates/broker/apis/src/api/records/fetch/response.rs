@@ -18,8 +18,8 @@ use protocol::messages::fetch_response::{
 use protocol::wire::{Records, UnknownTags};
 use remote_log_runtime as tiers;
 use replication::{
-    IdleOffsets, LeaderCompactionState, PartitionKey, PartitionResponseSummary, SessionTopic,
-    SessionlessFetch,
+    FetchMode, IdleOffsets, LeaderCompactionState, LeaderSupport, PartitionKey,
+    PartitionResponseSummary, ReadPosition, SessionTopic, SessionlessFetch,
 };
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -80,8 +80,9 @@ impl<'a> ResponseBuilder<'a> {
             ..FetchResponse::default()
         };
 
-        if plan.purpose.is_some() && !plan.session.is_incremental() {
-            response.unknown_tags = UnknownTags::single(FETCH_PURPOSE_TAG, Vec::new());
+        if plan.mode.is_some() && !plan.session.is_incremental() {
+            response.unknown_tags =
+                UnknownTags::single(FETCH_PURPOSE_TAG, LeaderSupport::ANNOUNCEMENT.to_vec());
         }
 
         Self {
@@ -166,7 +167,22 @@ impl<'a> ResponseBuilder<'a> {
         let data = match outcome {
             Ok(read) => {
                 self.count_consumed(target, &read);
-                partition_data(self.broker, self.caller, target, read, &mut self.files)?
+
+                // A follower learns of divergence, like of any error, from its next ordinary fetch.
+                let is_continued =
+                    self.plan.mode == Some(FetchMode::CONTINUATION) && read.diverging.is_none();
+
+                let mut data =
+                    partition_data(self.broker, self.caller, target, read, &mut self.files)?;
+                if is_continued {
+                    let start = ReadPosition {
+                        offset: target.offset,
+                        last_epoch: target.last_fetched_epoch,
+                    };
+                    data.unknown_tags.push(FETCH_PURPOSE_TAG, start.to_bytes());
+                }
+
+                data
             }
             Err(error) => partition_error(self.broker, self.caller, target, &error),
         };
@@ -263,6 +279,7 @@ fn summarize_outcome(outcome: &Result<ReadOutcome, ApiError>) -> PartitionRespon
             // high watermark until the next record arrives.
             failed: read.diverging.is_some(),
             is_idle: read.is_idle,
+            end: read.end,
         },
         Err(_) => PartitionResponseSummary {
             high_watermark: -1,
@@ -272,6 +289,7 @@ fn summarize_outcome(outcome: &Result<ReadOutcome, ApiError>) -> PartitionRespon
             has_omitted_records: false,
             failed: true,
             is_idle: false,
+            end: None,
         },
     }
 }
