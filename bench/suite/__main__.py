@@ -14,6 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import comparison
+import floor
 import partitions
 import quorum
 import scale
@@ -87,6 +88,8 @@ def check_options(parser: argparse.ArgumentParser, options: argparse.Namespace) 
     options.systems = options.systems.split(",") if options.systems else available
     if unknown := set(options.systems) - set(available):
         parser.error(f"unavailable systems: {', '.join(unknown)}; choose from {', '.join(available)}")
+    if "floor" in options.systems and not floor.BINARY.exists():
+        parser.error("the system `floor` is not built; run `cargo build --release -p bench-floor`, or use --systems")
     runnable = [name for name, case in CASES.items() if set(case.systems) & set(options.systems)]
     if unknown := set(options.cases) - set(runnable):
         parser.error(f"unavailable cases: {', '.join(unknown)}; choose from {', '.join(runnable)}")

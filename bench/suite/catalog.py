@@ -44,11 +44,12 @@ SYSTEMS = {
     "kafka-fsync": System("Kafka, fsync", "kafka", ("flush.messages", "1")),
     "thalweg-pagecache": System("Thalweg, page cache", "thalweg", ("durability", "pagecache")),
     "kafka": System("Kafka, page cache (default)", "kafka", ("flush.messages", str(2**63 - 1))),
+    "floor": System("Bare program", "floor"),
     "other": System("Other Thalweg build", "other"),
     "external": System("Your cluster", "external"),
 }
 BUILDS = ["thalweg", "other"]
-JAVA_SYSTEMS = [name for name in SYSTEMS if name != "other"]
+JAVA_SYSTEMS = [name for name in SYSTEMS if name not in ("floor", "other")]
 DEFAULT_DURABILITY_SYSTEMS = ["thalweg", "kafka", "other", "external"]
 
 USAGE = {
@@ -80,7 +81,7 @@ CLIENT_HEALTH = {"client_errors": "Client errors", "longest_publish_ms": "Longes
 CASES = {
     "ordinary-200": Case(
         "Ordinary workload at 200 records per second",
-        DEFAULT_DURABILITY_SYSTEMS,
+        [*DEFAULT_DURABILITY_SYSTEMS, "floor"],
         """Eight idempotent librdkafka producers with default settings send keyed 1 KB records to 200 partitions, at
         random times. One librdkafka consumer reads them in a group. Almost every batch holds a single record.""",
         LATENCY | USAGE,
@@ -110,7 +111,7 @@ CASES = {
     ),
     "keyed": Case(
         "Keyed records on 200 partitions",
-        DEFAULT_DURABILITY_SYSTEMS,
+        [*DEFAULT_DURABILITY_SYSTEMS, "floor"],
         """Two Java producers send 50,000 records per second, with random keys and 100-byte values, to 200 partitions.
         One Java consumer reads them. The producers use `linger.ms=10` and otherwise default settings, so a batch holds
         only a few records. A round of the default length includes a checkpoint.""",
@@ -118,7 +119,7 @@ CASES = {
     ),
     "keyed-1000": Case(
         "Keyed records on 1,000 partitions",
-        DEFAULT_DURABILITY_SYSTEMS,
+        [*DEFAULT_DURABILITY_SYSTEMS, "floor"],
         """The keyed records are spread over five times as many partitions, at the same rate. The producers have four
         times the default `buffer.memory`, because every batch takes 16 KiB of it.""",
         RECORD_RATE | LATENCY | USAGE,

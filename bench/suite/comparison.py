@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 
 import encoded
+import floor
 import wire
 from catalog import KEYED_LOADS, SYSTEMS, KeyedLoad
 from clients import LARGE_RECORD_BYTES, RECORD_BYTES, JavaLoad, SteadyLoad, fill_topic, percentiles, read_topic
@@ -272,7 +273,8 @@ class Comparison:
                     # Write back the previous system's dirty pages before the next measurement.
                     os.sync()
                     with self.session.attempt(f"{case} {system}"):
-                        rounds[system].append(measure(system))
+                        values = floor.measure(self.options, case) if system == "floor" else measure(system)
+                        rounds[system].append(values)
                         print_round(case, system, rounds[system][-1])
         for system in systems:
             if len(rounds[system]) == self.options.rounds:
@@ -283,7 +285,9 @@ def run(session: Session) -> None:
     """Runs the selected comparison cases."""
 
     def systems_of(*cases: str) -> list[str]:
-        return list(dict.fromkeys(system for case in cases for system in session.systems(case)))
+        """Returns the systems that need a cluster."""
+        systems = (system for case in cases for system in session.systems(case))
+        return list(dict.fromkeys(system for system in systems if system != "floor"))
 
     uses_java = systems_of("openmessaging", "max-throughput")
     uses_ordinary = systems_of("ordinary-2000", "ordinary-200")

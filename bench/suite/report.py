@@ -61,6 +61,8 @@ They **cannot** show:
   linger time. A round fails unless the numbers of records sent, acknowledged and consumed are equal.
 - **CPU** is the user and system time of all nodes together, from the kernel. It excludes the kernel's own threads, such
   as those for writeback. **Memory** is the nodes' total anonymous resident memory.
+- **The bare program** has the design of Thalweg's data path, but no Kafka protocol, validation, indexes or quorum. It
+  shows what the network, the threads and the syncs alone cost on the machine.
 - **Warm-up.** Kafka's JVMs first run the same workloads, for 120 s unless the command sets `--warm-up`, and stay up for
   all cases. Each case lists Kafka's CPU usage by round, so that you can see whether it was still falling.
 - **Order.** A cluster keeps its memory from earlier cases of the same command.
@@ -73,8 +75,13 @@ def labels(results: Results, case: str) -> dict[str, str]:
     return {system: measured[system]["label"] for system in SYSTEMS if system in measured}
 
 
+def plotted_labels(results: Results, case: str) -> dict[str, str]:
+    """Returns the labels of the systems whose latency was measured."""
+    return {name: label for name, label in labels(results, case).items() if results.values(case, name, "publish_p99")}
+
+
 def has_plot(results: Results, case: str) -> bool:
-    return case in results.cases and "publish_p99" in CASES[case].metrics
+    return "publish_p99" in CASES[case].metrics and bool(plotted_labels(results, case))
 
 
 def warm_up_evidence(results: Results, case: str) -> list[str]:
@@ -149,7 +156,7 @@ def render_pages(results: Results) -> dict[Path, str]:
     pages = {directory / "README.md": results_page(results)}
     for case in CASES:
         if has_plot(results, case):
-            pages[directory / f"{case}.svg"] = latency_plot(results, case, labels(results, case))
+            pages[directory / f"{case}.svg"] = latency_plot(results, case, plotted_labels(results, case))
     if directory == PUBLISHED_DIR:
         for name, block, content in [
             ("README.md", "the benchmark summary", summary(results, "docs/bench/README.md")),

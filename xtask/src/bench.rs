@@ -53,6 +53,21 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
         )?;
     }
 
+    let runs_suite = !matches!(args.first(), Some(&("startup" | "mirror")));
+    if measures && runs_suite && !has_option(&["--bootstrap-server"]) {
+        process::run(
+            root,
+            &[
+                "cargo",
+                "build",
+                "--release",
+                "--locked",
+                "-p",
+                "bench-floor",
+            ],
+        )?;
+    }
+
     let command = match args.split_first() {
         Some((&"startup", options)) => [&[python.as_str(), "-B", STARTUP_SCRIPT], options].concat(),
         Some((&"mirror", options)) => [&[python.as_str(), "-B", MIRROR_SCRIPT], options].concat(),
