@@ -131,6 +131,15 @@ enum FetchOutcome {
     Failed,
 }
 
+/// Why a fetch has failed as a whole, which ends the session.
+enum FetchError {
+    /// The leader has no inter-broker listener.
+    NoListener,
+    Unencodable(PeerError),
+    NoResponse(PeerError),
+    Rejected(ErrorCode),
+}
+
 /// A partition's outcome, and the leader epoch in which it was fetched.
 type PartitionOutcome = (PartitionKey, LeaderEpoch, FetchOutcome);
 
@@ -252,7 +261,8 @@ impl Fetcher {
                 .map(|(key, _)| *key)
                 .filter(|key| self.is_out_of_space(*key))
                 .collect();
-            if !self.fetch_once(&to_fetch, mode).await {
+            if let Err(error) = self.fetch_once(&to_fetch, mode).await {
+                self.on_fetch_error(error);
                 self.reset_session();
                 tokio::time::sleep(self.max_backoff).await;
             }
@@ -291,11 +301,12 @@ impl Fetcher {
 
         let may_pipeline = self.session.leader_support >= LeaderSupport::Pipelining
             && since.elapsed() < self.max_wait;
-        if may_pipeline
-            && !self
+        let has_unsynced_records = || {
+            !self
                 .unsynced_partitions(self.changed_partitions.iter())
                 .is_empty()
-        {
+        };
+        if may_pipeline && has_unsynced_records() {
             return FetchPurpose::RecordsOnly;
         }
 
@@ -480,36 +491,23 @@ impl Fetcher {
         }
     }
 
-    /// Sends one fetch and processes its response, followed by the rest of its series if it reads ahead. Returns false
-    /// if the session has ended.
+    /// Sends one fetch and processes its response, followed by the rest of its series if it reads ahead.
     async fn fetch_once(
         &mut self,
         to_fetch: &[(PartitionKey, FetchPosition)],
         mode: FetchMode,
-    ) -> bool {
-        let Some(address) = self.deps.context.broker_address(self.leader) else {
-            let reason = format!(
-                "the leader has no listener named {}",
-                self.deps.context.inter_broker_listener
-            );
-            self.report_failed_request(ReplicaCondition::LeaderUnreachable, &reason);
-            return false;
-        };
+    ) -> Result<(), FetchError> {
+        let address = self.deps.context.broker_address(self.leader);
+        let address = address.ok_or(FetchError::NoListener)?;
 
         let request = self.build_request(to_fetch, mode);
         let max_wait = Duration::from_millis(u64::from(request.max_wait_ms.unsigned_abs()));
         let timeout = max_wait + self.request_timeout;
 
-        let pending = match self
+        let pending = self
             .peers
-            .start_request(&address, &request, FETCH_VERSION, timeout)
-        {
-            Ok(pending) => pending,
-            Err(error) => {
-                self.report_failed_request(ReplicaCondition::FetchFailed, &error);
-                return false;
-            }
-        };
+            .start_request(&address, &request, FETCH_VERSION, timeout);
+        let pending = pending.map_err(FetchError::Unencodable)?;
         let series = mode.read_ahead.map(|_| self.start_series(&address));
 
         let listed = to_fetch.iter().map(|(key, _)| key);
@@ -518,21 +516,13 @@ impl Fetcher {
         }
         self.limit_unsynced_bytes(listed).await;
 
-        let mut outcomes = Vec::new();
-        let result = self
-            .receive_or_nudge(&address, pending, mode, &mut outcomes)
-            .await;
-        if !self.check_response(result) {
-            return false;
+        let outcomes = self.receive_or_nudge(&address, pending, mode).await?;
+        match series {
+            Some(series) => self.run_series(&address, series, outcomes).await?,
+            None => self.handle_outcomes(outcomes).await,
         }
 
-        match series {
-            Some(series) => self.run_series(&address, series, outcomes).await,
-            None => {
-                self.handle_outcomes(outcomes).await;
-                true
-            }
-        }
+        Ok(())
     }
 
     /// Waits for a response and processes it. Nudges the leader if another partition needs fetching meanwhile.
@@ -541,8 +531,7 @@ impl Fetcher {
         leader: &PeerAddress,
         pending: PendingResponse<FetchRequest<'static>>,
         mode: FetchMode,
-        outcomes: &mut Vec<PartitionOutcome>,
-    ) -> Result<Result<(), ErrorCode>, PeerError> {
+    ) -> Result<Vec<PartitionOutcome>, FetchError> {
         let peers = Arc::clone(&self.peers);
         let nudge = self.sessionless_request();
         let timeout = self.max_wait + self.request_timeout;
@@ -550,10 +539,7 @@ impl Fetcher {
         let mailbox = Arc::clone(&self.mailbox);
         let has_more = mailbox.wait(self.next_resume_time());
 
-        let started_at = Instant::now();
-        let mut response = std::pin::pin!(pending.response(|response| {
-            self.process_response(&response, mode.read_ahead, started_at, outcomes)
-        }));
+        let mut response = std::pin::pin!(self.receive(pending, mode.read_ahead));
 
         tokio::select! {
             biased;
@@ -565,37 +551,32 @@ impl Fetcher {
         }
     }
 
-    /// Reports a fetch that has failed as a whole. Returns false in that case, because the session has ended.
-    fn check_response(&mut self, result: Result<Result<(), ErrorCode>, PeerError>) -> bool {
-        match result {
-            Ok(Ok(())) => return true,
-            Ok(Err(code)) => {
-                // If the session was evicted because it grew too large, growing another one would end the same way.
-                self.session.is_denied |= code == ErrorCode::FetchSessionIdNotFound;
-                tracing::debug!(leader = %self.leader, ?code, "fetch session with the leader ended");
-                self.report_failed_request(ReplicaCondition::FetchFailed, &code.name());
-            }
-            Err(error) => {
-                if error == PeerError::TimedOut {
-                    self.response_limit.on_timeout();
-                }
-                self.report_failed_request(ReplicaCondition::LeaderUnreachable, &error);
-            }
-        }
+    /// Waits for a response and processes it.
+    async fn receive(
+        &mut self,
+        pending: PendingResponse<FetchRequest<'static>>,
+        read_ahead: Option<ReadAheadStep>,
+    ) -> Result<Vec<PartitionOutcome>, FetchError> {
+        // The time since the request was sent can include a sync, which says nothing about the link.
+        let started_at = Instant::now();
 
-        false
+        let processed = pending.response(|response| {
+            self.record_transfer(record_bytes(&response), started_at.elapsed(), read_ahead);
+            self.process_response(&response, read_ahead)
+        });
+
+        processed
+            .await
+            .map_err(FetchError::NoResponse)?
+            .map_err(FetchError::Rejected)
     }
 
-    /// Appends the fetched records directly from the response buffer. The fetcher has awaited it since `started_at`.
+    /// Appends the fetched records directly from the response buffer.
     fn process_response(
         &mut self,
         response: &FetchResponse<'_>,
         read_ahead: Option<ReadAheadStep>,
-        started_at: Instant,
-        outcomes: &mut Vec<PartitionOutcome>,
-    ) -> Result<(), ErrorCode> {
-        self.record_transfer(record_bytes(response), started_at.elapsed(), read_ahead);
-
+    ) -> Result<Vec<PartitionOutcome>, ErrorCode> {
         match ErrorCode::from_code(response.error_code) {
             Some(ErrorCode::None) => {}
             code => return Err(code.unwrap_or(ErrorCode::UnknownServerError)),
@@ -609,6 +590,7 @@ impl Fetcher {
         self.session.id = response.session_id;
         self.session.epoch = next_session_epoch(self.session.epoch);
 
+        let mut outcomes = Vec::new();
         for topic in &response.responses {
             for data in &topic.partitions {
                 let key = (topic.topic_id, data.partition_index);
@@ -621,7 +603,7 @@ impl Fetcher {
             self.reset_session();
         }
 
-        Ok(())
+        Ok(outcomes)
     }
 
     /// Adapts the next fetches to a response with `bytes` of records.
@@ -635,7 +617,7 @@ impl Fetcher {
             self.large_response_time = Some(elapsed);
         }
 
-        // The responses of a series share the limit, and each waits behind the others.
+        // The responses of a series share the limit.
         let responses_in_flight = read_ahead.map_or(1, |_| READ_AHEAD_DEPTH);
         self.response_limit
             .on_response(bytes * responses_in_flight, elapsed, self.max_wait);

@@ -18,6 +18,8 @@ use types::{ErrorCode, Uuid};
 
 pub use cache::{FetchClient, FetchSessionCache, SessionCounters};
 
+const MAX_TOPIC_NAME_BYTES: usize = 249;
+
 /// A topic as identified in a request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SessionTopic {
@@ -76,6 +78,17 @@ pub struct SessionRequest {
     pub context: FetchContext,
 }
 
+impl SessionRequest {
+    /// Returns whether the request names a topic that cannot exist. Such a name can take 32 KiB, so it is never kept.
+    #[must_use]
+    pub fn has_overlong_name(&self) -> bool {
+        self.partitions.iter().any(|((topic, _), _)| match topic {
+            SessionTopic::Name(name) => name.len() > MAX_TOPIC_NAME_BYTES,
+            SessionTopic::Id(_) => false,
+        })
+    }
+}
+
 /// A partition that a fetch must read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionToRead {
@@ -121,6 +134,14 @@ impl PartitionResponseSummary {
     }
 }
 
+/// What the responses of a series have contained for one partition.
+#[derive(Clone, Copy)]
+enum SentInSeries {
+    /// Only its offsets or an error.
+    Status,
+    RecordsUpTo(ReadPosition),
+}
+
 struct CachedPartition {
     key: PartitionKey,
     request: PartitionRequest,
@@ -144,8 +165,8 @@ pub struct FetchSession {
     active: BTreeSet<usize>,
     /// Whether the latest request is a continuation.
     is_continuing: bool,
-    /// The tokens for which the current series has responded, each with the end of its records if there were any.
-    series: BTreeMap<usize, Option<ReadPosition>>,
+    /// What the current series has sent, by token.
+    series: BTreeMap<usize, SentInSeries>,
 }
 
 impl FetchSession {
@@ -216,10 +237,11 @@ impl FetchSession {
 
         self.is_continuing = request.is_continuation;
         if self.is_continuing {
-            // Removing a partition can change the tokens in `series`.
+            let is_unchanged =
+                request.partitions.is_empty() && request.forgotten_partitions.is_empty();
             assert!(
-                request.forgotten_partitions.is_empty(),
-                "a continuation forgets a partition"
+                is_unchanged,
+                "a continuation changes the session's partitions"
             );
         } else {
             self.end_series();
@@ -315,7 +337,7 @@ impl FetchSession {
         if self.is_continuing {
             request.purpose = FetchPurpose::RecordsOnly;
 
-            if let Some(Some(end)) = self.series.get(&token) {
+            if let Some(SentInSeries::RecordsUpTo(end)) = self.series.get(&token) {
                 request.fetch_offset = end.offset.0;
                 request.last_fetched_epoch = end.last_epoch.0;
             }
@@ -372,10 +394,10 @@ impl FetchSession {
         };
 
         let is_included = changed || fetched.must_respond;
-        if fetched.end.is_some() {
-            self.series.insert(token, fetched.end);
+        if let Some(end) = fetched.end {
+            self.series.insert(token, SentInSeries::RecordsUpTo(end));
         } else if is_included && self.is_continuing {
-            self.series.entry(token).or_insert(None);
+            self.series.entry(token).or_insert(SentInSeries::Status);
         }
 
         is_included

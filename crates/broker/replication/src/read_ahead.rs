@@ -152,7 +152,7 @@ impl RoundTrips {
         self.0[0] = round_trip;
     }
 
-    /// Returns whether to read ahead after a large response that arrived `elapsed` after its request was sent.
+    /// Returns whether to read ahead after a large response for which the follower has waited `elapsed`.
     #[must_use]
     pub fn favor_read_ahead(&self, elapsed: Duration) -> bool {
         let round_trip = self.0.into_iter().fold(Duration::MAX, Duration::min);

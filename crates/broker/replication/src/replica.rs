@@ -535,6 +535,32 @@ impl Replica {
         self.advance_high_watermark()
     }
 
+    /// Works like [`Replica::on_follower_fetch`], for an acknowledgement between two fetches.
+    ///
+    /// A follower has caught up when it reaches the log end offset of its previous fetch. One that reads ahead
+    /// acknowledges several times per round trip, so that target must not move on with each acknowledgement.
+    pub fn on_follower_acknowledgement(
+        &mut self,
+        now: MonotonicTime,
+        follower: FollowerIdentity,
+        offset: Offset,
+    ) -> bool {
+        let Some(progress) = self.progress_mut(follower.node) else {
+            return false;
+        };
+        let (target, fetched_at) = progress.last_fetch_log_end_and_time;
+
+        let has_advanced = self.on_follower_fetch(now, follower, offset);
+
+        if offset < target
+            && let Some(progress) = self.progress_mut(follower.node)
+        {
+            progress.last_fetch_log_end_and_time = (target, fetched_at);
+        }
+
+        has_advanced
+    }
+
     /// Records on the leader that a follower was still waiting for new records at `time`, in a fetch that skipped this
     /// partition because nothing had been appended. A follower that had all records was therefore caught up then.
     pub fn on_follower_waiting(&mut self, node: NodeId, time: MonotonicTime) {

@@ -352,6 +352,32 @@ impl Segment {
         self.scan_with_buffer(&mut [0; SCAN_BUFFER_BYTES], disk, dir, from, predicate)
     }
 
+    /// Returns the last batch that lies entirely within `positions`, which must start at a batch.
+    pub(crate) fn last_batch_within(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+        positions: std::ops::Range<u64>,
+    ) -> Result<Option<LocatedBatch>, ReadError> {
+        let mut last = None;
+        let mut position = positions.start;
+
+        self.scan_for_batch(disk, dir, position, |header| {
+            let end = position + header.size as u64;
+            if end <= positions.end {
+                last = Some(LocatedBatch {
+                    position,
+                    header: *header,
+                });
+            }
+
+            position = end;
+            end >= positions.end
+        })?;
+
+        Ok(last)
+    }
+
     /// Works like [`Segment::scan_for_batch`], but reads through `window`, which must be large enough for a batch
     /// header.
     fn scan_with_buffer(

@@ -7,8 +7,8 @@ use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The number of partitions that the connections of one event loop may remember, at about 160 bytes each. Fetches that
-/// do not fit read all of their partitions.
+/// The number of partitions that the connections of one event loop may remember, at about 160 bytes each plus their
+/// topics' names. Fetches that do not fit read all of their partitions.
 const REMEMBERED_PARTITIONS_MAX: usize = 20_000;
 
 /// A signal that is closed when its owner is dropped.

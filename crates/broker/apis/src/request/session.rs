@@ -87,6 +87,8 @@ pub struct Session {
     share_members: Option<Box<coordinator_runtime::share_partitions::ConnectionShareSessions>>,
     /// The last Fetch without a session. It was authorized for `identity`, so a new principal or address clears it.
     last_fetch: LastFetchSlot,
+    /// Each pending fetch that reads ahead holds another reference.
+    continuations: Option<Rc<()>>,
     event_loop_state: Rc<EventLoopState>,
 }
 
@@ -113,6 +115,7 @@ impl Session {
             rejection_reason: None,
             share_members: None,
             last_fetch: LastFetchSlot::default(),
+            continuations: None,
             event_loop_state,
         }
     }
@@ -214,6 +217,14 @@ impl Session {
     ) -> Option<Rc<LastFetch>> {
         let total = &self.event_loop_state.remembered_partitions;
         self.last_fetch.remember(total, version, context, requested)
+    }
+
+    /// Counts a fetch that reads ahead until the returned value is dropped. Returns `None` if `max` are pending.
+    pub(crate) fn register_continuation(&mut self, max: usize) -> Option<Rc<()>> {
+        let counter = self.continuations.get_or_insert_default();
+        let pending = Rc::strong_count(counter) - 1;
+
+        (pending < max).then(|| Rc::clone(counter))
     }
 
     /// Returns whether the connection was accepted by a controller listener.

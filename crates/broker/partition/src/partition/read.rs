@@ -201,7 +201,14 @@ impl LockedPartitionState {
             return HighWatermarkWakeups::default();
         }
         let before = self.replica.high_watermark();
-        self.replica.on_follower_fetch(time, identity, offset);
+        match mode.purpose {
+            FetchPurpose::AcknowledgementOnly => self
+                .replica
+                .on_follower_acknowledgement(time, identity, offset),
+            FetchPurpose::Standard | FetchPurpose::RecordsOnly => {
+                self.replica.on_follower_fetch(time, identity, offset)
+            }
+        };
         let has_deleted = self.replica.on_follower_log_start(identity.node, log_start);
         // The fetch may be a delayed one from a closed connection. The follower's session must then correct it. A fetch
         // that was ignored must wake nothing, because it would wake itself each time that it is retried.
@@ -306,7 +313,11 @@ impl super::PartitionGuard<'_> {
             .follower
             .is_some_and(|fetch| fetch.mode.read_ahead.is_some())
         {
-            outcome.end = self.trim_for_read_ahead(&mut slice);
+            match self.trim_for_read_ahead(&mut slice) {
+                Ok(end) => outcome.end = end,
+                // The follower still needs the batches before the damage. The fetch that starts there will report it.
+                Err(error) => tracing::debug!(%error, "cannot read ahead"),
+            }
         }
 
         outcome.has_omitted_records = slice.len == 0;
@@ -314,19 +325,27 @@ impl super::PartitionGuard<'_> {
         Ok(())
     }
 
-    /// Ends `slice` after a complete batch, and returns the position from which a continuation reads.
-    fn trim_for_read_ahead(&mut self, slice: &mut SegmentSlice) -> Option<ReadPosition> {
-        match self.log.trim_to_whole_batches(slice) {
-            Ok(last) => last.map(|header| ReadPosition {
-                offset: header.next_offset(),
-                last_epoch: header.leader_epoch,
-            }),
-            // The follower still needs the batches before the damage. The fetch that starts there will report it.
-            Err(error) => {
-                tracing::debug!(%error, "cannot read ahead");
-                None
-            }
-        }
+    /// Ends `slice` after a complete batch, and returns where the follower's log will end once it has appended it.
+    fn trim_for_read_ahead(
+        &mut self,
+        slice: &mut SegmentSlice,
+    ) -> Result<Option<ReadPosition>, ReadError> {
+        let Some((preceding_bytes, last)) = self.log.last_whole_batch(slice, slice.len)? else {
+            return Ok(None);
+        };
+        let previous = self.log.last_whole_batch(slice, preceding_bytes)?;
+
+        // The follower leaves out a last batch that follows an offset gap. See `split_at_implausible_batch`.
+        let appended = match previous {
+            Some((_, previous)) if previous.next_offset() < last.base_offset => previous,
+            _ => last,
+        };
+
+        slice.len = preceding_bytes + last.size;
+        Ok(Some(ReadPosition {
+            offset: appended.next_offset(),
+            last_epoch: appended.leader_epoch,
+        }))
     }
 
     /// Reads batches within `offsets`, and lists the transactions whose records the reader must discard.

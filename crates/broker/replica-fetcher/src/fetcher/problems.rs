@@ -1,6 +1,7 @@
 //! Records on each partition why it cannot be replicated, and logs the problems that last.
 
-use super::Fetcher;
+use super::{FetchError, Fetcher};
+use network::PeerError;
 use partition::partition::Partition;
 use protocol::replica_status::ReplicaCondition;
 use std::fmt::Display;
@@ -42,6 +43,34 @@ impl Fetcher {
             ReplicaCondition::FetchFailed,
             Arc::from(&*error.message),
         );
+    }
+
+    /// Reports a fetch that has failed as a whole, and adapts the next ones.
+    pub(super) fn on_fetch_error(&mut self, error: FetchError) {
+        match error {
+            FetchError::NoListener => {
+                let listener = &self.deps.context.inter_broker_listener;
+                let reason = format!("the leader has no listener named {listener}");
+                self.report_failed_request(ReplicaCondition::LeaderUnreachable, &reason);
+            }
+            FetchError::Unencodable(error) => {
+                self.report_failed_request(ReplicaCondition::FetchFailed, &error);
+            }
+            FetchError::NoResponse(error) => {
+                if error == PeerError::TimedOut {
+                    self.response_limit.on_timeout();
+                }
+
+                self.report_failed_request(ReplicaCondition::LeaderUnreachable, &error);
+            }
+            FetchError::Rejected(code) => {
+                // If the session was evicted because it grew too large, growing another one would end the same way.
+                self.session.is_denied |= code == ErrorCode::FetchSessionIdNotFound;
+
+                tracing::debug!(leader = %self.leader, ?code, "fetch session with the leader ended");
+                self.report_failed_request(ReplicaCondition::FetchFailed, &code.name());
+            }
+        }
     }
 
     /// Records a failed Fetch request on every partition in the session, and logs one line for all of them.

@@ -7,7 +7,7 @@
 //! Anything other than records to append ends the series. The fetcher then sends no more continuations, and receives
 //! the remaining responses. The leader forgets the series with the next ordinary fetch.
 
-use super::{FETCH_VERSION, FetchOutcome, Fetcher, PartitionOutcome, throttle_delay};
+use super::{FETCH_VERSION, FetchError, FetchOutcome, Fetcher, PartitionOutcome, throttle_delay};
 use crate::PartitionKey;
 use network::{PeerAddress, PeerRequest, PendingResponse};
 use parking_lot::Mutex;
@@ -41,8 +41,8 @@ pub(super) struct RoundTripProbe {
 
 /// The fetches of one series.
 pub(super) struct Series {
-    /// The continuations in flight, oldest first, with the times at which they were sent.
-    in_flight: VecDeque<(PendingResponse<FetchRequest<'static>>, Instant)>,
+    /// The continuations in flight, oldest first.
+    in_flight: VecDeque<PendingResponse<FetchRequest<'static>>>,
     /// The session epoch of the last request sent.
     epoch: i32,
     ends_at: Instant,
@@ -117,13 +117,13 @@ impl Fetcher {
         series
     }
 
-    /// Runs a series to its end, given the outcomes of its first response. Returns false if the session has ended.
+    /// Runs a series to its end, given the outcomes of its first response.
     pub(super) async fn run_series(
         &mut self,
         leader: &PeerAddress,
         mut series: Series,
         outcomes: Vec<PartitionOutcome>,
-    ) -> bool {
+    ) -> Result<(), FetchError> {
         self.handle_series_outcomes(&mut series, outcomes).await;
 
         loop {
@@ -134,7 +134,7 @@ impl Fetcher {
 
             // The next ordinary fetch acknowledges the rest.
             if series.in_flight.is_empty() {
-                return true;
+                return Ok(());
             }
 
             let unacknowledged = std::mem::take(&mut series.unacknowledged);
@@ -144,9 +144,7 @@ impl Fetcher {
                 self.limit_unsynced_bytes(unacknowledged.iter()).await;
             }
 
-            if !self.receive_continuations(&mut series).await {
-                return false;
-            }
+            self.receive_continuations(&mut series).await?;
         }
     }
 
@@ -177,34 +175,28 @@ impl Fetcher {
                 .start_request(leader, &request, FETCH_VERSION, timeout);
             let pending = pending.expect("the request uses only this version's fields");
 
-            series.in_flight.push_back((pending, Instant::now()));
+            series.in_flight.push_back(pending);
         }
     }
 
-    /// Appends the oldest response and all others that have arrived, so that they share a sync. Returns false if the
-    /// session has ended.
-    async fn receive_continuations(&mut self, series: &mut Series) -> bool {
-        while let Some((pending, sent_at)) = series.in_flight.pop_front() {
-            let mut outcomes = Vec::new();
-            let step = Some(ReadAheadStep::Continuation);
-            let result = pending.response(|response| {
-                self.process_response(&response, step, sent_at, &mut outcomes)
-            });
-
-            let result = result.await;
-            if !self.check_response(result) {
-                return false;
-            }
-
+    /// Appends the oldest response and all others that have arrived, so that they share a sync.
+    async fn receive_continuations(&mut self, series: &mut Series) -> Result<(), FetchError> {
+        while let Some(pending) = series.in_flight.pop_front() {
+            let outcomes = self
+                .receive(pending, Some(ReadAheadStep::Continuation))
+                .await?;
             self.handle_series_outcomes(series, outcomes).await;
 
-            let next = series.in_flight.front();
-            if !next.is_some_and(|(pending, _)| pending.has_arrived()) {
+            if !series
+                .in_flight
+                .front()
+                .is_some_and(PendingResponse::has_arrived)
+            {
                 break;
             }
         }
 
-        true
+        Ok(())
     }
 
     async fn handle_series_outcomes(

@@ -58,6 +58,27 @@ fn follower(node: i32) -> FollowerIdentity {
 }
 
 #[test]
+fn follower_that_acknowledges_a_round_trip_behind_stays_in_the_isr() {
+    let mut replica = leader_replica(&[1, 2]);
+
+    // The follower is always three appends behind, and every tenth report is a fetch.
+    for step in 0..100 {
+        let now = at_ms(step * LAG_MAX_MS / 50);
+        replica.on_appended(Offset(13 + step));
+
+        match step % 10 {
+            0 => replica.on_follower_fetch(now, follower(2), Offset(10 + step)),
+            _ => replica.on_follower_acknowledgement(now, follower(2), Offset(10 + step)),
+        };
+        assert_eq!(
+            replica.propose_isr(now, LAG_MAX_MS, |_| true),
+            None,
+            "step {step}"
+        );
+    }
+}
+
+#[test]
 fn only_durable_records_are_visible_with_fsync() {
     let mut replica = sole_replica(true);
     assert!(!replica.on_appended(Offset(20)));

@@ -140,44 +140,41 @@ impl Log {
         }
     }
 
-    /// Removes the partial batch from the end of `slice`, and returns the header of its last batch. Returns `None` if
-    /// the slice has no complete batch. The log must not have changed since [`Log::read`] returned the slice.
+    /// Returns the last complete batch in the first `len` bytes of `slice`, with the number of bytes that precede it in
+    /// the slice. Reads only a few batch headers.
     ///
     /// # Errors
     ///
-    /// Fails on a disk error or corrupt data, and leaves the slice unchanged.
-    pub fn trim_to_whole_batches(
+    /// Fails on a disk error or corrupt data.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the slice's segment has been removed since [`Log::read`] returned the slice.
+    pub fn last_whole_batch(
         &mut self,
-        slice: &mut SegmentSlice,
-    ) -> Result<Option<BatchHeader>, ReadError> {
+        slice: &SegmentSlice,
+        len: usize,
+    ) -> Result<Option<(usize, BatchHeader)>, ReadError> {
         let disk = self.disk.as_ref();
         let dir = &self.partition_dir;
+
         let index = self
             .segments
-            .partition_point(|segment| segment.base < slice.segment_base);
-        let segment = &mut self.segments[index];
+            .binary_search_by_key(&slice.segment_base, |segment| segment.base);
+        let segment = &mut self.segments[index.expect("the slice's segment should exist")];
 
-        // The second iteration is needed if the partial batch has an index entry.
-        let mut limit = slice.position + slice.len as u64;
+        // A second iteration is needed if the last index entry is that of a partial batch.
+        let mut limit = slice.position + len as u64;
         while limit > slice.position {
             let start = segment.indexed_position_before(disk, dir, limit - 1)?;
             let start = start.max(slice.position);
 
-            let mut end = start;
-            let mut last = None;
-            segment.scan_for_batch(disk, dir, start, |header| {
-                let fits = end + header.size as u64 <= limit;
-                if fits {
-                    end += header.size as u64;
-                    last = Some(*header);
-                }
-
-                !fits || end == limit
-            })?;
-
-            if last.is_some() {
-                slice.len = usize::try_from(end - slice.position).expect("the slice only shrinks");
-                return Ok(last);
+            if let Some(last) = segment.last_batch_within(disk, dir, start..limit)? {
+                let preceding = usize::try_from(last.position - slice.position);
+                return Ok(Some((
+                    preceding.expect("the batch is in the slice"),
+                    last.header,
+                )));
             }
 
             limit = start;

@@ -173,7 +173,7 @@ fn read_returns_whole_first_batch_and_stops_at_upper_bound() {
 }
 
 #[test]
-fn trimmed_slices_continue_each_other_without_a_gap_or_a_partial_batch() {
+fn last_whole_batch_is_found_wherever_a_slice_ends() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
     for size in (10..400).step_by(13) {
@@ -183,16 +183,14 @@ fn trimmed_slices_continue_each_other_without_a_gap_or_a_partial_batch() {
     for bytes_max in (1..3_000).step_by(97) {
         let mut next = Offset::ZERO;
         while next < log.log_end() {
-            let mut slice = log.read(next, log.log_end(), bytes_max, true).unwrap();
+            let slice = log.read(next, log.log_end(), bytes_max, true).unwrap();
             let bytes = log.read_slice(&slice).unwrap();
             let whole = Vec::from_iter(Batches::new(&bytes).map_while(Result::ok));
 
-            let last = log.trim_to_whole_batches(&mut slice).unwrap().unwrap();
+            let (preceding, last) = log.last_whole_batch(&slice, slice.len).unwrap().unwrap();
 
-            assert_eq!(
-                slice.len,
-                whole.iter().map(|batch| batch.header.size).sum::<usize>()
-            );
+            let whole_bytes: usize = whole.iter().map(|batch| batch.header.size).sum();
+            assert_eq!(preceding + last.size, whole_bytes);
             assert_eq!(Some(last), whole.last().map(|batch| batch.header));
             next = last.next_offset();
         }

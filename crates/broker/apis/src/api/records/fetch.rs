@@ -34,7 +34,8 @@ pub(crate) fn handle(
     connection: Option<&mut Session>,
     request: &FetchRequest<'_>,
 ) -> Reply {
-    let kind = match plan::follower_of(request, caller.version()) {
+    let follower = plan::follower_of(request, caller.version());
+    let kind = match follower {
         Some(_) => RequestKind::FollowerFetch,
         None => RequestKind::ConsumerFetch,
     };
@@ -49,8 +50,10 @@ pub(crate) fn handle(
         return Reply::Close(reason.into());
     }
 
-    if plan::mode_of(request, caller.version()) == Some(FetchMode::CONTINUATION) {
-        return read_ahead::handle_continuation(broker, caller, request);
+    if let Some(follower) = follower
+        && plan::mode_of(request, caller.version()) == Some(FetchMode::CONTINUATION)
+    {
+        return read_ahead::handle_continuation(broker, caller, connection, follower, request);
     }
 
     read_or_wait(broker, caller, connection, request)

@@ -3,7 +3,7 @@
 use super::*;
 use crate::partition::{FollowerFetch, Isolation, ReadOutcome, ReadRequest, ReadWatch};
 use metadata::MetadataImage;
-use replication::{FetchMode, FetchPurpose, FollowerIdentity};
+use replication::{FetchMode, FetchPurpose, FollowerIdentity, ReadAheadStep, ReadPosition};
 use types::BrokerEpoch;
 
 const TOKEN: usize = 7;
@@ -185,4 +185,52 @@ fn finished_fetches_leave_no_waiters_behind() {
         signal.close();
     }
     assert_eq!(leader.partition.lock().event_waiters.len(), 1);
+}
+
+#[test]
+fn continuation_starts_where_the_follower_ends_even_after_an_offset_gap() {
+    let append_as_follower = |fixture: &Fixture, bytes: &[u8]| {
+        let partition = &fixture.partition;
+        partition
+            .append_as_follower(
+                LeaderEpoch(2),
+                bytes,
+                Offset::ZERO,
+                Offset::ZERO,
+                Timestamp(0),
+            )
+            .unwrap();
+    };
+    let batch_at = |offset: i64| {
+        let mut batch = sample_batch();
+        batch[..8].copy_from_slice(&offset.to_be_bytes());
+        batch[12..16].copy_from_slice(&2_i32.to_be_bytes());
+        batch
+    };
+    let first = FetchMode {
+        purpose: FetchPurpose::RecordsOnly,
+        read_ahead: Some(ReadAheadStep::First),
+    };
+
+    for offsets in [&[0, 1, 2][..], &[0, 1, 5], &[0, 4, 5], &[3]] {
+        let [leader, follower] = [Fixture::new(), Fixture::new()];
+        for replica in [&leader, &follower] {
+            elect_leader(&replica.partition, 2, 2, (2, 2));
+        }
+
+        for offset in offsets {
+            append_as_follower(&leader, &batch_at(*offset));
+        }
+        elect_leader(&leader.partition, 1, 3, (2, 2));
+
+        let read = leader.read(0, Some(first), None);
+        let sent = leader.partition.lock().log.read_slice(&read.slice.unwrap());
+        append_as_follower(&follower, &sent.unwrap());
+
+        let expected = ReadPosition {
+            offset: follower.partition.log_end(),
+            last_epoch: LeaderEpoch(2),
+        };
+        assert_eq!(read.end, Some(expected), "{offsets:?}");
+    }
 }

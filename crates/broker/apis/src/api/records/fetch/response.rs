@@ -22,7 +22,7 @@ use replication::{
     PartitionResponseSummary, ReadPosition, SessionTopic, SessionlessFetch,
 };
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::{ApiError, ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
 
@@ -121,29 +121,29 @@ impl<'a> ResponseBuilder<'a> {
         listed: &mut SessionlessFetch,
         attempt: FetchAttempt,
     ) -> Result<(), ProtocolError> {
-        let reads = self.plan.targets.iter().zip(attempt.outcomes);
-        let mut reads = Vec::from_iter(reads.map(|read| (read.0.token, Some(read))));
-        reads.sort_unstable_by_key(|(token, _)| *token);
-
-        for (token, read) in &reads {
-            if let Some((_, Ok(outcome))) = read
-                && outcome.is_idle
-            {
-                listed.set_idle(*token, idle_offsets(outcome));
+        let mut reads = BTreeMap::new();
+        for (target, outcome) in self.plan.targets.iter().zip(attempt.outcomes) {
+            match &outcome {
+                Ok(read) if read.is_idle => listed.set_idle(target.token, idle_offsets(read)),
+                _ => drop(reads.insert(target.token, (target, outcome))),
             }
         }
 
         for (token, partition) in listed.listed_partitions() {
-            if let Some(offsets) = partition.idle {
-                self.add_idle(&partition.key, offsets);
-                continue;
+            match partition.idle {
+                Some(offsets) => self.add_idle(&partition.key, offsets),
+                None => self.add_read(
+                    reads
+                        .remove(&token)
+                        .expect("a partition is idle or has been read"),
+                )?,
             }
-
-            let index = reads.binary_search_by_key(&token, |(token, _)| *token);
-            let read = index.ok().and_then(|index| reads[index].1.take());
-            self.add_read(read.expect("every partition that is not idle has been read"))?;
         }
 
+        assert!(
+            reads.is_empty(),
+            "a partition that has been read is missing from the response"
+        );
         Ok(())
     }
 

@@ -14,6 +14,7 @@ use replication::{
     FetchClient, FetchSession, FetchSessionCache, PartitionKey, PartitionResponseSummary,
     PartitionToRead, SessionCounters, SessionRequest,
 };
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::sync::Arc;
 use telemetry::HardLimit;
@@ -24,8 +25,9 @@ const INITIAL_EPOCH: i32 = 0;
 /// The session epoch with which a client fetches without a session. If the request has a session ID, that session is
 /// closed.
 const FINAL_EPOCH: i32 = -1;
-/// A fetch of a single partition has nothing to skip, because the next one usually has a new offset.
-const REMEMBERED_PARTITIONS_MIN: usize = 2;
+/// The sizes of the fetches that are remembered, in partitions. A single partition usually has a new offset each time,
+/// and the upper limit leaves room for the other connections of the event loop.
+const REMEMBERED_SIZES: RangeInclusive<usize> = 2..=5_000;
 
 /// The fetch sessions of a node.
 pub struct FetchSessions(Mutex<FetchSessionCache<Arc<SharedSession>>>);
@@ -180,7 +182,8 @@ pub(super) fn start_remembered_fetch(
     request: &SessionRequest,
 ) -> Option<(SessionUse, Vec<PartitionToRead>)> {
     let is_sessionless = id == 0 && request.epoch == FINAL_EPOCH;
-    if !is_sessionless || request.partitions.len() < REMEMBERED_PARTITIONS_MIN {
+    let fits = REMEMBERED_SIZES.contains(&request.partitions.len()) && !request.has_overlong_name();
+    if !is_sessionless || !fits {
         return None;
     }
 
@@ -211,6 +214,11 @@ pub(super) fn start_fetch(
     if request.epoch == INITIAL_EPOCH || request.epoch == FINAL_EPOCH {
         return Ok(start_full_fetch(broker, id, client, request));
     }
+
+    if request.has_overlong_name() {
+        return Err(ErrorCode::FetchSessionIdNotFound);
+    }
+
     let now = broker.context.clock.monotonic();
     let shared = broker
         .sessions
@@ -265,7 +273,7 @@ fn start_full_fetch(
     if previous_id != 0 {
         close(broker, previous_id);
     }
-    if request.epoch == INITIAL_EPOCH {
+    if request.epoch == INITIAL_EPOCH && !request.has_overlong_name() {
         let state = Mutex::new(FetchSession::new(request.uses_topic_ids, request.context));
         let shared = Arc::new(SharedSession {
             state,
