@@ -11,6 +11,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import comparison
@@ -19,6 +20,7 @@ import partitions
 import quorum
 import scale
 from catalog import CASES, SYSTEMS
+from clients import BatchShape
 from cluster import proc_field
 from report import GENERATED_FILES, PUBLISHED_DIR, write_pages
 from results import ROOT, Results, Round, Run
@@ -29,7 +31,8 @@ STANDALONE_CASES: dict[str, Callable[[Session, str], list[Round]]] = {
     "broker-failure": scale.broker_failure,
     "expansion": scale.expansion,
     "threads": scale.threads,
-    "long-link": scale.long_link,
+    "long-link": partial(scale.long_link, batch=BatchShape(4, 250_000)),
+    "long-link-5": partial(scale.long_link, batch=BatchShape(1, 1_000_000)),
     "metadata": quorum.metadata,
 }
 # The recorded command shows placeholders instead of these options' values, which are specific to one machine.

@@ -76,6 +76,11 @@ IDLE = {
     "creation_seconds": "Time to create the partitions, s",
     "creation_errors": "Failed CreateTopics requests",
 }
+LONG_LINK = {
+    "mb_per_second": "Throughput, MB/s",
+    "link_percent": "Link usage, %",
+    "no_delay_mb_per_second": "Throughput through the relay without delay, MB/s",
+}
 CLIENT_HEALTH = {"client_errors": "Client errors", "longest_publish_ms": "Longest publish latency, ms"}
 
 CASES = {
@@ -235,12 +240,16 @@ CASES = {
         """An idempotent librdkafka producer writes batches of up to 1 MB to one partition. Replication passes through a
         relay that adds a round trip of 10 ms and allows 1 Gbit/s per follower. The relay terminates TCP, so the case
         shows the limits of the replication protocol, but not those of TCP's windows. On two cores, the relay itself
-        needs about one, so compare the result with the throughput without delay.""",
-        {
-            "mb_per_second": "Throughput, MB/s",
-            "link_percent": "Link usage, %",
-            "no_delay_mb_per_second": "Throughput through the relay without delay, MB/s",
-        },
+        needs about one, so compare the result with the throughput without delay. A batch has four records, so librdkafka
+        keeps only two requests in flight, and the round trip slows the producer with any broker.""",
+        LONG_LINK,
+    ),
+    "long-link-5": Case(
+        "One partition over a long link, with five requests in flight",
+        BUILDS,
+        """A batch is one record of 1 MB. librdkafka then keeps five requests in flight, as the Java producer does with
+        any batches.""",
+        LONG_LINK,
     ),
     "metadata": Case(
         "Large metadata",

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Message, Producer, TopicPartition
 
@@ -151,15 +151,23 @@ class SteadyLoad:
                 self.consumed.add(message)
 
 
+class BatchShape(NamedTuple):
+    records: int
+    record_bytes: int
+
+
+ONE_LARGE_RECORD = BatchShape(1, LARGE_RECORD_BYTES)
+
+
 class BulkProducer:
     """An idempotent producer that keeps `window` large records outstanding for each of its partitions."""
 
-    def __init__(self, address: str, topic: str, partitions: range, window: int, batch_records: int) -> None:
-        self.topic, self.value = topic, os.urandom(LARGE_RECORD_BYTES)
+    def __init__(self, address: str, topic: str, partitions: range, window: int, batch: BatchShape) -> None:
+        self.topic, self.value = topic, os.urandom(batch.record_bytes)
         self.acknowledged, self.is_sending = 0, True
         self.errors: list[KafkaError] = []
         config = {"bootstrap.servers": address, "log_level": 0, "enable.idempotence": True, "linger.ms": 0}
-        limits = {"batch.num.messages": batch_records, "batch.size": 1 << 20, "message.max.bytes": 1 << 20}
+        limits = {"batch.num.messages": batch.records, "batch.size": 1 << 20, "message.max.bytes": 1 << 20}
         self.producer = Producer(config | limits | {"message.timeout.ms": DRAIN_SECONDS * 1000})
         self.producer.list_topics(topic, DRAIN_SECONDS)
         for partition in [*partitions] * window:
@@ -184,7 +192,7 @@ class BulkProducer:
 
 @contextmanager
 def bulk_load(
-    address: str, topic: str, partitions: int, producers: int, window: int, batch_records: int = 1
+    address: str, topic: str, partitions: int, producers: int, window: int, batch: BatchShape = ONE_LARGE_RECORD
 ) -> Iterator[Callable[[], int]]:
     """Writes to an empty topic as fast as it accepts records. Yields a function that returns the acknowledged bytes.
 
@@ -193,8 +201,8 @@ def bulk_load(
     running: list[BulkProducer] = []
     try:
         for first in range(producers):
-            running.append(BulkProducer(address, topic, range(first, partitions, producers), window, batch_records))
-        yield lambda: sum(producer.acknowledged for producer in running) * LARGE_RECORD_BYTES
+            running.append(BulkProducer(address, topic, range(first, partitions, producers), window, batch))
+        yield lambda: sum(producer.acknowledged for producer in running) * batch.record_bytes
     finally:
         for producer in running:
             producer.is_sending = False

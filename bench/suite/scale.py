@@ -8,7 +8,7 @@ from contextlib import ExitStack, closing
 
 import wire
 from catalog import BROKER_COUNTS, LINK_MEGABITS, LONG_LINK_MB_PER_SECOND
-from clients import SteadyLoad, bulk_load, fill_topic
+from clients import BatchShape, SteadyLoad, bulk_load, fill_topic
 from cluster import BenchError, Cluster, create_topic, free_port, wait_until
 from network import DelayRelay, ShapedNetwork
 from results import Round
@@ -142,7 +142,7 @@ def threads(session: Session, system: str) -> list[Round]:
     return rounds
 
 
-def long_link(session: Session, system: str) -> list[Round]:
+def long_link(session: Session, system: str, batch: BatchShape) -> list[Round]:
     rounds: list[Round] = [{} for _ in range(session.options.rounds)]
     with ExitStack() as stack:
         cluster, relays = stack.enter_context(session.cluster(system, 3)), []
@@ -158,7 +158,7 @@ def long_link(session: Session, system: str) -> list[Round]:
             }
         cluster.start()
         create_topic(cluster.address, "load", 1)
-        with bulk_load(cluster.address, "load", 1, producers=1, window=64, batch_records=4) as written:
+        with bulk_load(cluster.address, "load", 1, producers=1, window=16 * batch.records, batch=batch) as written:
             time.sleep(LEAD_IN_SECONDS)
             for values in rounds:
                 for metric, delay_seconds in (("mb_per_second", 0.005), ("no_delay_mb_per_second", 0)):

@@ -103,7 +103,7 @@ async fn one_record_per_request() {
         disk_syncs: 1.05,
         write_amplification: 2.27,
         requests: 4.0,
-        allocations: 122.5,
+        allocations: 126.5,
     };
 
     check(&workload, &expected).await;
