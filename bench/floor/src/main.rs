@@ -1,8 +1,8 @@
 //! A bare program with the design of Thalweg's data path, and nothing else. See `bench/README.md`.
 //!
-//! Three nodes each lead a third of the partitions and follow the others. A batch is acknowledged, and sent to a waiting
-//! consumer, once it is in the write-ahead log of all three. The program leaves out Kafka's encoding, the validation of
-//! records, indexes, producer state, timeouts, groups, the quorum, segment rolls and recovery.
+//! Three nodes each lead a third of the partitions and follow the others. A batch is acknowledged, and sent to a
+//! waiting consumer, once it is in the write-ahead log of all three. The program leaves out Kafka's encoding, the
+//! validation of records, indexes, producer state, timeouts, groups, the quorum, segment rolls and recovery.
 //!
 //! The nodes are threads of this process. The clients run on the main thread, whose CPU time is not counted.
 

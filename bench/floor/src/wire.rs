@@ -6,8 +6,8 @@
 //! ```
 //!
 //! A connection starts with one byte for its [`Role`]. A producer sends frames, and gets one byte for each. A follower
-//! or consumer sends the number of requests that it has, as a `u64`. It gets a frame with the batches of the next ones,
-//! preceded by its new number.
+//! or consumer sends the number of requests that it has, as a `u64`. It gets a frame with the batches of the next
+//! ones, preceded by its new number.
 
 use std::io;
 use std::net::SocketAddr;

@@ -277,7 +277,7 @@ impl Fetcher {
             .collect()
     }
 
-    /// Decides whether the next fetch is pipelined, and whether it reads ahead. Both pay off only after a large response.
+    /// Decides whether the next fetch is pipelined or reads ahead. Both pay off only after a large response.
     fn next_mode(&mut self) -> FetchMode {
         let is_incremental = self.session.epoch != 0;
         let Some(elapsed) = self.large_response_time.take().filter(|_| is_incremental) else {

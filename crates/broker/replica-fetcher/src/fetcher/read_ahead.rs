@@ -217,7 +217,7 @@ impl Fetcher {
 }
 
 /// Returns the position from which the leader has read a partition in a continuation, if the local log ends there.
-/// `data` is then the response to the fetch that this follower would send now. `listed` is the position in the session.
+/// `data` is then the response to the fetch that this follower would send now. `listed` is the session's position.
 pub(super) fn continued_position(
     partition: &Partition,
     listed: FetchPosition,

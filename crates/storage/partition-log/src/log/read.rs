@@ -140,8 +140,8 @@ impl Log {
         }
     }
 
-    /// Returns the last complete batch in the first `len` bytes of `slice`, with the number of bytes that precede it in
-    /// the slice. Reads only a few batch headers.
+    /// Returns the last complete batch in the first `len` bytes of `slice`, with the number of bytes that precede it
+    /// in the slice. Reads only a few batch headers.
     ///
     /// # Errors
     ///

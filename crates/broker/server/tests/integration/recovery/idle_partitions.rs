@@ -59,7 +59,7 @@ async fn metadata_change_and_isr_check_do_not_visit_all_partitions() {
     );
 }
 
-/// Sends a `read_committed` Fetch without a session for pairs of partition and offset, and returns the response as text.
+/// Sends a `read_committed` Fetch without a session for pairs of partition and offset. Returns the response as text.
 fn fetch_without_session(fixture: &mut SteppedNodeFixture, offsets: &[(i32, i64)]) -> String {
     let partitions = offsets.iter().map(|(partition, offset)| FetchPartition {
         partition: *partition,

@@ -180,7 +180,7 @@ impl FetchPlan {
         let client_location =
             ClientLocation::of(broker, caller, request).filter(|_| follower.is_none());
 
-        // A consumer in a known rack is redirected as soon as a nearer replica can serve it, which no partition reports.
+        // A consumer in a known rack is redirected once a nearer replica can serve it, which no partition reports.
         let may_skip_idle_partitions = is_consumer && client_location.is_none();
         let remembered = connection
             .filter(|_| may_skip_idle_partitions)

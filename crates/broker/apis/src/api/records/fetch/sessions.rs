@@ -173,8 +173,8 @@ impl SessionUse {
     }
 }
 
-/// Starts a consumer's request from the last one on its connection. Returns `None` if the request concerns a session, or
-/// cannot be remembered.
+/// Starts a consumer's request from the last one on its connection. Returns `None` if the request concerns a session,
+/// or cannot be remembered.
 pub(super) fn start_remembered_fetch(
     connection: &mut Session,
     version: i16,
