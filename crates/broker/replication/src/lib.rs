@@ -3,6 +3,7 @@
 //! high watermark and the errors to return.
 
 mod commit_batching;
+mod fetch_mode;
 mod fetch_rotation;
 mod fetch_sessions;
 mod read_ahead;
@@ -11,16 +12,15 @@ mod response_limit;
 mod sessionless_fetch;
 
 pub use commit_batching::CommitBatchingPolicy;
+pub use fetch_mode::{FetchMode, FetchPurpose, LeaderSupport, ReadAheadStep};
 pub use fetch_rotation::{FetchRotation, FetchTurn};
 pub use fetch_sessions::{
     FetchClient, FetchContext, FetchSession, FetchSessionCache, PartitionKey, PartitionRequest,
     PartitionResponseSummary, PartitionToRead, SessionCounters, SessionRequest, SessionTopic,
 };
-pub use read_ahead::{
-    FetchMode, LeaderSupport, READ_AHEAD_DEPTH, ReadAheadStep, ReadPosition, RoundTrips,
-};
+pub use read_ahead::{READ_AHEAD_DEPTH, ReadPosition, RoundTrips};
 pub use replica::{
-    DisabledSafetyChecks, FetchPurpose, FollowerIdentity, Isolation, IsrProposal, LeaderAndIsr,
+    DisabledSafetyChecks, FollowerIdentity, Isolation, IsrProposal, LeaderAndIsr,
     LeaderCompactionState, Replica,
 };
 pub use response_limit::ResponseLimit;

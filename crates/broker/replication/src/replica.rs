@@ -26,7 +26,7 @@
 mod compaction;
 mod slow_followers;
 
-use crate::FetchMode;
+use crate::{FetchMode, FetchPurpose};
 use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset};
 
 pub use compaction::LeaderCompactionState;
@@ -71,18 +71,6 @@ pub struct FollowerIdentity {
     pub node: NodeId,
     /// The node's broker epoch.
     pub broker_epoch: BrokerEpoch,
-}
-
-/// The purpose of a follower's Fetch. In Kafka, one request both acknowledges records and asks for more. A pipelining
-/// follower separates the two, so that it receives the next records while it syncs the previous ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FetchPurpose {
-    /// Acknowledges the records below the fetch offset, and requests the records from there on.
-    Standard = 0,
-    /// Requests records. Those below the fetch offset may not be on the follower's disk yet.
-    RecordsOnly = 1,
-    /// Acknowledges the records below the fetch offset, and requests none.
-    AcknowledgementOnly = 2,
 }
 
 /// An ISR change that a leader proposes to the controller (AlterPartition).

@@ -12,7 +12,7 @@ use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, 
 use protocol::messages::produce_response::ProduceResponse;
 use protocol::wire::{Decode, Reader, Records, Response};
 use record::{BatchBuilder, BatchOptions, NewRecord};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
 
 const TOPIC: &str = "t";
@@ -198,6 +198,54 @@ async fn committed_request_that_is_not_polled_is_in_the_send_phase() {
 
     let expected = r#"thalweg_request_phase_seconds_sum{api="Produce",phase="send"} 0.25"#;
     assert!(metrics.contains(expected), "no {expected} in:\n{metrics}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn batch_on_a_long_link_does_not_wait_for_the_previous_response() {
+    const ROUND_TRIP_MS: u64 = 10;
+
+    let latencies = tokio::task::unconstrained(produce_over_long_link(ROUND_TRIP_MS)).await;
+
+    // At first, the followers have one fetch in flight while they measure the round trip.
+    let (first, rest) = latencies.split_at(10);
+    assert!(first.iter().any(|ms| *ms > ROUND_TRIP_MS), "{latencies:?}");
+    assert_eq!(
+        rest[rest.len() - 10..],
+        [ROUND_TRIP_MS; 10],
+        "{latencies:?}"
+    );
+}
+
+/// Sends a large batch to one partition every 4 ms, and returns the simulated time until each was acknowledged.
+async fn produce_over_long_link(round_trip_ms: u64) -> Vec<u64> {
+    let workload = Workload {
+        name: "long-link",
+        batches_per_request: 1,
+        records_per_batch: 270,
+        value_bytes: 1_000,
+        pause_ms: 4,
+        has_fetch_sessions: true,
+    };
+    let mut traffic = Traffic::start(&workload).await;
+    traffic.run(0..1).await;
+    traffic.cluster.round_trip_ms = round_trip_ms;
+
+    let mut in_flight = VecDeque::new();
+    let mut latencies = Vec::new();
+    for elapsed_ms in 0..240 {
+        if elapsed_ms % workload.pause_ms == 0 {
+            in_flight.push_back((elapsed_ms, traffic.produce(1, 0)));
+        }
+
+        traffic.cluster.run_until_idle();
+        while let Some((sent_ms, _)) = in_flight.pop_front_if(|(_, slot)| slot.lock().is_some()) {
+            latencies.push(elapsed_ms - sent_ms);
+        }
+
+        traffic.cluster.advance(1).await;
+    }
+
+    latencies
 }
 
 /// Also fails if a cost has fallen, so that the expected values follow each improvement.

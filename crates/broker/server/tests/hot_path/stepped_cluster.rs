@@ -11,9 +11,10 @@ use network::{
 };
 use parking_lot::Mutex;
 use partition_log::{MetaProperties, RealDisk};
-use protocol::wire::{Encode, Reader, Request};
+use protocol::messages::fetch_request::FetchRequest;
+use protocol::wire::{Decode, Encode, Reader, Request};
 use protocol::{ApiKey, frame};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::path::Path;
 use std::pin::Pin;
@@ -67,7 +68,16 @@ struct Exchange {
     port: u16,
     key: ApiKey,
     version: i16,
+    /// The fetch session, if any. Its requests get their responses in order, as they do on its connection.
+    session: Option<i32>,
     response: Pin<Box<dyn Future<Output = Option<OutgoingResponse>>>>,
+    on_response: ResponseCallback,
+}
+
+/// A response on its way over a long link.
+struct DelayedResponse {
+    arrives_at_ms: u64,
+    body: Vec<u8>,
     on_response: ResponseCallback,
 }
 
@@ -83,7 +93,12 @@ pub(crate) struct SteppedCluster {
     pub(crate) stalled_nodes: Vec<i32>,
     /// Whether Produce responses wait, as they do behind an earlier response on their connection.
     pub(crate) holds_produce_responses: bool,
+    /// How long the responses to replica fetchers and consumers take to arrive.
+    pub(crate) round_trip_ms: u64,
+    /// The simulated time since the start.
+    now_ms: u64,
     exchanges: Vec<Exchange>,
+    delayed_responses: VecDeque<DelayedResponse>,
     connections: BTreeMap<u16, SteppedConnection>,
     mailbox: Arc<Mailbox>,
     nodes: Vec<SteppedNode>,
@@ -135,7 +150,10 @@ impl SteppedCluster {
             allocations: 0,
             stalled_nodes: Vec::new(),
             holds_produce_responses: false,
+            round_trip_ms: 0,
+            now_ms: 0,
             exchanges: Vec::new(),
+            delayed_responses: VecDeque::new(),
             connections: BTreeMap::new(),
             mailbox,
             nodes,
@@ -201,6 +219,12 @@ impl SteppedCluster {
         self.clock.advance(ms);
         tokio::time::advance(Duration::from_millis(ms)).await;
 
+        self.now_ms += ms;
+        let has_arrived = |response: &mut DelayedResponse| response.arrives_at_ms <= self.now_ms;
+        while let Some(response) = self.delayed_responses.pop_front_if(has_arrived) {
+            (response.on_response)(Ok(response.body.into()));
+        }
+
         self.ms_since_housekeeping += ms;
         if self.ms_since_housekeeping >= HOUSEKEEPING_INTERVAL_MS {
             self.ms_since_housekeeping = 0;
@@ -259,6 +283,7 @@ impl SteppedCluster {
                 port,
                 key: request.key,
                 version: request.version,
+                session: fetch_session(&request),
                 response,
                 on_response,
             });
@@ -272,7 +297,12 @@ impl SteppedCluster {
         let waiting_before = self.exchanges.len();
 
         for mut exchange in std::mem::take(&mut self.exchanges) {
-            if self.holds_produce_responses && exchange.key == ApiKey::Produce {
+            let is_held = self.holds_produce_responses && exchange.key == ApiKey::Produce;
+            let precedes = |earlier: &Exchange| {
+                (earlier.port, earlier.session) == (exchange.port, exchange.session)
+            };
+            let is_queued = exchange.session.is_some() && self.exchanges.iter().any(precedes);
+            if is_held || is_queued {
                 self.exchanges.push(exchange);
                 continue;
             }
@@ -292,13 +322,36 @@ impl SteppedCluster {
                 }
                 Poll::Ready(Some(outgoing)) => {
                     let body = response_body(&outgoing, exchange.key, exchange.version);
-                    (exchange.on_response)(Ok(body.into()));
+                    self.respond(exchange, body);
                 }
             }
         }
 
         self.exchanges.len() < waiting_before
     }
+
+    fn respond(&mut self, exchange: Exchange, body: Vec<u8>) {
+        let is_from_fetcher = exchange.port < CONTROLLER_PORT_BASE
+            && matches!(exchange.key, ApiKey::Fetch | ApiKey::ApiVersions);
+        if !is_from_fetcher || self.round_trip_ms == 0 {
+            return (exchange.on_response)(Ok(body.into()));
+        }
+
+        self.delayed_responses.push_back(DelayedResponse {
+            arrives_at_ms: self.now_ms + self.round_trip_ms,
+            body,
+            on_response: exchange.on_response,
+        });
+    }
+}
+
+fn fetch_session(request: &PeerRequest) -> Option<i32> {
+    if request.key != ApiKey::Fetch {
+        return None;
+    }
+
+    let fetch = FetchRequest::decode(&mut Reader::new(&request.body), request.version);
+    Some(fetch.expect("the request should decode").session_id).filter(|id| *id != 0)
 }
 
 fn count_allocations<T>(total: &mut u64, work: impl FnOnce() -> T) -> T {

@@ -2,7 +2,6 @@
 //! without waiting for such a fetch to time out.
 
 use super::nodes::{Cluster, QuorumLayout, wait_until};
-use super::peer_interception::start_intercepted;
 use super::tiered_storage::produce_range;
 use crate::cluster::{connect_client, consume_values, produce, set_config};
 use client::{
@@ -11,9 +10,7 @@ use client::{
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::wire::Records;
 use record::{BatchBuilder, BatchOptions, NewRecord};
-use replication::READ_AHEAD_DEPTH;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 const LONG_FETCH_WAIT: [(&str, &str); 2] = [
     ("replica.fetch.wait.max.ms", "3600000"),
@@ -99,49 +96,6 @@ async fn pipelining_followers_acknowledge_while_the_number_of_fetchers_changes()
             cluster.log_bytes(2, &format!("{topic}-0")),
             cluster.log_bytes(1, &format!("{topic}-0"))
         );
-    }
-}
-
-#[tokio::test]
-async fn follower_on_a_long_link_reads_ahead_and_acknowledges() {
-    let configs = [
-        LONG_FETCH_WAIT[0],
-        LONG_FETCH_WAIT[1],
-        ("replica.fetch.max.bytes", "1"),
-    ];
-    let mut cluster = Cluster::start_with("read-ahead", 3, 1, &configs);
-    cluster.wait_ready().await;
-    cluster.stop(2).await;
-    let connections = start_intercepted(&mut cluster, 2);
-    cluster.wait_ready().await;
-
-    let client = connect_client(&cluster).await;
-    let producer = Producer::new(client.clone(), ProducerOptions::default())
-        .await
-        .unwrap();
-    create_topic(&client, "t", [1, 2, 3]).await;
-    connections.link().round_trip = Duration::from_millis(3);
-
-    // A series whose responses are discarded ends after its first continuations.
-    let mut produced = 0;
-    wait_until("a series has appended its responses", async || {
-        produce(&producer, "t", produced..produced + 10).await;
-        produced += 10;
-
-        let link = connections.link();
-        link.continuations > (link.series + 2) * READ_AHEAD_DEPTH
-    })
-    .await;
-
-    // A new partition ends the series, although no further record arrives for it.
-    create_topic(&client, "u", [1, 2, 3]).await;
-    produce(&producer, "u", 0..1).await;
-
-    for partition in ["t-0", "u-0"] {
-        wait_until("the replicas are identical", async || {
-            cluster.log_bytes(2, partition) == cluster.log_bytes(1, partition)
-        })
-        .await;
     }
 }
 

@@ -5,15 +5,10 @@ use network::{
     ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerOptions, PeerRequest,
     PeerTransport, ResponseBody, ResponseCallback, SocketPeerTransport,
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use protocol::ApiKey;
-use protocol::custom_tagged_fields::FETCH_PURPOSE_TAG;
-use protocol::messages::fetch_request::FetchRequest;
-use protocol::wire::{Decode, Reader};
-use replication::{FetchMode, ReadAheadStep};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 use thalweg_server::{NodeEnvironment, PeerConnections};
 use tokio::sync::mpsc;
 
@@ -26,56 +21,6 @@ pub(crate) struct InterceptingPeerTransport {
     interceptor: Arc<Mutex<Option<RequestInterceptor>>>,
     /// The API of the next request whose connection breaks after the other node has responded.
     lost_response: Arc<Mutex<Option<ApiKey>>>,
-    link: Arc<Mutex<Link>>,
-}
-
-/// The latency of a node's connections, and how its replica fetchers have used them.
-#[derive(Debug, Default)]
-pub(crate) struct Link {
-    pub(crate) round_trip: Duration,
-    /// The number of fetches that have started to read ahead.
-    pub(crate) series: usize,
-    pub(crate) continuations: usize,
-}
-
-impl Link {
-    fn count(&mut self, request: &PeerRequest) {
-        if request.key != ApiKey::Fetch {
-            return;
-        }
-
-        let fetch = FetchRequest::decode(&mut Reader::new(&request.body), request.version);
-        let tags = fetch.expect("the request should decode").unknown_tags;
-
-        match tags
-            .get(FETCH_PURPOSE_TAG)
-            .and_then(|mode| FetchMode::from_bytes(mode).read_ahead)
-        {
-            Some(ReadAheadStep::First) => self.series += 1,
-            Some(ReadAheadStep::Continuation) => self.continuations += 1,
-            None => {}
-        }
-    }
-
-    /// Returns a callback that runs `on_response` one round trip later.
-    fn delay(&self, on_response: ResponseCallback) -> ResponseCallback {
-        let round_trip = self.round_trip;
-        if round_trip.is_zero() {
-            return on_response;
-        }
-
-        Box::new(move |outcome| {
-            // A node that shuts down drops its requests outside the runtime.
-            let Ok(runtime) = tokio::runtime::Handle::try_current() else {
-                return on_response(outcome);
-            };
-
-            runtime.spawn(async move {
-                tokio::time::sleep(round_trip).await;
-                on_response(outcome);
-            });
-        })
-    }
 }
 
 /// Selects the fetch responses to drop.
@@ -101,7 +46,6 @@ pub(crate) fn start_intercepted(
 ) -> Arc<InterceptingPeerTransport> {
     let sockets = SocketPeerTransport::new_lazy(node.to_string(), PeerOptions::default());
     let (lost, trap, lost_response) = (Arc::default(), Arc::default(), Arc::default());
-    let link = Arc::default();
     let new_pool = || {
         let sockets = sockets.with_separate_connections(node.to_string(), PeerOptions::default());
         Arc::new(InterceptingPeerTransport {
@@ -110,7 +54,6 @@ pub(crate) fn start_intercepted(
             drop_filter: Arc::clone(&lost),
             interceptor: Arc::clone(&trap),
             lost_response: Arc::clone(&lost_response),
-            link: Arc::clone(&link),
         })
     };
     let quorum = new_pool();
@@ -148,10 +91,6 @@ impl InterceptingPeerTransport {
         *self.lost_response.lock() = Some(key);
     }
 
-    pub(crate) fn link(&self) -> MutexGuard<'_, Link> {
-        self.link.lock()
-    }
-
     pub(crate) fn set_drop_filter(&self, lost: FetchDropFilter) {
         *self.drop_filter.lock() = lost;
     }
@@ -165,6 +104,7 @@ impl InterceptingPeerTransport {
 /// Returns whether an AssignReplicasToDirs request assigns nothing, and only carries one of a broker's reports.
 fn is_report(request: &PeerRequest) -> bool {
     use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
+    use protocol::wire::{Decode, Reader};
 
     if request.key != ApiKey::AssignReplicasToDirs {
         return false;
@@ -193,10 +133,6 @@ impl FetchDropFilter {
 impl PeerTransport for InterceptingPeerTransport {
     fn send(&self, to: &PeerAddress, request: PeerRequest, on_response: ResponseCallback) {
         self.destinations.lock().insert(to.to_string());
-
-        self.link().count(&request);
-        let on_response = self.link().delay(on_response);
-
         if let Some((_, test)) = self
             .interceptor
             .lock()
