@@ -33,9 +33,9 @@ const TIERED_STORAGE_SEED_COUNT: u64 = 6;
 /// The number of runs with a streams application.
 const STREAMS_SEED_COUNT: u64 = 8;
 const STREAMS_STEPS: u64 = 20_000;
-/// The seeds and the length of the runs with a mirror. In seed 3, both clusters use the same producer IDs, and the
+/// The seeds and the length of the runs with a mirror. In seed 9, both clusters use the same producer IDs, and the
 /// failback has records to remove.
-const MIRROR_SEEDS: [u64; 6] = [0, 1, 2, 3, 4, 5];
+const MIRROR_SEEDS: [u64; 6] = [0, 1, 2, 4, 5, 9];
 const MIRROR_STEPS: u64 = 80_000;
 /// The length of a swarm run, without its warm-up and its episodes.
 const SWARM_STEPS: u64 = 6_000;
