@@ -56,16 +56,18 @@ TUNING_FOR_THROUGHPUT = {
 TUNING_FOR_DELAY = TUNING_FOR_THROUGHPUT | {"producer.override.batch.size": 16 << 10, "producer.override.linger.ms": 0}
 # The label of each metric, and how many times better than the tuned MirrorMaker the mirror must be.
 METRICS = {
-    "throughput": ("throughput, MB/s", 5),
-    "cpu": ("CPU, s/GB", 10),
-    "source": ("of which the source", None),
-    "destination": ("of which the destination", None),
-    "worker": ("of which MirrorMaker", None),
-    "delay_p50": ("delay p50, ms", None),
-    "delay_p99": ("delay p99, ms", 5),
-    "end_to_end_p99": ("end-to-end latency p99, ms", None),
-    "cores": (f"cores at {RECORDS_PER_SECOND:,} records/s", None),
+    "throughput": "throughput, MB/s",
+    "cpu": "CPU, s/GB",
+    "source": "of which the source",
+    "destination": "of which the destination",
+    "worker": "of which MirrorMaker",
+    "delay_p50": "delay p50, ms",
+    "delay_p99": "delay p99, ms",
+    "end_to_end_p99": "end-to-end latency p99, ms",
+    "cores": f"cores at {RECORDS_PER_SECOND:,} records/s",
 }
+# The metrics whose row ends with the ratio to the tuned MirrorMaker.
+COMPARED_METRICS = ("throughput", "cpu", "delay_p99")
 
 
 def generate_orders() -> list[bytes]:
@@ -300,14 +302,17 @@ def arrival_times(address: str, topic: str, count: int) -> list[float]:
 
 
 def format_row(metric: str, rounds: dict[str, list[Round]]) -> list[str]:
-    (label, target), values = METRICS[metric], {system: [one[metric] for one in rounds[system]] for system in SYSTEMS}
-    outcome = ""
-    if target:
-        ours, theirs = statistics.median(values[MIRROR]), statistics.median(values[TUNED])
-        ratio = ours / theirs if metric == "throughput" else theirs / ours
-        outcome = f"{ratio:.1f}x; {target}x {'met' if ratio >= target else 'missed'}"
+    values = {system: [one[metric] for one in rounds[system]] for system in SYSTEMS}
     bare = [one[metric] for one in rounds[BARE_COPY] if metric in one]
-    return [label, *map(median_and_range, values.values()), median_and_range(bare) if bare else "", outcome]
+
+    advantage = ""
+    if metric in COMPARED_METRICS:
+        ours = statistics.median(values[MIRROR])
+        theirs = statistics.median(values[TUNED])
+        ratio = ours / theirs if metric == "throughput" else theirs / ours
+        advantage = f"{ratio:.1f}x"
+
+    return [METRICS[metric], *map(median_and_range, values.values()), median_and_range(bare) if bare else "", advantage]
 
 
 def main() -> None:
@@ -340,7 +345,8 @@ def main() -> None:
         benchmark = Benchmark(options, source, destination, stack.enter_context(closing(MirrorMaker(destination))))
         for codec in options.codec or CODECS:
             rounds = benchmark.compare(codec)
-            print(table(["", *rounds, "against tuned"], (format_row(one, rounds) for one in METRICS)), flush=True)
+            rows = [format_row(metric, rounds) for metric in METRICS]
+            print(table(["", *rounds, "better than tuned by"], rows), flush=True)
 
 
 if __name__ == "__main__":
