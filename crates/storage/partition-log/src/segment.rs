@@ -352,6 +352,17 @@ impl Segment {
         self.scan_with_buffer(&mut [0; SCAN_BUFFER_BYTES], disk, dir, from, predicate)
     }
 
+    /// Works like [`Segment::scan_for_batch`], but reads one header at a time. Use it if the batch is near.
+    fn scan_headers(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &PartitionDirPath,
+        from: u64,
+        predicate: impl FnMut(&BatchHeader) -> bool,
+    ) -> Result<Option<LocatedBatch>, ReadError> {
+        self.scan_with_buffer(&mut [0; BATCH_OVERHEAD], disk, dir, from, predicate)
+    }
+
     /// Returns the last batch that lies entirely within `positions`, which must start at a batch.
     pub(crate) fn last_batch_within(
         &mut self,
@@ -429,10 +440,15 @@ impl Segment {
         dir: &PartitionDirPath,
         offset: Offset,
     ) -> Result<Option<LocatedBatch>, ReadError> {
+        let reaches_offset = |header: &BatchHeader| header.last_offset() >= offset;
+
+        if let Some(from) = self.recent_position_before(offset) {
+            return self.scan_headers(disk, dir, from, reaches_offset);
+        }
         if let Some(found) = self.locate_large_batch(disk, dir, offset)? {
             return Ok(Some(found));
         }
-        self.search_batches(disk, dir, offset, |header| header.last_offset() >= offset)
+        self.search_batches(disk, dir, offset, reaches_offset)
     }
 
     /// Checks that no batch contains `offset` because compaction has removed it, and not because a base offset is
@@ -489,7 +505,7 @@ impl Segment {
             return Ok(None);
         }
         let last = Offset(self.base.0 + i64::from(entry.relative_offset));
-        match self.scan_with_buffer(&mut [0; BATCH_OVERHEAD], disk, dir, position, |_| true) {
+        match self.scan_headers(disk, dir, position, |_| true) {
             Ok(found) => Ok(found.filter(|batch| {
                 batch.header.base_offset <= offset && batch.header.last_offset() == last
             })),
@@ -542,8 +558,12 @@ impl Segment {
         dir: &PartitionDirPath,
         offset: Offset,
     ) -> Result<u64, ReadError> {
-        let found =
-            self.search_batches(disk, dir, offset, |header| header.base_offset >= offset)?;
+        let starts_at_offset = |header: &BatchHeader| header.base_offset >= offset;
+
+        let found = match self.recent_position_before(offset) {
+            Some(from) => self.scan_headers(disk, dir, from, starts_at_offset)?,
+            None => self.search_batches(disk, dir, offset, starts_at_offset)?,
+        };
         Ok(found.map_or(self.size, |found| found.position))
     }
 

@@ -20,7 +20,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tail::{Tail, TailStart, TailWrite};
+use tail::{Tail, TailBatch, TailWrite};
 use types::Offset;
 
 pub use tail::TailCache;
@@ -283,8 +283,13 @@ impl OpenFile {
     }
 
     /// Returns the first batch of the tail, if it has any.
-    pub(crate) fn tail_start(&self) -> Option<TailStart> {
+    pub(crate) fn tail_start(&self) -> Option<TailBatch> {
         self.lock_state().tail.as_ref()?.first_batch()
+    }
+
+    /// Returns a batch of the tail that starts at or shortly before `offset`, if `offset` was written recently.
+    pub(crate) fn recent_write_before(&self, offset: Offset) -> Option<TailBatch> {
+        self.lock_state().tail.as_ref()?.recent_write_before(offset)
     }
 
     /// Writes and empties the tail.

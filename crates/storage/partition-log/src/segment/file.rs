@@ -6,6 +6,7 @@ use crate::error::DiskError;
 use crate::partition_dir::PartitionDirPath;
 use crate::pending_sync::UnsyncedWrite;
 use std::sync::Arc;
+use types::Offset;
 
 impl Segment {
     /// Returns the file that the segment has opened last. It may have been closed since.
@@ -112,6 +113,14 @@ impl Segment {
         self.check_no_write_failed()?;
 
         self.open_file().map_or(Ok(()), |file| file.clear_tail())
+    }
+
+    /// Returns the position of a batch in memory that starts at or shortly before `offset`, if `offset` was written
+    /// recently. A search from there needs no index.
+    pub(super) fn recent_position_before(&self, offset: Offset) -> Option<u64> {
+        let write = self.open_file()?.recent_write_before(offset)?;
+
+        Some(write.position)
     }
 
     /// Reads into `buf` at `position`, from memory if possible. Returns fewer bytes only at the end of the segment.

@@ -24,8 +24,11 @@ const MAX_TAIL_BYTES: usize = 64 << 10;
 const MAX_WRITE_BYTES: usize = MAX_TAIL_BYTES / 2;
 /// The initial capacity of a tail in bytes. The capacity doubles from there.
 const MIN_TAIL_BYTES: usize = 2 << 10;
-/// The memory in bytes that is counted for each listed file. Its entry keeps the [`OpenFile`] allocated.
-const LISTED_FILE_BYTES: usize = 256;
+/// The memory in bytes that is counted for each listed file: its [`Tail`], and the [`OpenFile`] that the list keeps
+/// allocated.
+const LISTED_FILE_BYTES: usize = 512;
+/// The number of writes whose positions a tail remembers. A reader that keeps up is rarely further behind.
+const RECENT_WRITES: usize = 8;
 
 /// Limits the memory of a log directory's tails, and writes and expires their batches.
 #[derive(Debug)]
@@ -111,9 +114,9 @@ impl TailCache {
     }
 }
 
-/// The first batch of a tail.
+/// The place of a batch in a tail.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct TailStart {
+pub(crate) struct TailBatch {
     pub(crate) position: u64,
     pub(crate) base_offset: Offset,
 }
@@ -154,6 +157,8 @@ pub(super) struct Tail {
     claimed_bytes: usize,
     /// The length of the prefix that the next expiration may drop.
     expiring_bytes: usize,
+    /// The first batch of each of the latest writes, newest first. Some may have been dropped from `bytes`.
+    recent_writes: [Option<TailBatch>; RECENT_WRITES],
 }
 
 impl Tail {
@@ -180,6 +185,7 @@ impl Tail {
             unwritten_len: 0,
             claimed_bytes: capacity,
             expiring_bytes: 0,
+            recent_writes: [None; RECENT_WRITES],
         })
     }
 
@@ -203,6 +209,9 @@ impl Tail {
         for part in parts {
             bytes.extend_from_slice(part);
         }
+
+        self.recent_writes.rotate_right(1);
+        self.recent_writes[0] = self.batch_at(self.bytes.len() - len);
 
         self.unwritten_len += len;
         self.cache.unwritten_bytes.fetch_add(len, Ordering::Relaxed);
@@ -336,6 +345,9 @@ impl Tail {
     /// Drops all batches, which must have been written.
     pub(super) fn clear(&mut self) {
         self.drop_prefix(self.bytes.len());
+
+        // After a truncation, other batches get the same positions.
+        self.recent_writes = [None; RECENT_WRITES];
     }
 
     /// Drops the written batches that were already present at the previous call. Returns whether any are left.
@@ -355,14 +367,25 @@ impl Tail {
     }
 
     /// Returns the first batch, or `None` if the tail is empty.
-    pub(super) fn first_batch(&self) -> Option<TailStart> {
-        if self.bytes.is_empty() {
-            return None;
-        }
+    pub(super) fn first_batch(&self) -> Option<TailBatch> {
+        self.batch_at(0)
+    }
 
-        Some(TailStart {
-            position: self.start,
-            base_offset: self.header_at(0).base_offset,
+    /// Returns the first batch of the latest write that starts at or before `offset`, if the tail still knows it.
+    pub(super) fn recent_write_before(&self, offset: Offset) -> Option<TailBatch> {
+        let mut writes = self.recent_writes.iter().flatten();
+        let write = writes.find(|write| write.base_offset <= offset)?;
+
+        (write.position >= self.start).then_some(*write)
+    }
+
+    /// Returns the batch that starts at `index`, or `None` at the end of the tail.
+    fn batch_at(&self, index: usize) -> Option<TailBatch> {
+        let base_offset = self.bytes[index..].first_chunk()?;
+
+        Some(TailBatch {
+            position: self.start + index as u64,
+            base_offset: Offset(i64::from_be_bytes(*base_offset)),
         })
     }
 
