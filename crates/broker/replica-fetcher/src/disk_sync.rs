@@ -3,7 +3,8 @@
 //! A fetcher has nothing else to do while it waits, so it normally performs the sync itself and saves two thread
 //! switches. However, fetchers can share a thread, and the sync blocks that thread. A fetcher therefore leaves the
 //! sync to the log directory's disk sync thread (`Committer`) if other fetchers are busy. It also does so if the node
-//! has several log directories, so that one hanging disk cannot block replication to the others.
+//! has several log directories, so that one hanging disk cannot block replication to the others. A node's only disk
+//! can still block the thread, until stall detection takes the node out of service.
 
 use crate::ReplicationContext;
 use log_dirs::Committer;
@@ -13,10 +14,12 @@ use partition_log::PendingLogSync;
 use std::cell::Cell;
 use std::sync::Arc;
 use tokio::time::Duration;
-use types::NodeId;
+use types::{MonotonicTime, NodeId};
 
 /// How long the fetcher waits for a disk sync before checking again whether the disk has failed.
 const COMMIT_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A fetcher counts as busy for this long after it has started to wait for a sync.
+const BUSY_PERIOD: Duration = Duration::from_millis(2);
 /// The maximum number of bytes that a catching-up follower has appended but not synced, unless a single response is
 /// larger. The limit is high because the network is idle during each wait.
 const MAX_UNSYNCED_BYTES: usize = 12 << 20;
@@ -37,15 +40,15 @@ pub enum FollowerSyncMode {
 /// The state that the replica fetchers of one thread share to decide which thread syncs their records to disk.
 pub(super) struct FetcherCommitState {
     sync_mode: FollowerSyncMode,
-    /// The leader from which the most recently synced records were fetched.
-    last_leader: Cell<NodeId>,
+    /// The leader whose fetcher has most recently started to wait for a sync, and the time at which it did.
+    last_wait: Cell<Option<(NodeId, MonotonicTime)>>,
 }
 
 impl FetcherCommitState {
     pub(super) fn new(sync_mode: FollowerSyncMode) -> Self {
         Self {
             sync_mode,
-            last_leader: Cell::new(NodeId::NONE),
+            last_wait: Cell::new(None),
         }
     }
 
@@ -57,17 +60,22 @@ impl FetcherCommitState {
         leader: NodeId,
         partitions: &[Arc<Partition>],
     ) {
-        let is_same_leader = self.last_leader.replace(leader) == leader;
-        wait_until_synced(
-            deps,
-            partitions,
-            if is_same_leader {
-                self.sync_mode
-            } else {
-                FollowerSyncMode::CommittersOnly
-            },
-        )
-        .await;
+        let mode = self.start_wait(leader, deps.context.clock.monotonic());
+
+        wait_until_synced(deps, partitions, mode).await;
+    }
+
+    /// Records that the fetcher of `leader` starts to wait for a sync, and returns which threads may perform it.
+    fn start_wait(&self, leader: NodeId, now: MonotonicTime) -> FollowerSyncMode {
+        let previous = self.last_wait.replace(Some((leader, now)));
+
+        let is_other_fetcher_busy =
+            previous.is_some_and(|(other, at)| other != leader && now.since(at) < BUSY_PERIOD);
+        if is_other_fetcher_busy {
+            FollowerSyncMode::CommittersOnly
+        } else {
+            self.sync_mode
+        }
     }
 }
 
@@ -133,7 +141,9 @@ pub(super) async fn wait_until_synced(
 
 #[cfg(test)]
 mod tests {
-    use super::exceeds_unsynced_limit;
+    use super::{
+        FetcherCommitState, FollowerSyncMode, MonotonicTime, NodeId, exceeds_unsynced_limit,
+    };
     use log_dirs::{Committer, GroupCommitMember};
     use partition_log::{DiskError, PendingLogSync};
     use std::sync::Arc;
@@ -147,6 +157,20 @@ mod tests {
         }
         fn on_sync_complete(self: Arc<Self>, _: &PendingLogSync) {}
         fn on_disk_failure(&self, _: &Committer, _: &DiskError) {}
+    }
+
+    #[test]
+    fn fetcher_syncs_on_its_own_thread_unless_another_has_just_waited() {
+        use FollowerSyncMode::{CommittersOnly, FetcherOrCommitters};
+
+        let state = FetcherCommitState::new(FetcherOrCommitters);
+        let start_wait =
+            |leader, at_ms| state.start_wait(NodeId(leader), MonotonicTime(0).plus_millis(at_ms));
+
+        assert_eq!(start_wait(1, 0), FetcherOrCommitters);
+        assert_eq!(start_wait(1, 1), FetcherOrCommitters);
+        assert_eq!(start_wait(2, 2), CommittersOnly);
+        assert_eq!(start_wait(1, 10), FetcherOrCommitters);
     }
 
     #[test]
