@@ -151,10 +151,12 @@ fn execute_plan(
     thread: CleanerThreadControl<'_>,
 ) -> Result<CleaningStats, ReadError> {
     let (started, handle) = (manager.context.clock.monotonic(), &manager.log_dirs[at]);
+
+    if !plan.release_from_wal(&handle.wal, thread.sleep)? {
+        return Ok(CleaningStats::default());
+    }
+
     let throttle = CleanerThrottle::new(manager, thread);
-    // Before compacting, sync the segments whose records are still in the write-ahead file, and discard those records
-    // from that file. Otherwise crash recovery would replay them into the compacted segments.
-    handle.wal.sync_and_retire_region()?;
     let limits = KeyMapConfig {
         map_bytes_max: map_bytes_max(manager),
         hash_seed: manager.context.random_secret(),

@@ -28,7 +28,7 @@ pub(crate) use segment::SEGMENT_FILE_SUFFIXES;
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::{DiskError, ReadError};
 use crate::partition_dir::PartitionDirPath;
-use crate::{LogConfig, TxnEntry};
+use crate::{LogConfig, TxnEntry, WriteAheadLog};
 use key_map::{KeyLookup, KeyMap, LatestOffsetBitmap};
 use record::control::ControlType;
 use record::{
@@ -39,6 +39,7 @@ use segment::NewSegment;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
+use std::time::Duration;
 use transactions::CleanerTxnState;
 use types::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
@@ -119,6 +120,20 @@ impl CleaningPlan {
     #[must_use]
     pub fn input_bytes(&self) -> u64 {
         self.source_segments.iter().map(|source| source.bytes).sum()
+    }
+
+    /// Frees the input segments from `wal`. Call this before compacting. If that takes many syncs, they are spread out
+    /// by calls of `pause`. Returns false as soon as that does, in which case the plan must not be executed.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error, which must not be retried.
+    pub fn release_from_wal(
+        &self,
+        wal: &WriteAheadLog,
+        pause: &dyn Fn(Duration) -> bool,
+    ) -> Result<bool, DiskError> {
+        wal.release_segments(self.dir.name(), self.end_offset(), pause)
     }
 }
 

@@ -14,10 +14,16 @@ use crate::error::DiskError;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
-use types::MonotonicTime;
+use types::{MonotonicTime, Offset};
 
 /// The time over which the segment syncs of one retirement are spread.
 const RETIREMENT_DURATION: Duration = Duration::from_secs(2);
+/// The pause between two steps of [`WriteAheadLog::release_segments`].
+const STEP_INTERVAL: Duration = Duration::from_millis(100);
+/// The number of steps in which [`WriteAheadLog::release_segments`] retires a region with many segments.
+const MAX_STEPS: usize = (RETIREMENT_DURATION.as_millis() / STEP_INTERVAL.as_millis()) as usize;
+/// The number of segments that one of those steps syncs at least.
+const MIN_SEGMENTS_PER_STEP: usize = 8;
 /// The number of segments whose syncs one retirement interval pays for. See
 /// [`WriteAheadLog::on_retirement_interval`].
 const SEGMENTS_PER_RETIREMENT_INTERVAL: usize = 50;
@@ -148,6 +154,76 @@ impl WriteAheadLog {
 
         // The first step syncs one segment, so that a region with only one is freed at once.
         due_by_space.max(due_by_time).max(1)
+    }
+
+    /// Makes sure that the file holds no data of the segments below `end` in the partition directory `dir_name`.
+    /// Compaction needs this, because replay would write the old records into the compacted segments.
+    ///
+    /// Retires only the regions that have such data. Calls `pause` between the steps, and returns false as soon as that
+    /// does.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error, which must not be retried.
+    pub(crate) fn release_segments(
+        &self,
+        dir_name: &Arc<str>,
+        end: Offset,
+        pause: &dyn Fn(Duration) -> bool,
+    ) -> Result<bool, DiskError> {
+        self.check_not_failed()?;
+
+        let Some(generation) = self.newest_generation_with(dir_name, end) else {
+            return Ok(true);
+        };
+
+        while !self.advance_retirement_of(generation)? {
+            if !pause(STEP_INTERVAL) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns the newest generation that has data of a segment below `end` in the partition directory `dir_name`.
+    fn newest_generation_with(&self, dir_name: &Arc<str>, end: Offset) -> Option<u64> {
+        let segments = (Arc::clone(dir_name), Offset::ZERO)..(Arc::clone(dir_name), end);
+        let inner = self.lock();
+
+        std::iter::once(&inner.active)
+            .chain(&inner.retiring_region)
+            .find(|region| region.segments.range(segments.clone()).next().is_some())
+            .map(|region| region.generation)
+    }
+
+    /// Performs one step toward the retirement of `generation`. Returns whether that is complete.
+    fn advance_retirement_of(&self, generation: u64) -> Result<bool, DiskError> {
+        let mut in_progress = self.lock_retirement();
+
+        let is_active = self.lock().active.generation == generation;
+        if is_active && in_progress.is_none() {
+            *in_progress = self.switch_regions()?;
+        }
+
+        let Some(retirement) = in_progress
+            .as_mut()
+            .filter(|retirement| retirement.generation <= generation)
+        else {
+            // Another thread has completed it.
+            return Ok(true);
+        };
+
+        let segment_count = retirement.segments.len();
+        let step = segment_count.div_ceil(MAX_STEPS).max(MIN_SEGMENTS_PER_STEP);
+        let due_count = retirement.synced_count + step;
+        if due_count < segment_count {
+            self.sync_segments(retirement, due_count, self.bulk_sync())?;
+            return Ok(false);
+        }
+
+        let is_wanted = retirement.generation == generation;
+        self.finish_retirement(&mut in_progress, self.bulk_sync())?;
+        Ok(is_wanted)
     }
 
     /// Syncs all segments that have data in the write-ahead file, without pacing, and frees their space. Meanwhile,

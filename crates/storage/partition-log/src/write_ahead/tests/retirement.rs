@@ -120,6 +120,25 @@ impl Fixture {
         assert_eq!(method, SyncMethod::WalSynced);
     }
 
+    /// Releases the first log's segments below `end`, and returns the number of syncs in each step.
+    fn release_first_log(&self, end: Offset) -> Vec<usize> {
+        self.observer.syncs.lock().unwrap().clear();
+
+        let steps = std::cell::RefCell::new(Vec::new());
+        let end_step = |_| {
+            let syncs = std::mem::take(&mut *self.observer.syncs.lock().unwrap());
+            steps.borrow_mut().push(syncs.len());
+            true
+        };
+
+        let dir_name = self.logs[0].partition_dir().name();
+        let released = self.write_ahead.release_segments(dir_name, end, &end_step);
+        assert!(released.unwrap());
+
+        end_step(std::time::Duration::ZERO);
+        steps.into_inner()
+    }
+
     /// Performs the step of the retirement at `at_ms`, and returns its syncs.
     fn step(&self, at_ms: i64) -> Vec<ObservedSync> {
         self.observer.syncs.lock().unwrap().clear();
@@ -232,6 +251,28 @@ fn power_loss_between_the_steps_of_a_retirement_loses_nothing() {
 }
 
 /// Compaction relies on this, because replay must not write old records into a compacted segment.
+#[test]
+fn releasing_a_segment_frees_the_regions_with_its_data_in_steps() {
+    let mut fixture = Fixture::new(1);
+    fixture.step(0);
+    fixture.commit_one_block();
+
+    let steps = fixture.release_first_log(Offset(1));
+
+    // The first region has had one sync. The last step of each region also writes the two control slots.
+    assert_eq!(steps, [8, 8, 3 + 2, 8, 8, 4 + 2]);
+    let replayed = replay(&fixture.disk.crash(), Path::new("/d")).unwrap();
+    assert_eq!(replayed.block_count, 0);
+    assert_eq!(fixture.record_counts_after_power_loss(), vec![2; LOG_COUNT]);
+}
+
+#[test]
+fn releasing_segments_without_data_in_the_file_syncs_nothing() {
+    let fixture = Fixture::new(1);
+
+    assert_eq!(fixture.release_first_log(Offset::ZERO), [0]);
+}
+
 #[test]
 fn unpaced_retirement_frees_both_regions() {
     let mut fixture = Fixture::new(1);
