@@ -69,7 +69,8 @@ pub use log::{
 };
 pub use log::{
     CommitProgress, Corruption, DamagedSuffix, InterruptedTxn, PatchOutcome, PendingReopen,
-    SEGMENT_LIST_FILE, SegmentScan, SegmentStart, forget_segment_size, listed_segments,
+    RetentionRole, SEGMENT_LIST_FILE, SegmentScan, SegmentStart, Unlisting, forget_segment_size,
+    listed_segments,
 };
 pub use log_config::{DisabledSafetyChecks, LogConfig};
 pub use mem_disk::{DiskFault, FaultyMemDisk};

@@ -28,6 +28,7 @@ mod synced_offset;
 mod tiered;
 mod tombstone_removal;
 mod truncate;
+mod unlisting;
 mod verify;
 mod window;
 
@@ -42,7 +43,7 @@ use crate::segment::{BatchWrite, Segment, WriteMode};
 use crate::write_ahead::WriteAheadLog;
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView, TimestampType, ValidBatch};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use types::{LeaderEpoch, MonotonicTime, Offset, Timestamp, Uuid};
 
 pub use compaction::CleanableStats;
@@ -51,10 +52,12 @@ pub use interrupted_txns::InterruptedTxn;
 pub use read::{SegmentSlice, TimestampLookupResult};
 pub use recover::{RecoveryListener, RecoveryStats};
 pub use repair::{DamagedSuffix, PendingReopen};
+pub use retention::RetentionRole;
 pub use segment_list::{SEGMENT_LIST_FILE, forget_segment_size, listed_segments};
 pub(crate) use swap::SWAP_SUFFIX;
 pub use synced_offset::CommitProgress;
 pub use tiered::{ClosedSegment, SegmentFiles, SegmentIndexes};
+pub use unlisting::Unlisting;
 pub use verify::{Corruption, PatchOutcome, SegmentScan, SegmentStart};
 
 /// Options for opening a log.
@@ -157,14 +160,16 @@ pub struct Log {
     /// Number of times that the log has been truncated. Used to detect a sync that started before a truncation, since
     /// that sync does not cover records appended after the truncation.
     truncation_count: u64,
-    /// One entry for each segment that was missing when the log was opened.
-    txns_at_gaps: Box<[interrupted_txns::TxnsAtGap]>,
+    /// `None` unless a segment was missing when the log was opened. Boxed because that is rare.
+    txns_at_gaps: Option<Box<interrupted_txns::TxnsAtGaps>>,
     /// The write-ahead file, which can make appends durable before the segments are synced, and the topic ID that
     /// identifies this log's entries in that file.
     wal: Option<(Arc<WriteAheadLog>, Uuid)>,
     /// Cached progress of the search for the largest timestamp in a segment whose first records have been deleted. See
     /// the `max_timestamp` module.
     max_timestamp_scan: Option<Box<max_timestamp::MaxTimestampScan>>,
+    /// The removal that is being prepared. See the `unlisting` module.
+    unlisting: Weak<Unlisting>,
     /// The error that took the log offline.
     offline: Option<Box<DiskError>>,
 }

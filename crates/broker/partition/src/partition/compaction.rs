@@ -117,12 +117,20 @@ impl Partition {
         segment: CleanedSegment,
     ) -> Result<Option<DelayedDeletion>, DiskError> {
         let mut state = self.lock();
+        if !state.is_open() {
+            return Ok(None);
+        }
+
         let removal_bound = state.tombstone_removal_bound();
-        let swapped = if !state.is_open() {
-            Ok(None)
-        } else {
-            state.log.swap_in_cleaned(plan, segment, removal_bound)
-        };
+        let unlisting = state.log.prepare_swap(plan, &segment, removal_bound)?;
+        if !state.sync_without_lock(unlisting.as_deref())? {
+            return Ok(None);
+        }
+
+        // A replica may have been added while the lock was released.
+        let removal_bound = state.tombstone_removal_bound();
+        let swapped = state.log.swap_in_cleaned(plan, segment, removal_bound);
+
         // Followers must learn the new tombstone removal offset.
         let followers = state.take_follower_waiters();
         drop(state);

@@ -1,9 +1,51 @@
 //! Deleting a partition's records, by DeleteRecords and by retention.
 
-use super::{EventWaiter, Partition, PartitionEvent, WakeupSignal, wake_all};
-use partition_log::{DelayedDeletion, OffsetCheckpoint, ReadError};
+use super::{
+    EventWaiter, LockedPartitionState, Partition, PartitionEvent, PartitionGuard, WakeupSignal,
+    wake_all,
+};
+use partition_log::{DelayedDeletion, DiskError, OffsetCheckpoint, ReadError, RetentionRole};
 use std::sync::Arc;
 use types::{ApiError, ErrorCode, LeaderEpoch, MonotonicTime, Offset, Timestamp};
+
+impl LockedPartitionState {
+    fn retention_role(&self) -> RetentionRole {
+        if self.replica.is_leader() {
+            RetentionRole::Leader
+        } else {
+            RetentionRole::Follower
+        }
+    }
+}
+
+impl PartitionGuard<'_> {
+    /// Deletes the segments that exceed the retention limits. Releases the lock while it waits for the disk.
+    fn apply_retention(&mut self, wall: Timestamp) -> Result<Option<DelayedDeletion>, ReadError> {
+        let role = self.retention_role();
+        let high_watermark = self.replica.high_watermark();
+        let unlisting = self.log.prepare_retention(role, wall, high_watermark)?;
+
+        if !self.sync_without_lock(unlisting.as_deref())? {
+            return Ok(None);
+        }
+
+        // The leader may have changed while the lock was released.
+        let role = self.retention_role();
+        let high_watermark = self.replica.high_watermark();
+        self.log.apply_retention_as(role, wall, high_watermark)
+    }
+
+    /// Deletes the segments below the log start offset. Releases the lock while it waits for the disk.
+    fn drop_deleted(&mut self) -> Result<Option<DelayedDeletion>, DiskError> {
+        let unlisting = self.log.prepare_drop_deleted()?;
+
+        if !self.sync_without_lock(unlisting.as_deref())? {
+            return Ok(None);
+        }
+
+        self.log.drop_deleted()
+    }
+}
 
 impl Partition {
     /// Requests that the log start offset advance to `before`, or to the high watermark if `before` is `None`. Returns
@@ -77,7 +119,7 @@ impl Partition {
         if let Err(api_error) = state.log.delete_records(start, high_watermark) {
             tracing::error!(partition = %self.tp, %api_error, "failed to advance the log start offset");
         }
-        let dropped = state.log.drop_deleted();
+        let dropped = state.drop_deleted();
         let woken = if state.log.log_start() > before {
             state.take_fetch_waiters()
         } else {
@@ -105,12 +147,8 @@ impl Partition {
             return None;
         }
         state.log.expire_producers(now);
-        let high_watermark = state.replica.high_watermark();
-        let applied = match state.replica.is_leader() {
-            true => state.log.apply_retention(wall, high_watermark),
-            false => state.log.apply_follower_retention(wall, high_watermark),
-        };
-        let deletion = match applied {
+
+        let deletion = match state.apply_retention(wall) {
             Ok(deletion) => deletion?,
             Err(ReadError::Disk(error))
                 if error.is_not_found() && state.log.offline_error().is_none() =>

@@ -9,7 +9,7 @@
 
 use super::{CommitQueueStatus, LockedPartitionState, LogStatus, Partition, wake_all};
 use parking_lot::MutexGuard;
-use partition_log::LogError;
+use partition_log::{DiskError, LogError, Unlisting};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -38,6 +38,28 @@ impl<'p> PartitionGuard<'p> {
             partition,
             was_locked_during_panic: std::thread::panicking(),
         }
+    }
+
+    /// Syncs `unlisting`, if there is one, and releases the lock meanwhile. Returns false if the log has been closed,
+    /// suspended, moved or taken offline in that time. Any other state may have changed too.
+    pub(super) fn sync_without_lock(
+        &mut self,
+        unlisting: Option<&Unlisting>,
+    ) -> Result<bool, DiskError> {
+        let Some(unlisting) = unlisting else {
+            return Ok(true);
+        };
+
+        let dir = self.partition.log_dir_index();
+        let synced = MutexGuard::unlocked(&mut self.state, || unlisting.sync());
+
+        // An error would concern a disk that the log no longer uses.
+        if self.partition.log_dir_index() != dir {
+            return Ok(false);
+        }
+
+        synced?;
+        Ok(self.is_open() && self.log.offline_error().is_none())
     }
 
     /// Suspends the log, unless it is closed or already suspended.

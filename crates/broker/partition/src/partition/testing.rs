@@ -3,7 +3,7 @@
 use crate::partition::{LogDirContext, Partition, log_config};
 use config::TopicConfig;
 use log_dirs::{Committer, DiskSpaceBudget};
-use partition_log::{FaultyMemDisk, Log, LogOptions, commit_pending_syncs};
+use partition_log::{Disk, FaultyMemDisk, Log, LogOptions, commit_pending_syncs};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use replication::{LeaderAndIsr, Replica};
 use std::cell::Cell;
@@ -36,7 +36,7 @@ pub fn new_leader_partition(
 }
 
 pub(crate) fn new_leader_with_configs(
-    disk: &FaultyMemDisk,
+    disk: &(impl Disk + Clone + 'static),
     committer: &Arc<Committer>,
     index: i32,
     configs: &BTreeMap<String, String>,
@@ -48,7 +48,7 @@ pub(crate) fn new_leader_with_configs(
 
 /// Creates a partition to which no decision of the controller has been applied.
 pub(crate) fn new_unassigned_partition(
-    disk: &FaultyMemDisk,
+    disk: &(impl Disk + Clone + 'static),
     committer: &Arc<Committer>,
     index: i32,
     configs: &BTreeMap<String, String>,

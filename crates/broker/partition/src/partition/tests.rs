@@ -1,3 +1,4 @@
+mod background_syncs;
 mod commit_batching;
 mod fetch_watches;
 mod missing_segments;

@@ -4,6 +4,7 @@
 //! Files are renamed in an order that both the `swap` module and Apache Kafka can recover from. After a crash at any
 //! step, the log contains either the old segments or their replacement.
 
+use super::unlisting::{ListChange, Unlisting};
 use super::{Log, SWAP_SUFFIX};
 use crate::cleaner::{
     CLEANED_SUFFIX, CleanedSegment, CleaningPlan, LastProducerWrite, SEGMENT_FILE_SUFFIXES,
@@ -16,6 +17,7 @@ use crate::producers::SNAPSHOT;
 use crate::removal::RemovalReason;
 use crate::segment::Segment;
 use std::io::ErrorKind;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use types::{Offset, Timestamp};
@@ -238,34 +240,64 @@ impl Log {
         swapped
     }
 
+    /// Works like [`Log::prepare_retention`], for [`Log::swap_in_cleaned`].
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error.
+    pub fn prepare_swap(
+        &mut self,
+        plan: &CleaningPlan,
+        new: &CleanedSegment,
+        removal_bound: Offset,
+    ) -> Result<Option<Arc<Unlisting>>, DiskError> {
+        let Some(replaced) = self.replaced_segments(plan, new, removal_bound) else {
+            return Ok(None);
+        };
+
+        self.start_unlisting(ListChange {
+            removed: new.base..self.segments[replaced.end].base,
+            replacement: Some(new.base),
+        })
+    }
+
+    /// Returns the indexes of the segments that `new` replaces, or `None` if it must be discarded.
+    fn replaced_segments(
+        &self,
+        plan: &CleaningPlan,
+        new: &CleanedSegment,
+        removal_bound: Offset,
+    ) -> Option<Range<usize>> {
+        let lacks_needed_tombstone = new.removal_end > removal_bound;
+        if self.was_truncated_since(plan) || self.offline.is_some() || lacks_needed_tombstone {
+            return None;
+        }
+
+        let index_of = |base| self.segments.partition_point(|segment| segment.base < base);
+        let replaced = index_of(new.base)..index_of(new.end);
+
+        // Since the plan was made, retention may have deleted the oldest source segments.
+        let sources = plan.source_segments.iter().map(|source| source.base);
+        let expected = sources.filter(|base| (new.base..new.end).contains(base));
+        let found = self.segments[replaced.clone()].iter();
+
+        expected
+            .eq(found.map(|segment| segment.base))
+            .then_some(replaced)
+    }
+
     fn try_swap_in_cleaned(
         &mut self,
         plan: &CleaningPlan,
         new: CleanedSegment,
         removal_bound: Offset,
     ) -> Result<Option<DelayedDeletion>, DiskError> {
-        let from = self
-            .segments
-            .partition_point(|segment| segment.base < new.base);
-        let to = self
-            .segments
-            .partition_point(|segment| segment.base < new.end);
-        let expected = plan
-            .source_segments
-            .iter()
-            .filter(|source| (new.base..new.end).contains(&source.base));
-        let found = self.segments[from..to].iter().map(|segment| segment.base);
-        // Check that the source segments are unchanged. Since the plan was made, retention may have deleted the oldest
-        // of them, or a follower truncation may have removed the newest.
-        if self.was_truncated_since(plan)
-            || self.offline.is_some()
-            || new.removal_end > removal_bound
-            || !expected.map(|source| source.base).eq(found)
-        {
+        let Some(replaced) = self.replaced_segments(plan, &new, removal_bound) else {
             return self.discard_cleaned(new).map(|()| None);
-        }
+        };
+
         self.raise_tombstone_removal_offset(new.removal_end)?;
-        self.begin_removal(from..to, Some(new.base), RemovalReason::Compaction)?;
+        self.begin_removal(replaced.clone(), Some(new.base), RemovalReason::Compaction)?;
         self.change_suffixes(
             new.base,
             &SEGMENT_FILE_SUFFIXES,
@@ -273,7 +305,7 @@ impl Log {
             SWAP_SUFFIX,
         )?;
         self.sync_names()?;
-        let mut old: Vec<Segment> = self.segments.drain(from..to).collect();
+        let mut old: Vec<Segment> = self.segments.drain(replaced.clone()).collect();
         let files = ReleasedFiles(old.iter_mut().filter_map(Segment::take_file).collect());
         let mut paths: Vec<PathBuf> = Vec::new();
         for segment in &old {
@@ -310,7 +342,7 @@ impl Log {
         self.unsynced_files
             .retain(|(base, suffix)| exists(*base, suffix));
         let segment = self.load_cleaned_segment(new)?;
-        self.segments.insert(from, segment);
+        self.segments.insert(replaced.start, segment);
         self.refresh_segment_list()?;
         self.max_timestamp_scan = None;
         self.dir_entries_dirty = true;

@@ -19,9 +19,13 @@ pub struct InterruptedTxn {
     pub gap_start: Offset,
 }
 
+/// One entry for each segment that was missing when the log was opened.
+#[derive(Debug)]
+pub(super) struct TxnsAtGaps(Vec<TxnsAtGap>);
+
 /// The transactions that are open at the start of one missing segment.
 #[derive(Debug)]
-pub(super) struct TxnsAtGap {
+struct TxnsAtGap {
     gap_start: Offset,
     /// `None` if neither a snapshot nor the earlier batches provide the producer state.
     txns: Option<Vec<InterruptedTxn>>,
@@ -37,9 +41,13 @@ impl Log {
         &self,
         offsets: Range<Offset>,
     ) -> Result<Vec<InterruptedTxn>, ReadError> {
-        if self.txns_at_gaps.is_empty() || offsets.start < self.log_start() {
+        let Some(TxnsAtGaps(gaps)) = self.txns_at_gaps.as_deref() else {
+            return Ok(Vec::new());
+        };
+        if offsets.start < self.log_start() {
             return Ok(Vec::new());
         }
+
         let next_gap = self
             .missing_segments()
             .find(|gap| gap.start > offsets.start);
@@ -47,10 +55,7 @@ impl Log {
             return Ok(Vec::new());
         };
 
-        let at_gap = self
-            .txns_at_gaps
-            .iter()
-            .find(|at_gap| at_gap.gap_start == gap.start);
+        let at_gap = gaps.iter().find(|at_gap| at_gap.gap_start == gap.start);
         let Some(mut txns) = at_gap.and_then(|at_gap| at_gap.txns.clone()) else {
             return Err(ReadError::MissingSegment {
                 base: gap.start,
@@ -89,7 +94,7 @@ impl Log {
             found.push(TxnsAtGap { gap_start, txns });
         }
 
-        self.txns_at_gaps = found.into();
+        self.txns_at_gaps = (!found.is_empty()).then(|| Box::new(TxnsAtGaps(found)));
         Ok(())
     }
 

@@ -17,7 +17,7 @@ use crate::index::{OffsetEntry, SparseIndex};
 use crate::producers::{ProducerStates, SNAPSHOT};
 use crate::segment::{Segment, fits_relative_offset};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use types::{LeaderEpoch, Offset};
 
 impl Log {
@@ -68,7 +68,7 @@ impl Log {
             flushed_snapshot_offset: Offset::NONE,
             has_high_watermark_advanced: false,
             truncation_count: 0,
-            txns_at_gaps: Box::default(),
+            txns_at_gaps: None,
             wal: None,
             dir_is_new: false,
             epochs_dirty: false,
@@ -77,6 +77,7 @@ impl Log {
             needs_write_on_close: false,
             unsynced_files: Vec::new(),
             max_timestamp_scan: None,
+            unlisting: Weak::new(),
             offline: None,
             partition_dir: options.partition_dir,
         }
@@ -170,7 +171,7 @@ impl Log {
             flushed_snapshot_offset: Offset::NONE,
             has_high_watermark_advanced: false,
             truncation_count: 0,
-            txns_at_gaps: Box::default(),
+            txns_at_gaps: None,
             wal: None,
             dir_is_new: false,
             epochs_dirty: false,
@@ -179,6 +180,7 @@ impl Log {
             needs_write_on_close: false,
             unsynced_files: Vec::new(),
             max_timestamp_scan: None,
+            unlisting: Weak::new(),
             offline: None,
             partition_dir: options.partition_dir,
         };

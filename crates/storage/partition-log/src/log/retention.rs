@@ -2,6 +2,7 @@
 //! immediately and removed after a delay, so that reads in progress can finish.
 
 use super::Log;
+use super::unlisting::{ListChange, Unlisting};
 use crate::deletion::{DelayedDeletion, ReleasedFiles};
 use crate::error::{DiskError, ReadError};
 use crate::producers::SNAPSHOT;
@@ -14,6 +15,26 @@ use types::{ApiError, ErrorCode, Offset, Timestamp};
 /// When DeleteRecords covers the whole active segment, the segment is rolled and deleted only if it has at least this
 /// many bytes. Freeing less space is not worth creating the files of a new segment.
 const MIN_BYTES_TO_ROLL_ON_DELETE: u64 = 1 << 20;
+
+/// The role of the replica that applies retention.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RetentionRole {
+    /// Segments expire by this node's clock.
+    Leader,
+    /// This node's clock never advances the log start offset, so that a follower with a wrong clock loses no records.
+    /// A segment expires by age only if it is below the log start offset, which follows the leader's, or if its records
+    /// are in tiered storage.
+    Follower,
+}
+
+/// What retention must do to a log.
+#[derive(Default)]
+struct ExpiredSegments {
+    /// The number of oldest segments to delete.
+    count: usize,
+    /// Whether the active segment has expired, but must first be closed and uploaded.
+    needs_roll: bool,
+}
 
 impl Log {
     /// Checks that `offset` is a valid log start offset.
@@ -44,8 +65,7 @@ impl Log {
         Ok(self.log_start())
     }
 
-    /// Deletes the segments that exceed the retention limits. Never deletes a segment that extends above
-    /// `high_watermark`.
+    /// Deletes the segments that exceed the retention limits, as the leader. See [`Log::apply_retention_as`].
     ///
     /// # Errors
     ///
@@ -55,93 +75,131 @@ impl Log {
         now: Timestamp,
         high_watermark: Offset,
     ) -> Result<Option<DelayedDeletion>, ReadError> {
-        self.delete_segments_past_retention(now, high_watermark, self.log_end)
+        self.apply_retention_as(RetentionRole::Leader, now, high_watermark)
     }
 
-    /// Works like [`Log::apply_retention`], but never lets `now` advance the log start offset, so that a follower with
-    /// a wrong clock loses no records. A segment expires by age only if it is below the log start offset, which follows
-    /// the leader's, or if its records are in tiered storage.
+    /// Deletes the segments that exceed the retention limits. Never deletes a segment that extends above
+    /// `high_watermark`.
     ///
     /// # Errors
     ///
     /// Fails on a disk error or corrupt data.
-    pub fn apply_follower_retention(
+    pub fn apply_retention_as(
         &mut self,
+        role: RetentionRole,
         now: Timestamp,
         high_watermark: Offset,
     ) -> Result<Option<DelayedDeletion>, ReadError> {
-        let expirable_end = if self.config.tiered {
-            self.log_end
-        } else {
-            self.log_start
-        };
-        self.delete_segments_past_retention(now, high_watermark, expirable_end)
+        let expired = self.find_expired_segments(role, now, high_watermark)?;
+
+        if expired.needs_roll {
+            self.roll()?;
+        }
+        Ok(self.delete_oldest_segments(expired.count, RemovalReason::Retention)?)
     }
 
-    /// Applies the retention limits. The age limit applies only to segments that end at or below `expirable_end`.
-    fn delete_segments_past_retention(
+    /// Takes the segments that [`Log::apply_retention_as`] would delete off the segment list. If the caller syncs the
+    /// result and keeps it until that call, the call does not have to sync the list.
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error or corrupt data.
+    pub fn prepare_retention(
         &mut self,
+        role: RetentionRole,
         now: Timestamp,
         high_watermark: Offset,
-        expirable_end: Offset,
-    ) -> Result<Option<DelayedDeletion>, ReadError> {
-        let mut surplus = match u64::try_from(self.config.retention_bytes) {
+    ) -> Result<Option<Arc<Unlisting>>, ReadError> {
+        let expired = self.find_expired_segments(role, now, high_watermark)?;
+
+        Ok(self.unlist_oldest_segments(expired.count)?)
+    }
+
+    fn find_expired_segments(
+        &mut self,
+        role: RetentionRole,
+        now: Timestamp,
+        high_watermark: Offset,
+    ) -> Result<ExpiredSegments, ReadError> {
+        let mut surplus_bytes = match u64::try_from(self.config.retention_bytes) {
             Ok(retention_bytes) if self.config.delete => {
                 self.size_bytes().saturating_sub(retention_bytes)
             }
             _ => 0,
         };
-        let disk = Arc::clone(&self.disk);
-        let (mut dropped, mut rolls) = (0, false);
+
+        let mut expired = ExpiredSegments::default();
         for at in 0..self.segments.len() {
-            let end = self
-                .segments
-                .get(at + 1)
-                .map_or(self.log_end, |next| next.base);
+            let end = self.segment_end(at);
+            let size = self.segments[at].size;
             let is_active = at + 1 == self.segments.len();
             let is_below_start = self.is_below_log_start(at);
-            let segment = &mut self.segments[at];
+
             // Stop at an empty segment only if it is the active one. An older segment that compaction emptied is
             // deleted when it expires, so that it does not block retention of the segments after it.
-            if end > high_watermark || (is_active && segment.size == 0) {
+            if end > high_watermark || (is_active && size == 0) {
                 break;
             }
+
             // The age of a missing segment is unknown, so it expires with the next one. It is no loss if tiered storage
             // has its records.
-            if segment.is_missing && !is_below_start {
-                if self.config.tiered && end <= self.remote_end_offset && dropped == at {
-                    dropped = at + 1;
+            if self.segments[at].is_missing && !is_below_start {
+                if self.config.tiered && end <= self.remote_end_offset && expired.count == at {
+                    expired.count = at + 1;
                 }
                 continue;
             }
+
             // As in Kafka, `retention.bytes` deletes a segment only if the log exceeds the limit by at least the
             // segment's size.
-            let too_many = surplus > 0 && surplus >= segment.size;
-            let too_old =
-                self.config.delete && self.config.retention_ms >= 0 && end <= expirable_end && {
-                    let newest = segment.largest_timestamp(disk.as_ref(), &self.partition_dir)?;
-                    now.millis_since(newest) > self.config.retention_ms
-                };
-            if !is_below_start && !too_many && !too_old {
+            let is_surplus = surplus_bytes > 0 && surplus_bytes >= size;
+            let is_too_old = self.is_too_old(at, role, now)?;
+            if !is_below_start && !is_surplus && !is_too_old {
                 break;
             }
+
             // Never delete records that are not in tiered storage yet, however old. Roll the active segment so that it
             // can be uploaded, or expire. An idle partition would otherwise keep its last records forever
             // (KAFKA-15047).
-            if self.config.tiered
-                && !is_below_start
-                && (end > self.remote_end_offset || self.keeps_uploaded_segments)
-            {
-                rolls = is_active && (too_old || segment.size >= MIN_BYTES_TO_ROLL_ON_DELETE);
+            let needs_local_copy = end > self.remote_end_offset || self.keeps_uploaded_segments;
+            if self.config.tiered && !is_below_start && needs_local_copy {
+                expired.needs_roll =
+                    is_active && (is_too_old || size >= MIN_BYTES_TO_ROLL_ON_DELETE);
                 break;
             }
-            surplus = surplus.saturating_sub(segment.size);
-            dropped = at + 1;
+
+            surplus_bytes = surplus_bytes.saturating_sub(size);
+            expired.count = at + 1;
         }
-        if rolls {
-            self.roll()?;
+
+        Ok(expired)
+    }
+
+    /// Returns whether the segment at index `at` may be deleted because of its age.
+    fn is_too_old(
+        &mut self,
+        at: usize,
+        role: RetentionRole,
+        now: Timestamp,
+    ) -> Result<bool, ReadError> {
+        let has_age_limit = self.config.delete && self.config.retention_ms >= 0;
+        let may_use_own_clock = role == RetentionRole::Leader
+            || self.config.tiered
+            || self.segment_end(at) <= self.log_start;
+        if !has_age_limit || !may_use_own_clock {
+            return Ok(false);
         }
-        Ok(self.delete_oldest_segments(dropped, RemovalReason::Retention)?)
+
+        let newest =
+            self.segments[at].largest_timestamp(self.disk.as_ref(), &self.partition_dir)?;
+        Ok(now.millis_since(newest) > self.config.retention_ms)
+    }
+
+    /// Returns the offset at which the segment at index `at` ends.
+    fn segment_end(&self, at: usize) -> Offset {
+        let next = self.segments.get(at + 1);
+
+        next.map_or(self.log_end, |next| next.base)
     }
 
     /// Deletes the segments that are entirely below the log start offset. Unlike Kafka, which waits for the next
@@ -151,10 +209,40 @@ impl Log {
     ///
     /// Fails on a disk error.
     pub fn drop_deleted(&mut self) -> Result<Option<DelayedDeletion>, DiskError> {
-        let deleted = (0..self.segments.len())
+        let count = self.segment_count_below_log_start();
+
+        self.delete_oldest_segments(count, RemovalReason::BelowLogStart)
+    }
+
+    /// Works like [`Log::prepare_retention`], for [`Log::drop_deleted`].
+    ///
+    /// # Errors
+    ///
+    /// Fails on a disk error.
+    pub fn prepare_drop_deleted(&mut self) -> Result<Option<Arc<Unlisting>>, DiskError> {
+        let count = self.segment_count_below_log_start();
+
+        self.unlist_oldest_segments(count)
+    }
+
+    fn segment_count_below_log_start(&self) -> usize {
+        (0..self.segments.len())
             .take_while(|at| self.is_below_log_start(*at))
-            .count();
-        self.delete_oldest_segments(deleted, RemovalReason::BelowLogStart)
+            .count()
+    }
+
+    fn unlist_oldest_segments(
+        &mut self,
+        count: usize,
+    ) -> Result<Option<Arc<Unlisting>>, DiskError> {
+        let Some(last) = count.checked_sub(1) else {
+            return Ok(None);
+        };
+
+        self.start_unlisting(ListChange {
+            removed: self.segments[0].base..self.segment_end(last),
+            replacement: None,
+        })
     }
 
     /// Returns whether the segment at index `at` lies entirely below the log start offset and is worth removing. The
@@ -182,14 +270,7 @@ impl Log {
             self.roll()?;
         }
         self.sync_producer_snapshot(self.segments[count].base)?;
-
-        // The leader epochs of a tiered log identify its remote segments. Recovery rebuilds unflushed epochs from the
-        // batches, so they must be on disk before any batch is gone.
-        let may_await_flush = self.epochs_dirty || self.segments[count].base > self.recovery_point;
-        if self.config.tiered && may_await_flush {
-            self.epochs
-                .store(self.disk.as_ref(), &self.partition_dir.path())?;
-        }
+        self.store_epochs_of_deleted_records(self.segments[count].base)?;
         self.begin_removal(0..count, None, reason)?;
 
         let mut dropped: Vec<Segment> = self.segments.drain(..count).collect();
@@ -202,22 +283,44 @@ impl Log {
                 )?);
             }
         }
+        self.dir_entries_dirty = true;
+
         let first = self.segments[0].base;
         self.advance_local_start_offset(first);
+
         // Remove only the leader epochs below the first segment's base offset, even if the log start offset is higher.
         // If the node crashes before checkpointing the log start offset, that offset falls back to the first segment's
         // base offset. Also keep the epochs of records in tiered storage, because they identify which remote segments
         // belong to this log.
-        let is_shorter = self.epochs.truncate_from_start(first.min(self.log_start()));
-        if is_shorter {
-            self.epochs
-                .store(self.disk.as_ref(), &self.partition_dir.path())?;
-        }
+        self.epochs_dirty |= self.epochs.truncate_from_start(first.min(self.log_start()));
+
+        // Until this flush, a crash can leave the epochs of deleted records, or bring back deleted segments. That
+        // leaves no gap, because the changes of one directory become durable in order.
+        self.require_flush();
+
         Ok(Some(DelayedDeletion::for_files(
             paths,
             files,
             self.config.file_delete_delay_ms,
         )))
+    }
+
+    /// Writes the leader epochs if their file may lack one that starts below `first`. Recovery rebuilds unflushed
+    /// epochs from the batches. Once those are deleted, it would count their offsets toward an earlier epoch.
+    fn store_epochs_of_deleted_records(&self, first: Offset) -> Result<(), DiskError> {
+        let unflushed_offsets = self.recovery_point..first;
+        let mut starts = self.epochs.entries().iter().map(|entry| entry.start);
+        let deletes_unflushed_epoch = starts.any(|start| unflushed_offsets.contains(&start));
+
+        // The leader epochs of a tiered log identify its remote segments.
+        let may_await_flush = self.epochs_dirty || !unflushed_offsets.is_empty();
+        let is_needed_remotely = self.config.tiered && may_await_flush;
+
+        if !deletes_unflushed_epoch && !is_needed_remotely {
+            return Ok(());
+        }
+        self.epochs
+            .store(self.disk.as_ref(), &self.partition_dir.path())
     }
 
     /// Syncs the producer snapshot at offset `first`, unless a flush has already synced it. Once the segments before

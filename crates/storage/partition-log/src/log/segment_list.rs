@@ -14,6 +14,7 @@
 //! (0 if unknown) and the CRC-32C of both. Version 1 had no sizes. A reader stops at the first invalid line.
 
 use super::files::SegmentFileListing;
+use super::unlisting::ListChange;
 use super::{Log, LogOptions};
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::{DiskError, ReadError};
@@ -60,8 +61,10 @@ impl Log {
 
     /// Prepares the removal of the segments at the indexes `removed`: logs it, and takes them off the segment list.
     /// Every removal of segments starts here. `replacement` is the base offset of a segment that takes their place.
+    ///
+    /// Waits for the disk, unless the `unlisting` module has already changed the list.
     pub(super) fn begin_removal(
-        &self,
+        &mut self,
         removed: Range<usize>,
         replacement: Option<Offset>,
         reason: RemovalReason,
@@ -71,13 +74,19 @@ impl Log {
             return Ok(());
         };
 
+        let start = first.base;
+        let end = self.segments.get(removed.end).map(|next| next.base);
         if segments.iter().any(|segment| segment.size > 0) {
-            let end = self.segments.get(removed.end).map(|next| next.base);
-            log_removal(&self.partition_dir.path(), first.base, end, reason);
+            log_removal(&self.partition_dir.path(), start, end, reason);
         }
 
+        let is_unlisted = self.take_durable_list_change().is_some_and(|change| {
+            change.removed.start == start
+                && Some(change.removed.end) == end
+                && change.replacement == replacement
+        });
         let has_list = self.segments.len() > 1;
-        if !has_list {
+        if is_unlisted || !has_list {
             return Ok(());
         }
 
@@ -93,7 +102,7 @@ impl Log {
     /// Adds the active segment, which is about to be closed, to the list. A roll is on the produce path, so the list
     /// is synced only if `may_have_gaps`, in which case nothing else would reveal that the segment has lost its end.
     pub(super) fn extend_segment_list(&self, may_have_gaps: bool) -> Result<(), DiskError> {
-        let file = self.overwrite_segment_list(&list_entries(&self.segments))?;
+        let file = self.overwrite_segment_list(list_entries(&self.segments))?;
         if !may_have_gaps {
             return Ok(());
         }
@@ -111,25 +120,49 @@ impl Log {
 
     /// Writes the current sizes to a list that has the right segments or does not exist. Does not sync.
     pub(super) fn refresh_segment_list(&self) -> Result<(), DiskError> {
-        match self.overwrite_segment_list(&self.closed_entries()) {
+        match self.overwrite_segment_list(self.closed_entries()) {
             // The log must stay open, so that retention can free the disk. The next roll writes the list.
             Err(error) if error.is_resource_shortage() => Ok(()),
             result => result.map(drop),
         }
     }
 
+    /// Writes the list as it will be after `change`, in place and without a sync. A crash can leave any mix of old and
+    /// new lines, which is safe while all segments still exist.
+    pub(super) fn shorten_segment_list(
+        &self,
+        change: &ListChange,
+    ) -> Result<Arc<dyn DiskFile>, DiskError> {
+        let text = encode(&apply_change(self.closed_entries(), change));
+        let file = self.write_segment_list(&text)?;
+
+        let path = self.partition_dir.join(SEGMENT_LIST_FILE);
+        file.set_len(text.len() as u64)
+            .map_err(DiskError::context("cut", &path))?;
+
+        Ok(file)
+    }
+
     /// Writes the list in place. Lines keep their positions, so an interrupted write damages only those that change.
     fn overwrite_segment_list(
         &self,
-        entries: &[ListedSegment],
+        mut entries: Vec<ListedSegment>,
     ) -> Result<Arc<dyn DiskFile>, DiskError> {
+        if let Some(change) = self.pending_list_change() {
+            entries = apply_change(entries, &change);
+        }
+
+        self.write_segment_list(&encode(&entries))
+    }
+
+    fn write_segment_list(&self, text: &str) -> Result<Arc<dyn DiskFile>, DiskError> {
         let path = self.partition_dir.join(SEGMENT_LIST_FILE);
 
         let file = self
             .disk
             .open(&path, OpenMode::Write)
             .map_err(DiskError::context("open", &path))?;
-        file.write_all_at(&[encode(entries).as_bytes()], 0)
+        file.write_all_at(&[text.as_bytes()], 0)
             .map_err(DiskError::context("write", &path))?;
 
         Ok(file)
@@ -402,6 +435,17 @@ fn list_entries(segments: &[Segment]) -> Vec<ListedSegment> {
     };
 
     segments.iter().map(entry).collect()
+}
+
+fn apply_change(entries: Vec<ListedSegment>, change: &ListChange) -> Vec<ListedSegment> {
+    let apply = |entry: ListedSegment| {
+        if change.replacement == Some(entry.base) {
+            return Some(ListedSegment::of_unknown_size(entry.base));
+        }
+        (!change.removed.contains(&entry.base)).then_some(entry)
+    };
+
+    entries.into_iter().filter_map(apply).collect()
 }
 
 fn encode(entries: &[ListedSegment]) -> String {

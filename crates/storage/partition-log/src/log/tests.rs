@@ -24,6 +24,7 @@ mod swap;
 mod synced_offset;
 mod tiered;
 mod timestamps;
+mod unlisting;
 mod verify;
 mod write_back;
 

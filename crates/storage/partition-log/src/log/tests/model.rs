@@ -234,9 +234,21 @@ impl LogModelTester {
     }
 
     fn apply_retention(&mut self) -> Result<(), crate::ReadError> {
+        let now = Timestamp(self.clock);
+        let high_watermark = Offset(self.durable_end);
+
+        let mut unlisting = None;
+        if self.end_offset() % 2 == 0 {
+            let role = crate::RetentionRole::Leader;
+            unlisting = self.log.prepare_retention(role, now, high_watermark)?;
+        }
+        if let Some(unlisting) = &unlisting {
+            unlisting.sync()?;
+        }
+
         let deletion = self
             .log
-            .apply_retention(Timestamp(self.clock), Offset(self.durable_end))
+            .apply_retention(now, high_watermark)
             .inspect_err(|_| {
                 // Retention failed partway, so some segments may already have been deleted.
                 self.start_max = self.durable_end.max(self.start);
