@@ -46,7 +46,6 @@ public final class Load {
     private final int consumerCount;
     private final Map<String, Object> producerConfig = new HashMap<>();
     private final int valueBytes;
-    private final boolean isKeyed;
     private final double recordsPerSecond;
     private final long leadInNs;
     private final long durationNs;
@@ -80,7 +79,6 @@ public final class Load {
         producerConfig.put("bootstrap.servers", address);
 
         valueBytes = Integer.parseInt(options.get("value_bytes"));
-        isKeyed = Boolean.parseBoolean(options.get("is_keyed"));
         recordsPerSecond = Double.parseDouble(options.get("records_per_second"));
 
         leadInNs = (long) (Double.parseDouble(options.get("lead_in_seconds")) * 1e9);
@@ -122,7 +120,7 @@ public final class Load {
         // One record from each producer to each partition opens all connections, and waits for the followers to start.
         windowStart = System.nanoTime() + TIMEOUT_NS;
         for (int index = 0; index < producerCount * partitions; index++) {
-            send(producers.get(index / partitions), index % partitions, null, new byte[valueBytes], System.nanoTime());
+            send(producers.get(index / partitions), index % partitions, new byte[valueBytes], System.nanoTime());
         }
         BooleanSupplier isDrained = () -> acknowledged.get() >= sent.get() && consumed.get() >= sent.get();
         await("the first records", isDrained);
@@ -155,8 +153,7 @@ public final class Load {
     }
 
     private void produce(KafkaProducer<byte[], byte[]> producer) {
-        // The producer copies the key and the value before `send` returns.
-        byte[] key = isKeyed ? new byte[Long.BYTES] : null;
+        // The producer copies the value before `send` returns.
         byte[] value = new byte[valueBytes];
         var random = new Random();
 
@@ -172,18 +169,15 @@ public final class Load {
                 LockSupport.parkNanos(Math.max(due - now, MIN_PAUSE_NS));
             }
 
-            if (isKeyed) {
-                ByteBuffer.wrap(key).putLong(random.nextLong());
-            }
             System.arraycopy(TEXT, random.nextInt(TEXT.length - valueBytes), value, 0, valueBytes);
-            send(producer, null, key, value, due);
+            send(producer, null, value, due);
         }
     }
 
-    private void send(KafkaProducer<byte[], byte[]> producer, Integer partition, byte[] key, byte[] value, long due) {
+    private void send(KafkaProducer<byte[], byte[]> producer, Integer partition, byte[] value, long due) {
         ByteBuffer.wrap(value).putLong(due);
         sent.incrementAndGet();
-        producer.send(new ProducerRecord<>(topic, partition, key, value), (metadata, error) -> {
+        producer.send(new ProducerRecord<>(topic, partition, null, value), (metadata, error) -> {
             if (error != null) {
                 abort(error);
             }

@@ -19,6 +19,7 @@ import floor
 import partitions
 import quorum
 import scale
+import stalled_disk
 from catalog import CASES, SYSTEMS
 from clients import BatchShape
 from cluster import proc_field
@@ -33,6 +34,7 @@ STANDALONE_CASES: dict[str, Callable[[Session, str], list[Round]]] = {
     "threads": scale.threads,
     "long-link": partial(scale.long_link, batch=BatchShape(4, 250_000)),
     "long-link-5": partial(scale.long_link, batch=BatchShape(1, 1_000_000)),
+    "stalled-disk": stalled_disk.measure,
     "metadata": quorum.metadata,
 }
 # The recorded command shows placeholders instead of these options' values, which are specific to one machine.

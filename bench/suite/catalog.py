@@ -5,6 +5,9 @@ from typing import NamedTuple
 BROKER_COUNTS = (3, 5, 10)
 LINK_MEGABITS = 80
 LONG_LINK_MB_PER_SECOND = 125
+STALL_PARTITIONS = 10_000
+STALL_PRODUCERS_PER_NODE = 4
+STALL_SECONDS = 40
 
 
 class System(NamedTuple):
@@ -116,24 +119,24 @@ CASES = {
     ),
     "keyed": Case(
         "Keyed records on 200 partitions",
-        [*DEFAULT_DURABILITY_SYSTEMS, "floor"],
-        """Two Java producers send 50,000 records per second, with random keys and 100-byte values, to 200 partitions.
-        One Java consumer reads them. The producers use `linger.ms=10` and otherwise default settings, so a batch holds
-        only a few records. A round of the default length includes a checkpoint.""",
+        list(SYSTEMS),
+        """Two idempotent franz-go producers send 50,000 records per second, with random keys and 100-byte values, to
+        200 partitions. One franz-go consumer reads them. The producers linger for 10 ms, so a batch holds only a few
+        records. A round of the default length includes a checkpoint.""",
         RECORD_RATE | LATENCY | USAGE,
     ),
     "keyed-1000": Case(
         "Keyed records on 1,000 partitions",
         [*DEFAULT_DURABILITY_SYSTEMS, "floor"],
-        """The keyed records are spread over five times as many partitions, at the same rate. The producers have four
-        times the default `buffer.memory`, because every batch takes 16 KiB of it.""",
+        "The keyed records are spread over five times as many partitions, at the same rate.",
         RECORD_RATE | LATENCY | USAGE,
     ),
     "keyed-max": Case(
         "Maximum rate of keyed records",
         DEFAULT_DURABILITY_SYSTEMS,
         """The producers send keyed 100-byte records to 200 partitions as fast as they can. A round ends when the last
-        record has been consumed.""",
+        record has been consumed. On two cores, the clients take about half of the CPU time, so the records per
+        CPU-second say more about a broker than the rate does.""",
         RECORD_RATE | USAGE,
     ),
     "keyed-zstd": Case(
@@ -250,6 +253,21 @@ CASES = {
         """A batch is one record of 1 MB. librdkafka then keeps five requests in flight, as the Java producer does with
         any batches.""",
         LONG_LINK,
+    ),
+    "stalled-disk": Case(
+        "Memory while a disk has stalled",
+        BUILDS,
+        f"""Each of three nodes has {STALL_PRODUCERS_PER_NODE} producers, which write to its share of
+        {STALL_PARTITIONS:,} partitions as fast as they can. Every request has one record for each partition. One node's
+        disk then hangs for {STALL_SECONDS} s. The producers retry on new connections, and stop when the disk returns.
+        Each figure is the highest memory usage of one node. This case has one round.""",
+        {
+            "idle_mb": "Without traffic, MB",
+            "before_mb": "With traffic, MB",
+            "stalled_mb": "While its disk hangs, MB",
+            "others_mb": "While another node's disk hangs, MB",
+            "in_sync_seconds": "From the end of the stall until back in sync, s",
+        },
     ),
     "metadata": Case(
         "Large metadata",

@@ -131,6 +131,10 @@ class Node:
     def cpu_seconds(self) -> float:
         return process_cpu_seconds(self.pid)
 
+    def memory_bytes(self) -> int:
+        """Returns the anonymous resident memory, which excludes the page cache and the executable."""
+        return proc_field(f"/proc/{self.pid}/status", "RssAnon") * 1024
+
     def thread_cpu_seconds(self, prefix: str | tuple[str, ...]) -> dict[str, float]:
         """Returns the CPU time of the threads whose name starts with `prefix`, by thread ID."""
         seconds = {}
@@ -225,8 +229,7 @@ class Cluster:
         return (self.cpu_seconds() - before) / (time.monotonic() - started)
 
     def memory_bytes(self) -> int:
-        """Returns the nodes' anonymous resident memory, which excludes the page cache and the executable."""
-        return sum(proc_field(f"/proc/{node.pid}/status", "RssAnon") for node in self.nodes) * 1024
+        return sum(node.memory_bytes() for node in self.nodes)
 
     def metric_sum(self, name: str) -> float:
         return sum(node.metrics()[name] for node in self.nodes)

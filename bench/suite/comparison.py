@@ -15,6 +15,7 @@ from pathlib import Path
 
 import encoded
 import floor
+import keyed
 import wire
 from catalog import KEYED_LOADS, SYSTEMS, KeyedLoad
 from clients import LARGE_RECORD_BYTES, RECORD_BYTES, JavaLoad, SteadyLoad, fill_topic, percentiles, read_topic
@@ -24,10 +25,6 @@ from session import Session, print_round
 
 ORDINARY_PARTITIONS = 200
 JAVA_PARTITIONS = 100
-# The Java producer's default `buffer.memory`. Each batch takes 16 KiB of it, however few records it has, so the default
-# would limit a producer with several batches in flight to each of 1,000 partitions.
-JAVA_BUFFER_BYTES = 32 << 20
-JAVA_BUFFER_BYTES_PER_PARTITION = 128 << 10
 ENCODED_PARTITIONS = 200
 # The most data that a timed round without a rate limit writes, as a multiple of `--gigabytes`.
 VOLUME_FACTOR = 4
@@ -39,6 +36,9 @@ LEAD_IN_SECONDS = 2
 # The warm-up of a Thalweg cluster, as a fraction of Kafka's. It mainly serves the JVM of the Java clients.
 THALWEG_WARM_UP_FRACTION = 1 / 12
 JIT_THREADS = ("C1 Compiler", "C2 Compiler")
+
+# Runs one round with the given options, and calls the function when the measurement starts and when it ends.
+LoadGenerator = Callable[[dict[str, object], Callable[[], None]], Round]
 
 
 class Target:
@@ -156,50 +156,46 @@ class Comparison:
 
     def openmessaging(self, system: str, seconds: float, mb_per_second: float) -> Round:
         """With a rate of 0, the clients send a fixed volume as fast as they can."""
-        load: dict[str, object] = {
+        options: dict[str, object] = {
             "producers": 4,
             "consumers": 4,
             "producer.batch.size": 128 << 10,
-            "is_keyed": False,
             "value_bytes": RECORD_BYTES,
             "records_per_second": mb_per_second * 1e6 / RECORD_BYTES,
             "max_records": UNLIMITED_RECORDS if mb_per_second else int(self.options.gigabytes * 1e9 / RECORD_BYTES),
+            "seconds": seconds,
+            "lead_in_seconds": LEAD_IN_SECONDS if mb_per_second else 0,
         }
-        return self.java_round(system, seconds, JAVA_PARTITIONS, load)
+        return self.round_on_new_topic(system, JAVA_PARTITIONS, self.java.run, options)
 
-    def keyed(self, system: str, seconds: float, keyed: KeyedLoad) -> Round:
-        load: dict[str, object] = {
-            "producers": 2,
-            "consumers": 1,
-            "producer.linger.ms": 10,
-            "producer.buffer.memory": max(JAVA_BUFFER_BYTES, keyed.partitions * JAVA_BUFFER_BYTES_PER_PARTITION),
-            "producer.compression.type": keyed.codec,
-            "is_keyed": True,
-            "value_bytes": keyed.value_bytes,
-            "records_per_second": keyed.records_per_second,
-            "max_records": UNLIMITED_RECORDS if keyed.records_per_second else self.max_records(keyed.value_bytes),
+    def keyed(self, system: str, seconds: float, load: KeyedLoad) -> Round:
+        has_rate = load.records_per_second > 0
+        options: dict[str, object] = {
+            "codec": load.codec,
+            "value-bytes": load.value_bytes,
+            "records-per-second": load.records_per_second,
+            "max-records": UNLIMITED_RECORDS if has_rate else self.max_records(load.value_bytes),
+            "duration": f"{seconds:f}s",
+            "lead-in": f"{LEAD_IN_SECONDS if has_rate else 0}s",
         }
-        return with_efficiency(self.java_round(system, seconds, keyed.partitions, load))
+        return with_efficiency(self.round_on_new_topic(system, load.partitions, keyed.run, options))
 
     def max_records(self, value_bytes: int) -> int:
         """Returns the number of records after which a round ends early, so that a fast cluster cannot fill its disk."""
         return int(VOLUME_FACTOR * self.options.gigabytes * 1e9 / value_bytes)
 
-    def java_round(self, system: str, seconds: float, partitions: int, load: dict[str, object]) -> Round:
-        """Runs the Java clients on a new topic. `load` has the options of `Load.java` that describe the traffic."""
+    def round_on_new_topic(
+        self, system: str, partitions: int, run_clients: LoadGenerator, options: dict[str, object]
+    ) -> Round:
+        """`options` are those of the load generator that describe the traffic."""
         target = self.targets[SYSTEMS[system].build]
         target.delete_topic()
-        options = load | {
-            "address": target.address,
-            "topic": target.prepare_topic(system, partitions),
-            "partitions": partitions,
-            "seconds": seconds,
-            "lead_in_seconds": LEAD_IN_SECONDS if load["records_per_second"] else 0,
-        }
+        topic = target.prepare_topic(system, partitions)
+        options = options | {"address": target.address, "topic": topic, "partitions": partitions}
 
         edges: list[Round] = []
         try:
-            values = self.java.run(options, lambda: edges.append(self.counters(target)))
+            values = run_clients(options, lambda: edges.append(self.counters(target)))
             return values | self.usage(target, *edges)
         finally:
             target.delete_topic()
@@ -300,7 +296,7 @@ def run(session: Session) -> None:
         if uses_ordinary:
             loads.append(lambda system, seconds: comparison.ordinary(system, seconds, 2000))
         if uses_keyed:
-            loads.append(partial(comparison.keyed, keyed=KEYED_LOADS["keyed"]))
+            loads.append(partial(comparison.keyed, load=KEYED_LOADS["keyed"]))
         if uses_java or not loads:
             loads.append(lambda system, seconds: comparison.openmessaging(system, seconds, options.rate))
         if options.warm_up:
@@ -311,8 +307,8 @@ def run(session: Session) -> None:
         comparison.run_case("ordinary-2000", lambda system: comparison.ordinary(system, options.seconds, 2000))
         comparison.run_case("ordinary-200", lambda system: comparison.ordinary(system, options.seconds, 200))
         # These cases run last, because the memory that they make a node allocate would count in the others.
-        for case, keyed in KEYED_LOADS.items():
-            comparison.run_case(case, partial(comparison.keyed, seconds=options.seconds, keyed=keyed))
+        for case, load in KEYED_LOADS.items():
+            comparison.run_case(case, partial(comparison.keyed, seconds=options.seconds, load=load))
         comparison.run_case("encoded", comparison.encoded)
         comparison.run_case("max-throughput", lambda system: comparison.openmessaging(system, options.seconds, 0))
         comparison.run_case("replay", comparison.replay)

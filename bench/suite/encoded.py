@@ -33,7 +33,7 @@ def produce_until(address: str, topic: str, deadline: float, max_records: int) -
     for (_, index), partition in partitions.items():
         by_leader.setdefault(partition.leader, []).append(index)
 
-    batch = encode_batch()
+    batch = encode_batch(BATCH_RECORDS)
     max_requests = max(max_records // (BATCH_RECORDS * len(partitions)), 1)
 
     def produce_to(leader: int) -> int:
@@ -89,13 +89,13 @@ def encode_request(topic: str, partitions: list[int], batch: bytes) -> bytes:
     return wire.frame(PRODUCE_KEY, PRODUCE_VERSION, body)
 
 
-def encode_batch() -> bytes:
+def encode_batch(records: int) -> bytes:
     """Returns a batch without a producer ID, because sequence numbers would change its bytes in every request."""
     now_ms = time.time_ns() // 1_000_000
-    attributes_and_times = wire.pack("hiqq", 0, BATCH_RECORDS - 1, now_ms, now_ms)
+    attributes_and_times = wire.pack("hiqq", 0, records - 1, now_ms, now_ms)
     no_producer = wire.pack("qhi", -1, -1, -1)
-    records = b"".join(encode_record(index) for index in range(BATCH_RECORDS))
-    checksummed = attributes_and_times + no_producer + wire.pack("i", BATCH_RECORDS) + records
+    body = b"".join(encode_record(index) for index in range(records))
+    checksummed = attributes_and_times + no_producer + wire.pack("i", records) + body
 
     epoch_magic_and_crc = wire.pack("ibI", -1, 2, crc32c(checksummed))
     length = len(epoch_magic_and_crc) + len(checksummed)

@@ -12,6 +12,8 @@ PUBLISHED_DIR = ROOT / "docs/bench"
 GENERATED_FILES = ["docs/bench", "README.md", "docs/book/performance.md", "docs/book/sizing.md"]
 SUMMARY_SYSTEMS = ["thalweg", "kafka-fsync", "thalweg-pagecache", "kafka"]
 SUMMARY_ROWS = [
+    ("keyed", "cores", "CPU, 50,000 keyed records/s on 200 partitions", "cores"),
+    ("keyed", "end_to_end_p99", "End-to-end p99, the same keyed records", "ms"),
     ("ordinary-2000", "cores", "CPU, 2,000 records/s on 200 partitions", "cores"),
     ("openmessaging", "cores", "CPU, OpenMessaging workload", "cores"),
     ("openmessaging", "end_to_end_p99", "End-to-end p99, OpenMessaging workload", "ms"),
@@ -129,7 +131,7 @@ def results_page(results: Results) -> str:
 
 
 def summary(results: Results, page: str) -> str:
-    """Returns the five rows that the README and the guide quote. `page` is their path to the results page."""
+    """Returns the rows that the README and the guide quote. `page` is their path to the results page."""
 
     def cell(case: str, system: str, metric: str, unit: str) -> str:
         is_measured = results.values(case, system, metric)
