@@ -5,8 +5,11 @@ use crate::crc::crc32c;
 use crate::header::{
     BATCH_OVERHEAD, BatchHeader, CRC_COVERAGE_START, TimestampType, attribute_bits,
 };
-use crate::varint::{len_i64, put_i32, put_i64};
+use crate::varint::{get_i64, len_i64, put_i32, put_i64};
 use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
+
+/// The size of a record's attributes, which are unused.
+const ATTRIBUTES_BYTES: usize = 1;
 
 /// A header of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -149,9 +152,68 @@ impl BatchBuilder {
         };
     }
 
-    /// Sets a new producer epoch and base sequence, keeping the records (KIP-360).
-    pub fn set_producer_state(&mut self, producer_epoch: ProducerEpoch, base_sequence: i32) {
+    /// Divides the records between two batches, whose sequence numbers continue each other (KIP-126).
+    ///
+    /// # Panics
+    ///
+    /// Panics if the batch has fewer than two records.
+    #[must_use]
+    pub fn split(&self) -> [BatchBuilder; 2] {
+        assert!(self.count >= 2, "cannot split {} records", self.count);
+        let first_count = self.count / 2;
+
+        let mut halves = [Self::new(self.options), Self::new(self.options)];
+        if self.options.base_sequence >= 0 {
+            // Sequence numbers wrap from 2^31-1 to 0.
+            let sequence = self.options.base_sequence.wrapping_add(first_count) & i32::MAX;
+            halves[1].options.base_sequence = sequence;
+        }
+
+        let mut rest = self.records.as_slice();
+        for index in 0..self.count {
+            let length = take_varint(&mut rest) as usize;
+            let (record, after) = rest.split_at(length);
+            rest = after;
+
+            let mut fields = &record[ATTRIBUTES_BYTES..];
+            let timestamp_delta = take_varint(&mut fields);
+            let _offset_delta = take_varint(&mut fields);
+
+            let timestamp = Timestamp(self.base_timestamp.0.wrapping_add(timestamp_delta));
+            halves[usize::from(index >= first_count)].append_encoded(timestamp, fields);
+        }
+
+        halves
+    }
+
+    /// Adds a record whose key, value and headers are already encoded as `contents`.
+    fn append_encoded(&mut self, timestamp: Timestamp, contents: &[u8]) {
+        if self.count == 0 {
+            self.base_timestamp = timestamp;
+        }
+        let timestamp_delta = timestamp.0.wrapping_sub(self.base_timestamp.0);
+        let deltas_len = len_i64(timestamp_delta) + len_i64(self.count.into());
+        let length = ATTRIBUTES_BYTES + deltas_len + contents.len();
+
+        put_i64(&mut self.records, length as i64);
+        self.records.push(0);
+        put_i64(&mut self.records, timestamp_delta);
+        put_i32(&mut self.records, self.count);
+        self.records.extend_from_slice(contents);
+
+        self.count += 1;
+        self.max_timestamp = self.max_timestamp.max(timestamp);
+    }
+
+    /// Sets the producer's identity and the base sequence, keeping the records.
+    pub fn set_producer_state(
+        &mut self,
+        producer_id: ProducerId,
+        producer_epoch: ProducerEpoch,
+        base_sequence: i32,
+    ) {
         self.options = BatchOptions {
+            producer_id,
             producer_epoch,
             base_sequence,
             ..self.options
@@ -253,12 +315,20 @@ fn body_len(record: &NewRecord<'_>, timestamp_delta: i64, offset_delta: i32) -> 
         .headers
         .iter()
         .map(|header| bytes_len(Some(header.key.as_bytes())) + bytes_len(header.value));
-    1 + len_i64(timestamp_delta)
+    ATTRIBUTES_BYTES
+        + len_i64(timestamp_delta)
         + len_i64(i64::from(offset_delta))
         + bytes_len(record.key)
         + bytes_len(record.value)
         + len_i64(record.headers.len() as i64)
         + headers.sum::<usize>()
+}
+
+fn take_varint(bytes: &mut &[u8]) -> i64 {
+    let (value, len) = get_i64(bytes).expect("the builder should have written a varint");
+
+    *bytes = &bytes[len..];
+    value
 }
 
 fn bytes_len(bytes: Option<&[u8]>) -> usize {

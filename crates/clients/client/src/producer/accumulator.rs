@@ -493,7 +493,9 @@ impl RecordAccumulator {
             .chain(&mut queue.ready)
             .chain(&mut queue.open)
         {
-            batch.builder.set_producer_state(epoch, queue.next_sequence);
+            batch
+                .builder
+                .set_producer_state(id, epoch, queue.next_sequence);
             (batch.sequence, batch.bytes) = (queue.next_sequence, None);
             queue.next_sequence = increment_sequence(queue.next_sequence, batch.record_count());
         }

@@ -1,4 +1,4 @@
-use super::{BatchBuilder, BatchOptions, NewRecord};
+use super::{BatchBuilder, BatchOptions, Header, NewRecord};
 use types::Timestamp;
 
 #[test]
@@ -17,4 +17,36 @@ fn predicted_size_matches_built_size() {
         assert_eq!(builder.uncompressed_size(), announced);
     }
     assert_eq!(builder.build().len(), builder.uncompressed_size());
+}
+
+#[test]
+fn halves_equal_batches_that_were_built_from_their_records() {
+    let build = |timestamps: &[i64], base_sequence| {
+        let mut builder = BatchBuilder::new(BatchOptions {
+            base_sequence,
+            ..BatchOptions::default()
+        });
+        for timestamp in timestamps {
+            builder.append(&NewRecord {
+                timestamp: Timestamp(*timestamp),
+                key: Some(&timestamp.to_be_bytes()),
+                value: None,
+                headers: &[Header {
+                    key: "trace",
+                    value: Some(&[7; 200]),
+                }],
+            });
+        }
+        builder
+    };
+
+    for (sequence, second_sequence) in [(-1, -1), (10, 12), (i32::MAX, 1)] {
+        let [first, second] = build(&[900, 5, i64::MIN, 70_000, 3], sequence).split();
+
+        assert_eq!(first.build(), build(&[900, 5], sequence).build());
+        assert_eq!(
+            second.build(),
+            build(&[i64::MIN, 70_000, 3], second_sequence).build()
+        );
+    }
 }
