@@ -2,7 +2,7 @@
 # Affects: read_committed consumers that read a transactional topic with segmentio/kafka-go or @platformatic/kafka. An
 # aborted payment is processed like any other. kafka-go also returns transaction markers, as records of six zero bytes.
 # The same behavior was observed with Apache Kafka 4.4.0.
-# Workaround: consume such topics with a client that skips aborted records (franz-go, sarama, kafkajs, Kafka's own).
+# Workaround: consume such topics with a client that skips aborted records (franz-go, sarama, Kafka's own).
 set -euo pipefail
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT

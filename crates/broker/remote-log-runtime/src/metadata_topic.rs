@@ -5,8 +5,8 @@ use crate::error::TieringError;
 use crate::metadata_entries::{MetadataEntry, ReadError, decode_entries};
 use backup_runtime::create_metadata_topic;
 use client::{
-    Client, Consumer, ConsumerOptions, Error, Isolation, Producer, ProducerOptions, ProducerRecord,
-    Start,
+    Client, Consumer, ConsumerOptions, Error, FailurePolicy, Isolation, Producer, ProducerOptions,
+    ProducerRecord, Start,
 };
 use partition::ReplicaManager;
 use record::Header;
@@ -63,7 +63,13 @@ impl MetadataTopic {
         if let Some(known) = known {
             return Ok(known);
         }
-        let new = Rc::new(Producer::new(self.client.clone(), ProducerOptions::default()).await?);
+
+        // An event is invalid without those before it.
+        let options = ProducerOptions {
+            on_failure: FailurePolicy::Stop,
+            ..ProducerOptions::default()
+        };
+        let new = Rc::new(Producer::new(self.client.clone(), options).await?);
         self.producer.replace(Some(Rc::clone(&new)));
         Ok(new)
     }
@@ -221,6 +227,10 @@ pub(super) async fn consume_metadata(
 
             tracing::warn!(%error, "failed to read {METADATA_TOPIC}; retrying");
             tokio::time::sleep(RETRY_BACKOFF).await;
+
+            if let Error::PositionLost { partition, .. } = error {
+                continue_at_position(&mut consumer, partition).await;
+            }
         }
 
         for (&index, end) in &mut ends {
@@ -247,6 +257,21 @@ pub(super) async fn consume_metadata(
             // Wake the remote reads that are waiting for the metadata to load.
             remote_logs.consumed_offsets.update(|_| {});
         }
+    }
+}
+
+/// Reads on in a metadata partition whose log has changed, so that remote reads find the segments of later events.
+async fn continue_at_position(consumer: &mut Consumer, index: i32) {
+    let Some(position) = consumer.position(METADATA_TOPIC, index) else {
+        return;
+    };
+
+    // After a failure, the next poll reports the lost position again.
+    if let Err(error) = consumer
+        .assign(METADATA_TOPIC, index, Start::Offset(position))
+        .await
+    {
+        tracing::warn!(%error, "failed to read {METADATA_TOPIC}; retrying");
     }
 }
 

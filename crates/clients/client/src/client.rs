@@ -9,7 +9,7 @@ pub(crate) mod shared_long_polls;
 use crate::client::members::HeartbeatScheduler;
 use crate::client::shared_long_polls::SharedLongPolls;
 use crate::error::{AdvertisedUnreachable, Error};
-use crate::metadata::{BrokerNode, ClusterMetadata, TopicMetadata};
+use crate::metadata::{BrokerNode, ClusterMetadata, MetadataCache, TopicMetadata};
 use network::{Channel, ChannelError, ChannelOptions, ResponseFrame};
 use parking_lot::Mutex;
 use protocol::ApiKey;
@@ -60,6 +60,11 @@ impl PoolId {
     /// The lowest ID of a pool that belongs to a single consumer or producer. Lower IDs are reserved for the shared
     /// pools.
     const FIRST_OWNED_POOL_ID: u32 = 2;
+
+    /// Returns a number that no other pool of the client has.
+    pub(crate) fn number(self) -> u32 {
+        self.0
+    }
 }
 
 /// A connection pool owned by one consumer or producer. Dropping it releases its connections.
@@ -141,7 +146,7 @@ struct ClientInner {
     connect_locks: Mutex<BTreeMap<(PoolId, i32), Weak<ConnectLock>>>,
     /// The last time closed connections were removed.
     last_channel_cleanup_at: Mutex<Instant>,
-    metadata: Mutex<Arc<ClusterMetadata>>,
+    metadata: Mutex<MetadataCache>,
     /// The advertised addresses that have been connected to successfully.
     known_reachable_addresses: Mutex<BTreeSet<String>>,
     pub(crate) members: HeartbeatScheduler,
@@ -186,7 +191,7 @@ impl Client {
             channels: Mutex::default(),
             connect_locks: Mutex::default(),
             last_channel_cleanup_at: Mutex::new(Instant::now()),
-            metadata: Mutex::new(Arc::new(ClusterMetadata::default())),
+            metadata: Mutex::default(),
             known_reachable_addresses: Mutex::default(),
             members: HeartbeatScheduler::default(),
             shared_long_polls: SharedLongPolls::default(),
@@ -225,7 +230,12 @@ impl Client {
     /// Returns the cached cluster metadata.
     #[must_use]
     pub fn metadata(&self) -> Arc<ClusterMetadata> {
-        Arc::clone(&self.inner.metadata.lock())
+        Arc::clone(&self.inner.metadata.lock().cluster)
+    }
+
+    /// Returns a snapshot of the cached metadata, with the age of each topic.
+    pub(crate) fn metadata_cache(&self) -> MetadataCache {
+        self.inner.metadata.lock().clone()
     }
 
     /// Returns a connection to a broker from the given pool, connecting if needed.
@@ -564,13 +574,37 @@ impl Client {
         let frame = channel.send(&request, version).await?;
         let response = frame.decode()?;
         Error::check_error_code("cannot describe the cluster", response.error_code, None)?;
-        let mut shared = self.inner.metadata.lock();
-        // Update the metadata in place, because copying it is expensive in a cluster with many topics. `make_mut`
-        // clones it only if a reader still holds a snapshot.
-        let metadata = Arc::make_mut(&mut *shared);
-        let failed = metadata.update(response, topics.is_none());
-        metadata.source_address = channel.address().to_string();
-        Ok(failed)
+
+        let source_address = channel.address().to_string();
+        let mut cache = self.inner.metadata.lock();
+        Ok(cache.update(Instant::now(), source_address, response, topics.is_none()))
+    }
+
+    /// Refreshes the metadata of `topics` with one request, and returns the error of each topic that failed. If
+    /// `create` is true, the broker may auto-create them.
+    pub(crate) async fn refresh_for_routing(
+        &self,
+        topics: &[Arc<str>],
+        create: bool,
+    ) -> Vec<(String, Error)> {
+        let names = Vec::from_iter(topics.iter().map(|topic| &**topic));
+        let mut errors = Vec::new();
+
+        match self.refresh_metadata(Some(&names), create).await {
+            Ok(failed) => {
+                for (name, code) in failed {
+                    let context = format!("cannot describe topic {name}");
+                    errors.push((name, Error::broker(context, code.code(), None)));
+                }
+            }
+            Err(error) => {
+                for name in names {
+                    errors.push((name.to_owned(), error.clone()));
+                }
+            }
+        }
+
+        errors
     }
 
     /// Refreshes the metadata of all topics.
@@ -603,8 +637,6 @@ impl Client {
     /// # Errors
     /// Fails if the topic does not exist or is not available in time.
     pub async fn refresh_topic(&self, topic: &str, create: bool) -> Result<TopicMetadata, Error> {
-        // Use an explicit retry loop instead of passing an async closure. The producer's task must be `Send`, and the
-        // compiler cannot yet prove that for async closures.
         let mut retry = self.new_retry_state();
         loop {
             match self.try_refresh_topic(topic, create).await {
@@ -671,20 +703,14 @@ impl Client {
         leader_of(&self.refresh_topic(topic, false).await?, partition)
     }
 
-    /// Makes one attempt to look up a partition's leader. The broker may auto-create the topic, as with Kafka's
-    /// producer.
-    pub(crate) async fn try_find_leader(&self, topic: &str, partition: i32) -> Result<i32, Error> {
-        leader_of(&self.try_refresh_topic(topic, true).await?, partition)
-    }
-
     /// Sends a request to a partition's leader, with retries. The leader is looked up again after each error, because
     /// it may have changed.
-    pub(crate) async fn send_to_leader<T>(
+    pub(crate) async fn send_to_leader<T, F: Future<Output = Result<T, Error>>>(
         &self,
         context: &str,
         topic: &str,
         partition: i32,
-        mut send: impl AsyncFnMut(Channel) -> Result<T, Error>,
+        send: impl Fn(Channel) -> F,
     ) -> Result<T, Error> {
         let attempt = async || {
             let result = match self.leader(topic, partition).await {
@@ -704,25 +730,24 @@ impl Client {
 
     /// Removes a topic from the metadata cache, so that its leaders are looked up again.
     pub(crate) fn invalidate_topic(&self, topic: &str) {
-        let mut shared = self.inner.metadata.lock();
-        if shared.topics.contains_key(topic) {
-            Arc::make_mut(&mut *shared).topics.remove(topic);
-        }
+        self.inner.metadata.lock().remove_topic(topic);
     }
 
     /// Retries `attempt` on retriable errors until `default.api.timeout.ms` expires.
-    pub(crate) async fn with_retries<T>(
+    ///
+    /// The bound is not `AsyncFn`, because the compiler cannot prove that the futures of such a function are `Send`.
+    pub(crate) async fn with_retries<T, F: Future<Output = Result<T, Error>>>(
         &self,
         context: &str,
-        attempt: impl AsyncFnMut() -> Result<T, Error>,
+        attempt: impl Fn() -> F,
     ) -> Result<T, Error> {
         self.with_retries_unless(context, attempt, |_| false).await
     }
 
-    pub(crate) async fn with_retries_unless<T>(
+    pub(crate) async fn with_retries_unless<T, F: Future<Output = Result<T, Error>>>(
         &self,
         context: &str,
-        mut attempt: impl AsyncFnMut() -> Result<T, Error>,
+        attempt: impl Fn() -> F,
         fatal: impl Fn(&Error) -> bool,
     ) -> Result<T, Error> {
         let mut retry = self.new_retry_state();
@@ -763,6 +788,11 @@ fn leader_of(topic: &TopicMetadata, partition: i32) -> Result<i32, Error> {
             None,
         )),
     }
+}
+
+/// Returns the backoff of an operation that has been failing for `elapsed`. It lengthens an outage by at most an eighth.
+pub(crate) fn backoff_after(elapsed: Duration) -> Duration {
+    (elapsed / 8).clamp(INITIAL_BACKOFF, MAX_BACKOFF)
 }
 
 /// The backoff and deadline of a retry loop.

@@ -1,5 +1,6 @@
 //! Client errors. Each error message is a single sentence that tells the user what went wrong in actionable terms.
 
+use crate::fetch_types::Discontinuity;
 use network::ChannelError;
 use types::ErrorCode;
 
@@ -10,6 +11,7 @@ const UNKNOWN_CAUSE_ADVICE: &str = "the broker may be down or frozen; if it resp
 
 /// An error of any client operation.
 #[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum Error {
     /// No bootstrap server responded.
     #[error("cannot reach any broker at {bootstrap}: {last_error}")]
@@ -56,6 +58,17 @@ pub enum Error {
         offset: i64,
         /// Description of the corruption.
         reason: String,
+    },
+    /// A consumer's position does not refer to the partition's current log, and its reset policy is to fail. The
+    /// error's code is OFFSET_OUT_OF_RANGE.
+    #[error("cannot continue to read {topic}-{partition}: {cause}")]
+    PositionLost {
+        /// The topic.
+        topic: String,
+        /// The partition.
+        partition: i32,
+        /// What happened to the log.
+        cause: Discontinuity,
     },
     /// The request is invalid.
     #[error("{0}")]
@@ -116,6 +129,7 @@ impl Error {
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             Error::Broker { code, .. } => Some(*code),
+            Error::PositionLost { .. } => Some(ErrorCode::OffsetOutOfRange),
             _ => None,
         }
     }
@@ -147,7 +161,10 @@ impl Error {
             }
             Error::AdvertisedUnreachable(advertised) => !advertised.is_broker_running,
             Error::Unreachable { .. } => true,
-            Error::Deadline { .. } | Error::Corrupt { .. } | Error::Invalid(_) => false,
+            Error::Deadline { .. }
+            | Error::Corrupt { .. }
+            | Error::PositionLost { .. }
+            | Error::Invalid(_) => false,
         }
     }
 }

@@ -136,9 +136,19 @@ impl GroupConsumer {
         }
     }
 
-    /// Stops fetching a partition. It stays assigned to this member.
+    /// Returns no more records of a partition until it is resumed or assigned again. It stays assigned to this member.
     pub fn pause(&mut self, topic: &str, partition: i32) {
-        self.consumer.unassign(topic, partition);
+        // Seeking discards the fetch that is in flight.
+        if let Some(position) = self.consumer.position(topic, partition) {
+            self.consumer.rewind(topic, partition, position);
+        }
+
+        self.consumer.set_paused(topic, partition, true);
+    }
+
+    /// Continues a paused partition after the last record that was returned.
+    pub fn resume(&mut self, topic: &str, partition: i32) {
+        self.consumer.set_paused(topic, partition, false);
     }
 
     /// Commits offsets. Each is the offset of the next record to read in its partition.

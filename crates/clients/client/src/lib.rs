@@ -35,6 +35,8 @@ mod fetch_types;
 mod group_consumer;
 mod metadata;
 mod producer;
+#[cfg(test)]
+mod send_checks;
 mod share;
 mod state_topic;
 #[cfg(test)]
@@ -59,12 +61,12 @@ pub use consumer::{
     StreamsMembershipOptions, StreamsTask, Subscription,
 };
 pub use error::{AdvertisedUnreachable, Error};
-pub use fetch_types::Isolation;
+pub use fetch_types::{Discontinuity, Isolation};
 pub use group_consumer::{GroupConsumer, GroupConsumerEvent, GroupConsumerOptions};
 pub use metadata::{BrokerNode, ClusterMetadata, PartitionMetadata, TopicMetadata};
 pub use producer::{
-    Acks, Delivery, Producer, ProducerOptions, ProducerRecord, RecordMetadata, TransactionOptions,
-    partition_for_key,
+    Acks, Delivery, FailurePolicy, Partitioner, Producer, ProducerOptions, ProducerRecord,
+    RecordMetadata, TransactionOptions, partition_for_key,
 };
 pub use share::{AcknowledgeType, ShareConsumer, ShareConsumerOptions, ShareRecords};
 pub use state_topic::{ReplayState, StateTopic, read_state, read_to_end};

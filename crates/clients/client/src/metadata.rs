@@ -2,6 +2,8 @@
 
 use protocol::messages::metadata_response::{MetadataResponse, MetadataResponseTopic};
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::time::Instant;
 use types::{ErrorCode, Uuid};
 
 /// A broker.
@@ -44,6 +46,12 @@ pub struct PartitionMetadata {
     pub isr: Vec<i32>,
     /// The replicas that are offline.
     pub offline: Vec<i32>,
+}
+
+impl PartitionMetadata {
+    pub(crate) fn known_leader(&self) -> Option<i32> {
+        (self.leader >= 0).then_some(self.leader)
+    }
 }
 
 /// A topic.
@@ -115,7 +123,7 @@ impl ClusterMetadata {
     }
 
     /// Applies a Metadata response and returns the topics that had errors.
-    pub(crate) fn update(
+    fn update(
         &mut self,
         response: MetadataResponse<'_>,
         all_topics: bool,
@@ -153,6 +161,76 @@ impl ClusterMetadata {
             }
         }
         failed
+    }
+}
+
+/// The metadata that all users of a client share, and the age of each topic's entry. Cheap to clone.
+#[derive(Clone, Default)]
+pub(crate) struct MetadataCache {
+    pub(crate) cluster: Arc<ClusterMetadata>,
+    /// The response that each topic of `cluster` comes from.
+    refreshes: Arc<BTreeMap<String, Refresh>>,
+    refresh_count: u64,
+}
+
+/// Identifies a Metadata response.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Refresh {
+    /// Starts at 1, and grows with each response.
+    pub(crate) number: u64,
+    pub(crate) received_at: Instant,
+}
+
+impl MetadataCache {
+    /// Returns a topic's metadata, and the response that it comes from.
+    pub(crate) fn topic(&self, name: &str) -> Option<(&TopicMetadata, Refresh)> {
+        let topic = self.cluster.topics.get(name)?;
+        let refresh = self.refreshes.get(name)?;
+
+        Some((topic, *refresh))
+    }
+
+    /// Applies a response from the broker at `source_address`. Returns the topics that had errors.
+    pub(crate) fn update(
+        &mut self,
+        now: Instant,
+        source_address: String,
+        response: MetadataResponse<'_>,
+        all_topics: bool,
+    ) -> Vec<(String, ErrorCode)> {
+        self.refresh_count += 1;
+        let refresh = Refresh {
+            number: self.refresh_count,
+            received_at: now,
+        };
+
+        // Copying is expensive with many topics. `make_mut` does so only while a reader holds a snapshot.
+        let refreshes = Arc::make_mut(&mut self.refreshes);
+        let cluster = Arc::make_mut(&mut self.cluster);
+
+        if all_topics {
+            refreshes.clear();
+        }
+        for topic in &response.topics {
+            let name = topic.name.as_deref().unwrap_or_default();
+            refreshes.insert(name.to_owned(), refresh);
+        }
+
+        cluster.source_address = source_address;
+        let failed = cluster.update(response, all_topics);
+        for (name, _) in &failed {
+            refreshes.remove(name);
+        }
+
+        failed
+    }
+
+    /// Forgets a topic.
+    pub(crate) fn remove_topic(&mut self, name: &str) {
+        if self.refreshes.contains_key(name) {
+            Arc::make_mut(&mut self.refreshes).remove(name);
+            Arc::make_mut(&mut self.cluster).topics.remove(name);
+        }
     }
 }
 

@@ -11,9 +11,6 @@ use network::{
 use protocol::messages::api_versions_response::{
     ApiVersion, ApiVersionsResponse, FinalizedFeatureKey,
 };
-use protocol::messages::describe_producers_response::{
-    DescribeProducersResponse, PartitionResponse, ProducerState, TopicResponse,
-};
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::fetch_response::{
     AbortedTransaction, FetchResponse, FetchableTopicResponse, PartitionData,
@@ -190,37 +187,6 @@ impl MockBroker {
         let base = partition.end;
         partition.push(bytes);
         Ok(base)
-    }
-
-    /// Returns the producers of the first partition, each with its latest epoch.
-    fn describe_producers_response(&self) -> DescribeProducersResponse<'static> {
-        let state = self.state.borrow();
-        let sequences = state.partitions[0].next_sequence.iter();
-        let newest: BTreeMap<_, _> = sequences
-            .map(|((id, epoch), next)| (*id, (*epoch, *next)))
-            .collect();
-        let active_producers =
-            newest
-                .into_iter()
-                .map(|(producer_id, (epoch, next))| ProducerState {
-                    producer_id,
-                    producer_epoch: epoch.into(),
-                    last_sequence: next - 1,
-                    ..ProducerState::default()
-                });
-        let partitions = vec![PartitionResponse {
-            active_producers: active_producers.collect(),
-            ..Default::default()
-        }];
-        let topics = vec![TopicResponse {
-            name: TOPIC.into(),
-            partitions,
-            ..TopicResponse::default()
-        }];
-        DescribeProducersResponse {
-            topics,
-            ..DescribeProducersResponse::default()
-        }
     }
 
     fn produce(
@@ -450,12 +416,6 @@ impl Service for BrokerService {
                     &self.0.list_offsets(&request),
                 ))
             }
-            ApiKey::DescribeProducers => Reply::Ready(encode_response(
-                key,
-                version,
-                id,
-                &self.0.describe_producers_response(),
-            )),
             ApiKey::Produce => {
                 let request = ProduceRequest::decode(&mut reader, version)
                     .expect("the request should decode");

@@ -324,10 +324,8 @@ impl ConsoleService {
 
 impl UserContext {
     pub(crate) async fn producer(&self) -> Result<&Producer, HttpError> {
-        // Disable idempotence: a rejected record would leave a gap in the sequence numbers and fail the producer.
         let options = client::ProducerOptions {
             linger: Duration::ZERO,
-            idempotent: false,
             ..client::ProducerOptions::default()
         };
         Ok(self

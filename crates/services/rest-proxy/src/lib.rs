@@ -123,11 +123,8 @@ pub(crate) struct UserProxy {
 
 impl UserProxy {
     async fn producer(&self) -> Result<&Producer, ProxyError> {
-        // Disable idempotence, because many HTTP clients share this producer and one rejected record would put an
-        // idempotent producer in a failed state.
         let options = ProducerOptions {
             linger: Duration::ZERO,
-            idempotent: false,
             ..ProducerOptions::default()
         };
         Ok(self

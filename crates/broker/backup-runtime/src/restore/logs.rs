@@ -3,7 +3,7 @@
 use super::{MAX_CONCURRENCY, RestorePlan};
 use crate::error::{BackupError, check_response};
 use backup::{RecoveredLog, TopicBackup};
-use client::{PoolId, Producer, ProducerOptions, ProducerRecord, TopicMetadata};
+use client::{FailurePolicy, PoolId, Producer, ProducerOptions, ProducerRecord, TopicMetadata};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::messages::restore_partition_request::RestorePartitionRequest;
 use protocol::messages::restore_partition_response::RestorePartitionResponse;
@@ -85,8 +85,13 @@ impl RestorePlan {
         partitions: &[PartitionRestore<'_>],
         metadata_partitions: i32,
     ) -> Result<(), BackupError> {
-        let producer =
-            Producer::new(self.admin.client().clone(), ProducerOptions::default()).await?;
+        // An event is invalid without those before it.
+        let options = ProducerOptions {
+            on_failure: FailurePolicy::Stop,
+            ..ProducerOptions::default()
+        };
+        let producer = Producer::new(self.admin.client().clone(), options).await?;
+
         let timestamp_ms = self.options.time_ms;
         for restore in partitions {
             let (topic, topic_id) = (restore.topic.name.clone(), restore.new_topic_id);

@@ -3,6 +3,7 @@
 pub(crate) mod authentication;
 mod backups;
 mod balancing;
+mod changing_topics;
 mod compaction;
 mod controllers;
 mod damage;

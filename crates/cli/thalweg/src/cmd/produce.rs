@@ -13,7 +13,7 @@ use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure, ProgressReporter};
 use cli_common::signals::ShutdownSignals;
 use cli_common::time::now_ms;
-use client::{Producer, ProducerOptions, ProducerRecord, TransactionOptions};
+use client::{FailurePolicy, Producer, ProducerOptions, ProducerRecord, TransactionOptions};
 pub(crate) use json::is_hex_object;
 pub(crate) use producer_options::ProducerArgs;
 use record::Header;
@@ -154,6 +154,7 @@ pub(crate) async fn run(command: ProduceArgs) -> Result<(), Failure> {
     let client = command.connection.connect().await?;
     let options = ProducerOptions {
         transactional: command.transaction.then(unique_transaction_options),
+        on_failure: FailurePolicy::Stop,
         ..options
     };
     let encoder = command

@@ -119,7 +119,7 @@ async fn advertised_address_is_not_blamed_unless_the_broker_is_known_to_run() {
                 port,
                 ..client.metadata().brokers[&1].clone()
             };
-            Arc::make_mut(&mut *client.inner.metadata.lock())
+            Arc::make_mut(&mut client.inner.metadata.lock().cluster)
                 .brokers
                 .insert(9, broker);
             let Err(error) = client.channel(PoolId::SHARED, 9).await else {
@@ -146,7 +146,7 @@ async fn unresponsive_broker_does_not_delay_connections_to_other_brokers() {
         |_| {},
         async |client, _| {
             let broker = BrokerNode { id: 9, port, ..client.metadata().brokers[&1].clone() };
-            Arc::make_mut(&mut *client.inner.metadata.lock()).brokers.insert(9, broker);
+            Arc::make_mut(&mut client.inner.metadata.lock().cluster).brokers.insert(9, broker);
             tokio::select! {
                 biased;
                 _ = client.channel(PoolId::SHARED, 9) => panic!("broker 1 should not have waited for broker 9"),

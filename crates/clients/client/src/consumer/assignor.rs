@@ -21,7 +21,7 @@ pub struct Assignment {
 }
 
 /// Assigns partitions to the members of a group. All members must use an assignor with the same name.
-pub trait Assignor: Send {
+pub trait Assignor: Send + Sync {
     /// Returns the protocol name, which the coordinator compares across members.
     fn name(&self) -> &'static str;
 

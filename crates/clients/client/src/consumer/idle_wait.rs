@@ -3,7 +3,8 @@
 
 use crate::client::Client;
 use crate::client::shared_long_polls::{LongPollStage, LongPollWaiter, SharedFetchKey};
-use crate::consumer::{ConsumerOptions, fetch_request, fetch_topics, send_fetch};
+use crate::consumer::options::ConsumerOptions;
+use crate::consumer::requests::{FetchTarget, fetch_request, send_fetch};
 use crate::error::Error;
 use crate::fetch_types::{Isolation, TopicPartitionKey};
 use network::ResponseFrame;
@@ -21,6 +22,7 @@ pub(crate) struct IdleWaitRegistration {
     pub(crate) client: Client,
     pub(crate) group: SharedFetchKey,
     pub(crate) id: u64,
+    pub(crate) positions: BTreeMap<TopicPartitionKey, i64>,
     pub(crate) stage: watch::Receiver<LongPollStage>,
 }
 
@@ -36,9 +38,13 @@ impl IdleWaitRegistration {
         let waiters = groups.entry(group).or_default();
         let id = waiters.next_id;
         waiters.next_id += 1;
-        waiters
-            .by_id
-            .insert(id, LongPollWaiter { positions, stage });
+        waiters.by_id.insert(
+            id,
+            LongPollWaiter {
+                positions: positions.clone(),
+                stage,
+            },
+        );
         if is_first {
             tokio::spawn(run_shared_fetch(client.clone(), group));
         }
@@ -47,6 +53,7 @@ impl IdleWaitRegistration {
             client: client.clone(),
             group,
             id,
+            positions,
             stage: stages,
         }
     }
@@ -90,14 +97,23 @@ pub(crate) async fn run_shared_fetch(client: Client, group: SharedFetchKey) {
     let pool = client.new_pool();
     while let Some(positions) = client.shared_long_polls().next_fetch_positions(group) {
         let pause = FETCH_DELAY_PER_PARTITION * u32::try_from(positions.len()).unwrap_or(u32::MAX);
-        let (topics, ids) = fetch_topics(&client, &positions, 1);
+        let targets = fetch_targets(&client, positions);
+        let ids = targets
+            .iter()
+            .map(|target| (target.topic_id, Arc::clone(&target.key.0)))
+            .collect();
+
         let options = ConsumerOptions {
             isolation,
+            max_wait: MAX_FETCH_WAIT,
             max_bytes: 1,
+            partition_bytes: 1,
             ..ConsumerOptions::default()
         };
-        let request = fetch_request(&options, topics, MAX_FETCH_WAIT);
-        let response = send_fetch(&client, *pool, node, request, MAX_FETCH_WAIT).await;
+        let request = fetch_request(&options, &targets);
+        let has_topic_ids = targets.iter().all(FetchTarget::has_topic_id);
+
+        let response = send_fetch(&client, *pool, node, request, has_topic_ids).await;
         match response.and_then(|frame| parse_end_offsets(&frame, &ids, isolation)) {
             Ok(ends) => client.shared_long_polls().notify_new_data(group, &ends),
             Err(error) => {
@@ -107,6 +123,24 @@ pub(crate) async fn run_shared_fetch(client: Client, group: SharedFetchKey) {
         }
         tokio::time::sleep(pause).await;
     }
+}
+
+fn fetch_targets(client: &Client, positions: BTreeMap<TopicPartitionKey, i64>) -> Vec<FetchTarget> {
+    let metadata = client.metadata();
+
+    let to_target = |(key, offset): (TopicPartitionKey, i64)| {
+        let topic = metadata.topics.get(&*key.0);
+        let partition = metadata.partition(&key.0, key.1);
+
+        FetchTarget {
+            topic_id: topic.map_or(Uuid::ZERO, |topic| topic.id),
+            leader_epoch: partition.map_or(-1, |partition| partition.leader_epoch),
+            key,
+            offset,
+        }
+    };
+
+    positions.into_iter().map(to_target).collect()
 }
 
 /// Returns each partition's end offset under `isolation`, or `i64::MAX` for a partition with an error.

@@ -35,7 +35,7 @@ impl Consumer {
         // The high watermark of a new leader can lag, and only ListOffsets waits for it to catch up (KIP-207).
         let (current_end, _) = self
             .client
-            .list_offset(topic, partition, LATEST_TIMESTAMP, self.options.isolation)
+            .list_offset(topic, partition, LATEST_TIMESTAMP, self.isolation())
             .await?;
         Ok(current_end.min(end))
     }

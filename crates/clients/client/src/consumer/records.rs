@@ -1,8 +1,8 @@
 //! The records of one partition in one fetch response.
 
-use super::ConsumerOptions;
+use super::options::ConsumerOptions;
 use crate::error::Error;
-use crate::fetch_types::{Isolation, TopicPartitionKey};
+use crate::fetch_types::{Discontinuity, Isolation, TopicPartitionKey};
 use network::ResponseFrame;
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::fetch_response::PartitionData;
@@ -21,6 +21,14 @@ pub(super) struct FetchedPartition<'a, 'r> {
     pub(super) position: i64,
 }
 
+/// The leader epoch of the last batch that was read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ReadEpoch {
+    pub(super) epoch: i32,
+    /// The offset from which records of this epoch were read.
+    pub(super) since_offset: i64,
+}
+
 /// Fetched records of one partition, in offset order and still in wire format.
 pub struct PartitionRecords {
     /// The topic.
@@ -29,6 +37,9 @@ pub struct PartitionRecords {
     pub partition: i32,
     /// The high watermark.
     pub high_watermark: i64,
+    /// Why these records do not follow the partition's previous ones, if the consumer has had to move its position.
+    pub discontinuity: Option<Discontinuity>,
+    pub(super) last_epoch: Option<ReadEpoch>,
     frame: Arc<ResponseFrame<FetchRequest<'static>>>,
     /// The position of the record batches within the body of the fetch response, as a byte range.
     range: Range<usize>,
@@ -48,10 +59,24 @@ impl PartitionRecords {
     ) -> Result<PartitionRecords, Error> {
         let mut rest = fetched.bytes;
         let mut next_offset = fetched.position;
+        let mut last_epoch: Option<ReadEpoch> = None;
+
         while let Ok((batch, after)) = BatchView::parse(rest) {
-            next_offset = next_offset.max(batch.header.next_offset().0);
             rest = after;
+            if batch.header.next_offset().0 <= next_offset {
+                continue;
+            }
+
+            let epoch = batch.header.leader_epoch.0;
+            if last_epoch.is_none_or(|last| last.epoch != epoch) {
+                last_epoch = Some(ReadEpoch {
+                    epoch,
+                    since_offset: next_offset,
+                });
+            }
+            next_offset = batch.header.next_offset().0;
         }
+
         let complete_len = fetched.bytes.len() - rest.len();
         if complete_len == 0 && !rest.is_empty() {
             // The response has bytes but no complete batch. Since KIP-74, a broker always returns the first batch in
@@ -84,6 +109,8 @@ impl PartitionRecords {
             topic: Arc::clone(&fetched.key.0),
             partition: fetched.key.1,
             high_watermark: fetched.data.high_watermark,
+            discontinuity: None,
+            last_epoch,
             frame: Arc::clone(fetched.frame),
             range: start..start + complete_len,
             position: fetched.position,

@@ -1,4 +1,5 @@
 use super::*;
+use crate::fetch_types::Discontinuity;
 use crate::testing::{MockBroker, MockBrokerState, MockPartition, TOPIC, with_broker};
 use protocol::messages::fetch_response::AbortedTransaction;
 use record::control::{ControlType, EndTxnMarker};
@@ -133,9 +134,15 @@ async fn out_of_range_position_fails_or_resets_as_configured() {
             .assign(TOPIC, 0, Start::Offset(1))
             .await
             .expect("the partition should be assigned");
+
+        let polled = lenient.poll().await.expect("reads");
+        let mut read = Vec::new();
+        collect_records(&polled[0], &mut read).expect("the records should decode");
+
+        assert_eq!(read[0].0, 3);
         assert_eq!(
-            read_until_offset(&mut lenient, 15).await.expect("reads")[0].0,
-            3
+            polled[0].discontinuity,
+            Some(Discontinuity::OutOfRange { position: 1 })
         );
     })
     .await;
@@ -283,10 +290,7 @@ async fn canceled_poll_loses_no_records() {
 /// Sends a fetch to the current leader and lets it wait there for data. Does not process the response.
 async fn start_pending_fetch(consumer: &mut Consumer, broker: &MockBroker) {
     let before = broker.state.borrow().fetch_count;
-    consumer
-        .start_fetches()
-        .await
-        .expect("the leader should be known");
+    consumer.start_requests();
     while broker.state.borrow().fetch_count == before {
         tokio::task::yield_now().await;
     }
@@ -294,16 +298,17 @@ async fn start_pending_fetch(consumer: &mut Consumer, broker: &MockBroker) {
 
 /// Processes the responses to all fetches in flight, and returns the records that the next poll would deliver.
 async fn drain_in_flight_fetches(consumer: &mut Consumer) -> Vec<(i64, String)> {
-    while let Some(fetched) = consumer.in_flight_fetches.join_next().await {
-        consumer
-            .handle_response(fetched.expect("the fetch task should not panic"))
-            .await
-            .expect("the response should be valid");
+    while let Some(response) = consumer.requests.join_next().await {
+        consumer.handle_response(response.expect("the request's task should not panic"));
     }
     let mut read = Vec::new();
-    consumer.ready.drain(..).for_each(|records| {
-        collect_records(&records, &mut read).expect("the batches should decode")
-    });
+    consumer
+        .fetcher
+        .take_records()
+        .into_iter()
+        .for_each(|records| {
+            collect_records(&records, &mut read).expect("the batches should decode")
+        });
     read
 }
 
@@ -357,10 +362,7 @@ async fn stale_metadata_does_not_send_the_consumer_back_to_a_former_leader() {
         assert_eq!(drain_in_flight_fetches(&mut consumer).await.len(), 2);
         broker.state.borrow_mut().partitions[0] = MockPartition::default();
         client.refresh_all().await.expect("metadata");
-        consumer
-            .start_fetches()
-            .await
-            .expect("the metadata should name a leader");
+        consumer.start_requests();
         assert_eq!(drain_in_flight_fetches(&mut consumer).await, []);
         assert_eq!(consumer.position(TOPIC, 0), Some(2));
     })
@@ -467,27 +469,4 @@ async fn oversized_batch_does_not_wait_for_a_busy_partition() {
         assert!(consumer.position(TOPIC, 0) < Some(BUSY_BATCHES));
     })
     .await;
-}
-
-#[test]
-fn fetch_rotation_gives_each_partition_a_turn_at_the_front() {
-    let topic = |(name, count): (&'static str, i32)| FetchTopic {
-        topic: name.into(),
-        partitions: (0..count)
-            .map(|partition| FetchPartition {
-                partition,
-                ..FetchPartition::default()
-            })
-            .collect(),
-        ..FetchTopic::default()
-    };
-    let first = |rotation| {
-        let mut topics = [("a", 2), ("b", 3)].map(topic);
-        rotate_partitions(&mut topics, rotation);
-        format!("{}-{}", topics[0].topic, topics[0].partitions[0].partition)
-    };
-    assert_eq!(
-        (0..6).map(first).collect::<Vec<_>>(),
-        ["a-0", "b-0", "a-1", "b-1", "a-0", "b-2"]
-    );
 }

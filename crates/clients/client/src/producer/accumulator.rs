@@ -1,575 +1,414 @@
-//! Record accumulator: collects records into batches and queues them for the sender task. It is a plain data structure,
-//! protected by a single lock that is held only briefly.
+//! The producer's state machine: collects records into batches, decides which requests to send, and takes in their
+//! results. It does no I/O and reads no clock. One lock protects it, which is held only briefly.
 
-use super::{Delivery, ProducerOptions};
-use crate::admin::ProducerDescription;
+mod drain;
+
+use super::batch::{Ledger, ProducerBatch, Stage};
+use super::delivery::Delivery;
+use super::options::{Acks, FailurePolicy, ProducerOptions};
+use super::partition_queue::{Attempt, PartitionQueue, is_too_large};
+use super::sequence::{Identity, ProducerIdAndEpoch};
+use super::topic_queues::TopicQueues;
 use crate::error::Error;
-use crate::producer::partitioner::partition_for_key;
-use parking_lot::Mutex;
-use record::{BatchBuilder, BatchOptions, NewRecord};
-use std::cmp::Ordering;
-use std::collections::{BTreeMap, VecDeque};
+use crate::metadata::{MetadataCache, Refresh, TopicMetadata};
+use record::{BATCH_OVERHEAD, BatchBuilder, BatchOptions, NewRecord};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::sync::Notify;
-use tokio::time::Instant;
-use types::{ProducerEpoch, ProducerId};
-
-/// The outcome of a batch.
-#[derive(Default)]
-pub(super) struct BatchOutcome {
-    /// The base offset or error, and the completion time.
-    result: Mutex<Option<(Result<i64, Error>, Instant)>>,
-    completed: Notify,
-}
-
-impl BatchOutcome {
-    fn set(&self, result: Result<i64, Error>) {
-        *self.result.lock() = Some((result, Instant::now()));
-        self.completed.notify_waiters();
-    }
-
-    /// Returns the outcome if the batch has completed.
-    pub(super) fn get(&self) -> Option<(Result<i64, Error>, Instant)> {
-        self.result.lock().clone()
-    }
-
-    pub(super) async fn wait(&self) -> Result<i64, Error> {
-        loop {
-            let known = self.completed.notified();
-            tokio::pin!(known);
-            known.as_mut().enable();
-            if let Some((result, _)) = self.get() {
-                return result;
-            }
-            known.await;
-        }
-    }
-}
-
-/// A batch, tracked from its first record until it is acknowledged.
-pub(super) struct ProducerBatch {
-    builder: BatchBuilder,
-    /// The encoded batch, set on the first send. Retries send the same bytes.
-    pub(super) bytes: Option<Arc<Vec<u8>>>,
-    outcome: Arc<BatchOutcome>,
-    pub(super) opened_at: Instant,
-    /// Sequence number of the first record.
-    pub(super) sequence: i32,
-    /// Bytes of `buffer.memory` that this batch uses.
-    buffered_bytes: usize,
-}
-
-impl ProducerBatch {
-    fn record_count(&self) -> i32 {
-        self.builder.record_count()
-    }
-
-    /// Returns the encoded batch, encoding and compressing it on the first call. This work is deferred until now so
-    /// that it does not run while a lock is held.
-    pub(super) fn build(&mut self) -> Arc<Vec<u8>> {
-        Arc::clone(
-            self.bytes
-                .get_or_insert_with(|| Arc::new(self.builder.build())),
-        )
-    }
-
-    /// Returns whether this batch comes after `other` in the partition's order.
-    fn is_after(&self, other: &ProducerBatch) -> bool {
-        self.opened_at > other.opened_at
-            || (self.opened_at == other.opened_at && self.sequence > other.sequence)
-    }
-
-    /// Returns the size in bytes: uncompressed until the batch is built, encoded afterwards.
-    pub(super) fn size_in_bytes(&self) -> usize {
-        self.bytes
-            .as_ref()
-            .map_or(self.builder.uncompressed_size(), |bytes| bytes.len())
-    }
-}
-
-/// A partition's batches.
-#[derive(Default)]
-pub(super) struct PartitionQueue {
-    open: Option<ProducerBatch>,
-    ready: VecDeque<ProducerBatch>,
-    next_sequence: i32,
-    /// The producer epoch of this partition, if it differs from the producer's.
-    /// [`RecordAccumulator::bump_epoch_and_resequence`] sets it when the partition's leader has lost records.
-    epoch: Option<ProducerEpoch>,
-    pub(super) in_flight_batches: usize,
-    /// Set when one of the partition's batches must be retried. No further batch of the partition is sent until all of
-    /// its in-flight batches have completed.
-    pub(super) is_draining_for_retry: bool,
-    pub(super) retry_at: Option<Instant>,
-}
-
-struct TopicQueues {
-    partitions: Vec<PartitionQueue>,
-    /// The partition that receives records without a key until a batch is full (KIP-794).
-    sticky_partition: usize,
-    sticky_bytes: usize,
-}
+use tokio::time::{Duration, Instant};
+use types::{ErrorCode, SeededRng, Uuid};
 
 /// The result of an append.
-pub(super) enum RecordAppendResult {
-    /// The record was added to a batch.
-    Appended {
-        /// Handle to the record's outcome.
+pub(super) enum Append {
+    Accepted {
         delivery: Delivery,
-        /// Whether the sender must be woken.
+        /// Whether there is work to do before the time that the last drain returned.
         should_wake_sender: bool,
     },
-    /// The buffer is full.
     BufferFull,
-    /// The topic or partition is not known to the accumulator.
-    Unknown,
+    /// The topic or the partition is unknown, or the partition count is too old.
+    NeedsMetadata,
 }
 
-/// The pending batches of all partitions, and the producer's identity and error state.
-pub(super) struct RecordAccumulator {
+/// A batch in flight, and its destination.
+pub(super) struct OutgoingBatch {
+    pub(super) topic: Arc<str>,
+    pub(super) topic_id: Uuid,
+    pub(super) partition: i32,
+    pub(super) batch: ProducerBatch,
+}
+
+/// A batch that is no longer in flight.
+pub(super) struct BatchResult {
+    pub(super) sent: OutgoingBatch,
+    pub(super) attempt: Attempt,
+    /// The ID and epoch of the current leader, if a former one has named it (KIP-951).
+    pub(super) leader_hint: Option<(i32, i32)>,
+}
+
+#[derive(Default)]
+struct BrokerState {
+    in_flight_requests: usize,
+    /// The end of the pause that the broker has asked for (KIP-219).
+    throttled_until: Option<Instant>,
+}
+
+/// A request that is not tied to a batch, of which at most one is in flight.
+#[derive(Clone, Copy)]
+enum Lookup {
+    InFlight,
+    AllowedAt(Instant),
+}
+
+pub(super) struct Accumulator {
     options: ProducerOptions,
-    producer_id: ProducerId,
-    producer_epoch: ProducerEpoch,
+    batch_options: BatchOptions,
+    identity: Identity,
     topics: BTreeMap<Arc<str>, TopicQueues>,
-    buffered_bytes: usize,
-    /// Number of unacknowledged batches, including open ones.
-    outstanding_batches: usize,
-    acknowledged_count: u64,
-    is_flushing: bool,
+    brokers: BTreeMap<i32, BrokerState>,
+    ledger: Ledger,
+    /// The number of flushes that have begun.
+    flush_number: u64,
+    metadata_lookup: Lookup,
+    producer_id_lookup: Lookup,
+    /// When the sender drains next, unless it is woken.
+    wake_at: Option<Instant>,
+    rng: SeededRng,
     is_closing: bool,
-    error: Option<Error>,
-    /// The error that put the producer in its fatal state. It is set when a batch fails in a way that prevents any
-    /// later batch from being sent.
-    fatal_error: Option<Error>,
 }
 
-impl RecordAccumulator {
+impl Accumulator {
+    /// Creates an empty accumulator. `seed` should differ between producers, so that they choose different partitions.
     pub(super) fn new(
+        now: Instant,
         options: ProducerOptions,
-        producer_id: ProducerId,
-        producer_epoch: ProducerEpoch,
+        identity: Identity,
+        seed: u64,
     ) -> Self {
-        Self {
+        let is_transactional = matches!(identity, Identity::Transactional(_));
+        let on_failure = if is_transactional {
+            FailurePolicy::Stop
+        } else {
+            options.on_failure
+        };
+
+        Accumulator {
+            batch_options: BatchOptions {
+                compression: options.compression,
+                transactional: is_transactional,
+                ..BatchOptions::default()
+            },
             options,
-            producer_id,
-            producer_epoch,
+            identity,
             topics: BTreeMap::new(),
-            buffered_bytes: 0,
-            outstanding_batches: 0,
-            acknowledged_count: 0,
-            is_flushing: false,
+            brokers: BTreeMap::new(),
+            ledger: Ledger::new(on_failure),
+            flush_number: 0,
+            metadata_lookup: Lookup::AllowedAt(now),
+            producer_id_lookup: Lookup::AllowedAt(now),
+            wake_at: None,
+            rng: SeededRng::new(seed),
             is_closing: false,
-            error: None,
-            fatal_error: None,
         }
     }
 
-    pub(super) fn set_partitions(&mut self, topic: &str, count: usize) -> Result<(), Error> {
-        if count == 0 {
-            return Err(Error::Invalid(format!("topic {topic} has no partitions")));
+    /// Adds a topic that has partitions, or updates it.
+    pub(super) fn add_topic(&mut self, metadata: &TopicMetadata, refresh: Refresh) {
+        match self.topics.get_mut(metadata.name.as_str()) {
+            Some(topic) => topic.update(metadata, refresh),
+            None if metadata.partitions.is_empty() => {}
+            None => {
+                let topic = TopicQueues::new(metadata, refresh, self.options.batch_bytes);
+                self.topics.insert(Arc::from(metadata.name.as_str()), topic);
+            }
         }
-        let known = self
-            .topics
-            .entry(Arc::from(topic))
-            .or_insert_with(|| TopicQueues {
-                partitions: Vec::new(),
-                sticky_partition: 0,
-                sticky_bytes: 0,
-            });
-        let count = count.max(known.partitions.len());
-        known.partitions.resize_with(count, PartitionQueue::default);
-        Ok(())
     }
 
+    /// Applies what any user of the client has learned about the known topics.
+    pub(super) fn update_topics(&mut self, cache: &MetadataCache) {
+        for (name, topic) in &mut self.topics {
+            if let Some((metadata, refresh)) = cache.topic(name) {
+                topic.update(metadata, refresh);
+            }
+        }
+    }
+
+    /// Returns the partition count for a custom partitioner, or `None` if it must be requested first.
+    pub(super) fn partition_count(&mut self, now: Instant, topic: &str) -> Option<usize> {
+        let topic = self.topics.get_mut(topic)?;
+        let max_age = self.options.metadata_max_age;
+
+        if !topic.is_count_trusted(now, max_age) {
+            return None;
+        }
+
+        topic.refresh_if_old(now, max_age);
+        Some(topic.partition_count)
+    }
+
+    /// Adds a record to a batch of `partition`, or of the partition that the default rule chooses.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the record is too large, or the producer has stopped.
     pub(super) fn append(
         &mut self,
-        topic: &str,
+        now: Instant,
+        name: &str,
         partition: Option<i32>,
         record: &NewRecord<'_>,
-    ) -> Result<RecordAppendResult, Error> {
-        if let Some(error) = &self.fatal_error {
+    ) -> Result<Append, Error> {
+        if let Some(error) = &self.ledger.stop_error {
             return Err(error.clone());
         }
-        let Some(known) = self.topics.get_mut(topic) else {
-            return Ok(RecordAppendResult::Unknown);
+
+        let mut own_batch = BatchBuilder::new(self.batch_options);
+        let own_batch_bytes = own_batch.size_after_append(record);
+        self.check_record_size(own_batch_bytes)?;
+
+        // An empty buffer takes any record, which could otherwise wait forever.
+        let buffered_bytes = self.ledger.buffered_bytes;
+        if buffered_bytes > 0 && buffered_bytes + own_batch_bytes > self.options.buffer_bytes {
+            return Ok(Append::BufferFull);
+        }
+
+        let Some(topic) = self.topics.get_mut(name) else {
+            return Ok(Append::NeedsMetadata);
         };
+
+        let max_age = self.options.metadata_max_age;
         let index = match (partition, record.key) {
-            (Some(partition), _) => {
-                match usize::try_from(partition)
-                    .ok()
-                    .filter(|index| *index < known.partitions.len())
-                {
-                    Some(index) => index,
-                    None => return Ok(RecordAppendResult::Unknown),
-                }
+            (Some(partition), _) => topic.named_partition(partition),
+            (None, Some(key)) => topic.keyed_partition(now, max_age, key),
+            (None, None) => {
+                // Producers without an ID can have the same seed. The timestamp tells them apart.
+                let rng = || SeededRng::new(self.rng.next_u64() ^ record.timestamp.0 as u64);
+                Some(topic.sticky_partition(own_batch_bytes - BATCH_OVERHEAD, rng))
             }
-            (None, Some(key)) => partition_for_key(key, known.partitions.len()) as usize,
-            (None, None) => known.sticky_partition,
         };
-        let count = known.partitions.len();
-        let queue = &mut known.partitions[index];
-        let mut should_wake_sender = false;
-        if queue
-            .open
-            .as_ref()
-            .is_some_and(|batch| batch.builder.size_after_append(record) > self.options.batch_bytes)
-        {
-            queue.ready.extend(queue.open.take());
-            should_wake_sender = true;
-        }
-        let needed = match &queue.open {
-            Some(batch) => {
-                batch.builder.size_after_append(record) - batch.builder.uncompressed_size()
-            }
-            None => BatchBuilder::new(BatchOptions::default()).size_after_append(record),
+        let Some(index) = index else {
+            return Ok(Append::NeedsMetadata);
         };
-        if needed > self.options.request_bytes_max {
-            let limit = self.options.request_bytes_max;
-            let message = format!(
-                "a record of {needed} bytes exceeds the limit of {limit} (max.request.size)"
-            );
-            // Report MESSAGE_TOO_LARGE, the error that a broker would return for this record, as the Java producer
-            // does.
-            return Err(Error::broker(
-                message,
-                types::ErrorCode::MessageTooLarge.code(),
-                None,
-            ));
+
+        // No error reveals added partitions. Without acknowledgments, none reveals a new leader either.
+        if partition.is_none() || self.options.acks == Acks::None {
+            topic.refresh_if_old(now, max_age);
         }
-        if self.buffered_bytes > 0 && self.buffered_bytes + needed > self.options.buffer_bytes {
-            return Ok(RecordAppendResult::BufferFull);
-        }
-        if queue.open.is_none() {
-            let epoch = queue.epoch.unwrap_or(self.producer_epoch);
-            let options =
-                batch_options(&self.options, self.producer_id, epoch, queue.next_sequence);
-            queue.open = Some(new_batch(options));
-            self.outstanding_batches += 1;
-            should_wake_sender = true;
-        }
-        let batch = queue
-            .open
-            .as_mut()
-            .expect("a batch should have been opened above");
-        let delta = batch.builder.append(record);
-        batch.buffered_bytes += needed;
-        self.buffered_bytes += needed;
-        queue.next_sequence = increment_sequence(queue.next_sequence, 1);
-        let delivery = Delivery {
-            outcome: Arc::clone(&batch.outcome),
-            partition: index as i32,
-            index: i64::from(delta),
-        };
-        if partition.is_none() && record.key.is_none() {
-            known.sticky_bytes += needed;
-            if known.sticky_bytes >= self.options.batch_bytes {
-                (known.sticky_partition, known.sticky_bytes) =
-                    ((known.sticky_partition + 1) % count, 0);
+        topic.last_append_at = now;
+
+        let queue = &mut topic.queues[index];
+        let position = queue.count_record();
+
+        if let Some(batch) = queue.open_batch(self.flush_number) {
+            let bytes_before = batch.size();
+
+            if let Some(record_index) = batch.builder.try_append(record, topic.batch_bytes) {
+                self.ledger.buffered_bytes += batch.size() - bytes_before;
+
+                return Ok(Append::Accepted {
+                    delivery: Delivery::new(Arc::clone(&batch.outcome), index as i32, record_index),
+                    should_wake_sender: false,
+                });
             }
         }
-        Ok(RecordAppendResult::Appended {
+
+        own_batch.append(record);
+        let batch = ProducerBatch::new(own_batch, now, self.flush_number, position);
+        let delivery = Delivery::new(Arc::clone(&batch.outcome), index as i32, 0);
+
+        self.ledger.add(&batch);
+        queue.push(batch);
+
+        Ok(Append::Accepted {
             delivery,
-            should_wake_sender,
+            should_wake_sender: self.advance_wake_time(now, name, index),
         })
     }
 
-    /// Starts a flush. Batches ignore `linger.ms` and are ready to send immediately until all outstanding batches have
-    /// completed.
-    pub(super) fn begin_flush(&mut self) {
-        self.is_flushing = self.outstanding_batches > 0;
+    fn check_record_size(&self, bytes: usize) -> Result<(), Error> {
+        let limit = self.options.request_bytes_max;
+        if bytes <= limit {
+            return Ok(());
+        }
+
+        // As the Java producer does, report the error that a broker would return.
+        let message =
+            format!("a record of {bytes} bytes exceeds the limit of {limit} (max.request.size)");
+        Err(Error::broker(
+            message,
+            ErrorCode::MessageTooLarge.code(),
+            None,
+        ))
     }
 
+    /// Returns whether a partition's new batch needs a drain before the planned one, which it then replaces.
+    fn advance_wake_time(&mut self, now: Instant, name: &str, index: usize) -> bool {
+        let topic = &self.topics[name];
+        let queue = &topic.queues[index];
+
+        // Every response causes a drain, so a broker that has no room for a request needs no other.
+        let broker = queue.leader().and_then(|leader| self.brokers.get(&leader));
+        if broker.is_some_and(|broker| broker.in_flight_requests >= self.options.max_in_flight) {
+            return false;
+        }
+
+        let due_at = self.due_at(now, queue, topic.batch_bytes);
+        let is_earlier = self.wake_at.is_none_or(|planned| due_at < planned);
+        if is_earlier {
+            self.wake_at = Some(due_at);
+        }
+
+        is_earlier
+    }
+
+    /// Returns when the next batch of a queue has waited long enough for more records.
+    fn due_at(&self, now: Instant, queue: &PartitionQueue, batch_bytes: usize) -> Instant {
+        let Some((batch, has_successor)) = queue.next_batch() else {
+            return now;
+        };
+
+        let is_full = has_successor || batch.size() >= batch_bytes;
+        let is_flushed = batch.flush_number < self.flush_number;
+        let is_memory_short = self.ledger.buffered_bytes >= self.options.buffer_bytes / 2;
+
+        if batch.stage != Stage::Unsent || is_full || is_flushed || is_memory_short {
+            return now;
+        }
+
+        // A batch must not expire before its first attempt.
+        batch.created_at + self.options.linger.min(self.options.delivery_timeout / 2)
+    }
+
+    /// Returns how many batches of a partition may be in flight. Without sequence numbers, a retry would reorder them.
+    fn window(&self) -> usize {
+        if self.identity == Identity::None {
+            1
+        } else {
+            self.options.max_in_flight
+        }
+    }
+
+    /// Takes in the results of a Produce request. The requests to a broker must end in the order of their drains.
+    pub(super) fn on_produce_result(
+        &mut self,
+        now: Instant,
+        broker_id: i32,
+        throttle: Duration,
+        results: Vec<BatchResult>,
+    ) {
+        let broker = self.brokers.get_mut(&broker_id);
+        let broker = broker.expect("the broker should have a request in flight");
+
+        broker.in_flight_requests -= 1;
+        if !throttle.is_zero() {
+            broker.throttled_until = Some(now + throttle);
+        }
+
+        for result in results {
+            self.on_batch_result(now, result);
+        }
+    }
+
+    fn on_batch_result(&mut self, now: Instant, result: BatchResult) {
+        let BatchResult {
+            sent,
+            attempt,
+            leader_hint,
+        } = result;
+
+        let topic = self.topics.get_mut(&sent.topic);
+        let topic = topic.expect("a topic with a batch in flight should be kept");
+
+        if let Attempt::Failed(error) | Attempt::NotSent(error) = &attempt {
+            topic.needs_refresh |= error.is_retriable();
+
+            if is_too_large(error) && sent.batch.builder.record_count() > 1 {
+                topic.batch_bytes = topic.batch_bytes.min(sent.batch.size() / 2);
+            }
+        }
+
+        let queue = &mut topic.queues[sent.partition as usize];
+        queue.on_attempt(now, sent.batch, attempt, self.identity, &mut self.ledger);
+
+        if let Some((leader, epoch)) = leader_hint
+            && sent.topic_id == topic.id
+        {
+            queue.on_leader_hint(leader, epoch);
+        }
+    }
+
+    /// Begins a flush, and returns its number. The batches that exist now no longer linger or take records.
+    pub(super) fn begin_flush(&mut self) -> u64 {
+        self.flush_number += 1;
+        self.flush_number
+    }
+
+    /// Returns whether all batches from before a flush have completed.
+    pub(super) fn is_flushed(&self, flush_number: u64) -> bool {
+        self.ledger
+            .oldest_flush_number()
+            .is_none_or(|oldest| oldest >= flush_number)
+    }
+
+    pub(super) fn take_unreported_error(&mut self) -> Option<Error> {
+        self.ledger.unreported_error.take()
+    }
+
+    pub(super) fn stop_error(&self) -> Option<&Error> {
+        self.ledger.stop_error.as_ref()
+    }
+
+    pub(super) fn acknowledged_count(&self) -> u64 {
+        self.ledger.acknowledged_count
+    }
+
+    /// Rejects new records, and makes the next drains fail every batch that is not in flight.
+    pub(super) fn stop(&mut self, reason: Error) {
+        self.ledger.stop_error.get_or_insert(reason);
+    }
+
+    /// Returns whether any partition is unable to continue with the ID and epoch `producer`.
+    pub(super) fn has_sequence_gap(&self, producer: ProducerIdAndEpoch) -> bool {
+        let mut queues = self.topics.values().flat_map(|topic| &topic.queues);
+
+        self.identity == Identity::Transactional(producer)
+            && queues.any(PartitionQueue::has_sequence_gap)
+    }
+
+    /// Prepares for the next transaction, in which the producer has the given identity. No batch may be pending.
+    pub(super) fn reset_after_transaction(&mut self, producer: ProducerIdAndEpoch) {
+        assert_eq!(
+            self.ledger.oldest_flush_number(),
+            None,
+            "a batch has outlived its transaction"
+        );
+        assert!(
+            !self.has_sequence_gap(producer),
+            "the epoch of {producer:?} cannot continue"
+        );
+
+        self.ledger.stop_error = None;
+        self.ledger.unreported_error = None;
+
+        if self.identity == Identity::Transactional(producer) {
+            return;
+        }
+        self.identity = Identity::Transactional(producer);
+
+        for queue in self.topics.values_mut().flat_map(|topic| &mut topic.queues) {
+            queue.end_sequence(&mut self.identity);
+        }
+    }
+
+    /// Makes the sender finish the pending batches and exit.
     pub(super) fn close(&mut self) {
         self.is_closing = true;
         self.begin_flush();
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        self.is_closing && self.outstanding_batches == 0
-    }
-
-    pub(super) fn outstanding_batches(&self) -> usize {
-        self.outstanding_batches
-    }
-
-    pub(super) fn acknowledged_count(&self) -> u64 {
-        self.acknowledged_count
-    }
-
-    pub(super) fn take_error(&mut self) -> Option<Error> {
-        self.error.take()
-    }
-
-    /// Returns the partitions that have a batch to send now, and when the next batch becomes ready.
-    pub(super) fn ready_partitions(
-        &mut self,
-        now: Instant,
-    ) -> (Vec<(Arc<str>, i32)>, Option<Instant>) {
-        let per_partition_max = if self.options.idempotent || self.options.acks.code() == 0 {
-            self.options.max_in_flight
-        } else {
-            1
-        };
-        let urgent = self.is_flushing || self.buffered_bytes >= self.options.buffer_bytes / 2;
-        let mut ready = Vec::new();
-        let mut next: Option<Instant> = None;
-        let mut later = |at: Instant| next = Some(next.map_or(at, |next| next.min(at)));
-        for (name, topic) in &mut self.topics {
-            for (index, queue) in topic.partitions.iter_mut().enumerate() {
-                let blocked = queue.in_flight_batches >= per_partition_max
-                    || (queue.is_draining_for_retry && queue.in_flight_batches > 0);
-                let due = queue
-                    .open
-                    .as_ref()
-                    .map(|batch| batch.opened_at + self.options.linger);
-                if urgent || due.is_some_and(|due| due <= now) {
-                    queue.ready.extend(queue.open.take());
-                }
-                if queue.ready.is_empty() {
-                    due.into_iter().for_each(&mut later);
-                } else if let Some(at) = queue.retry_at.filter(|at| *at > now) {
-                    later(at);
-                } else if !blocked {
-                    queue.retry_at = None;
-                    ready.push((Arc::clone(name), index as i32));
-                }
-            }
-        }
-        (ready, next)
-    }
-
-    /// Takes the partition's first ready batch and counts it as in flight. Returns `None` if no batch is ready or the
-    /// first one is larger than `size_max` bytes.
-    pub(super) fn take_batch(
-        &mut self,
-        topic: &str,
-        partition: i32,
-        size_max: usize,
-    ) -> Option<ProducerBatch> {
-        let queue = self.partition_queue_mut(topic, partition)?;
-        if queue.ready.front()?.size_in_bytes() > size_max {
-            return None;
-        }
-        let batch = queue.ready.pop_front()?;
-        queue.in_flight_batches += 1;
-        Some(batch)
-    }
-
-    fn partition_queue_mut(&mut self, topic: &str, partition: i32) -> Option<&mut PartitionQueue> {
-        self.topics
-            .get_mut(topic)?
-            .partitions
-            .get_mut(usize::try_from(partition).ok()?)
-    }
-
-    /// Requeues a batch for a retry at `retry_at`, ahead of all later batches.
-    pub(super) fn requeue(
-        &mut self,
-        topic: &str,
-        partition: i32,
-        batch: ProducerBatch,
-        retry_at: Instant,
-    ) {
-        let Some(queue) = self.partition_queue_mut(topic, partition) else {
-            return;
-        };
-        queue.in_flight_batches -= 1;
-        queue.is_draining_for_retry = true;
-        queue.retry_at = Some(retry_at);
-        let at = queue
-            .ready
-            .iter()
-            .position(|other| other.is_after(&batch))
-            .unwrap_or(queue.ready.len());
-        queue.ready.insert(at, batch);
-    }
-
-    /// Completes a batch that was appended at `base_offset`.
-    pub(super) fn complete_batch(
-        &mut self,
-        topic: &str,
-        partition: i32,
-        batch: &ProducerBatch,
-        base_offset: i64,
-    ) {
-        if let Some(queue) = self.partition_queue_mut(topic, partition) {
-            queue.in_flight_batches -= 1;
-            queue.is_draining_for_retry &= queue.in_flight_batches > 0;
-        }
-        self.acknowledged_count += u64::from(batch.record_count().unsigned_abs());
-        self.finish_batch(batch, Ok(base_offset));
-    }
-
-    /// Fails a batch. With idempotence this is fatal, because later batches would have a sequence gap.
-    pub(super) fn fail_batch(
-        &mut self,
-        topic: &str,
-        partition: i32,
-        batch: &ProducerBatch,
-        error: Error,
-    ) {
-        if let Some(queue) = self.partition_queue_mut(topic, partition) {
-            queue.in_flight_batches -= 1;
-        }
-        self.finish_batch(batch, Err(error.clone()));
-        if self.options.idempotent {
-            self.fatal_error.get_or_insert_with(|| error.clone());
-            self.fail_queued_batches(&error);
-        }
-    }
-
-    /// Fails all batches that are not in flight.
-    fn fail_queued_batches(&mut self, error: &Error) {
-        let mut waiting = Vec::new();
-        for topic in self.topics.values_mut() {
-            for queue in &mut topic.partitions {
-                waiting.extend(queue.ready.drain(..));
-                waiting.extend(queue.open.take());
-            }
-        }
-        waiting
-            .iter()
-            .for_each(|batch| self.finish_batch(batch, Err(error.clone())));
-    }
-
-    /// Returns whether the in-flight `batch` may have overtaken an earlier batch of the same partition. This is
-    /// possible while an earlier batch is waiting for a retry or is still in flight to the previous leader.
-    pub(super) fn may_be_out_of_order(
-        &mut self,
-        topic: &str,
-        partition: i32,
-        batch: &ProducerBatch,
-    ) -> bool {
-        let waits = |queue: &PartitionQueue| {
-            queue
-                .ready
-                .front()
-                .is_some_and(|first| batch.is_after(first))
-        };
-        self.partition_queue_mut(topic, partition)
-            .is_some_and(|queue| queue.in_flight_batches > 1 || waits(queue))
-    }
-
-    /// Bumps a partition's producer epoch and renumbers its pending batches from sequence 0, after the leader has lost
-    /// earlier records (KIP-360).
-    ///
-    /// `first` is the partition's only in-flight batch, and `known` is the producer state that the leader reported.
-    /// Returns `false` and changes nothing if `first` may already be in the leader's log, because renumbering it would
-    /// append it twice.
-    pub(super) fn bump_epoch_and_resequence(
-        &mut self,
-        (topic, partition): (&str, i32),
-        first: &mut ProducerBatch,
-        known: &[ProducerDescription],
-    ) -> bool {
-        let (id, epoch) = (self.producer_id, self.producer_epoch);
-        let Some(known) = known.iter().find(|known| known.producer_id == id.0) else {
-            return false;
-        };
-        let Some(queue) = self.partition_queue_mut(topic, partition) else {
-            return false;
-        };
-        let epoch = queue.epoch.unwrap_or(epoch).0;
-        let missing =
-            increment_sequence(first.sequence, -increment_sequence(known.last_sequence, 1));
-        let is_missing_records = match known.producer_epoch.cmp(&epoch.into()) {
-            Ordering::Less => true,
-            // `missing` is the number of records that the leader lacks, modulo 2^31. If the leader is actually ahead of
-            // `first`, the subtraction wraps around to almost 2^31, so only values below 2^30 mean that records were
-            // lost.
-            Ordering::Equal => (1..i32::MAX / 2).contains(&missing),
-            Ordering::Greater => false,
-        };
-        let Some(epoch) = epoch
-            .checked_add(1)
-            .filter(|_| is_missing_records)
-            .map(ProducerEpoch)
-        else {
-            return false;
-        };
-        (queue.epoch, queue.next_sequence) = (Some(epoch), 0);
-        for batch in [first]
-            .into_iter()
-            .chain(&mut queue.ready)
-            .chain(&mut queue.open)
-        {
-            batch
-                .builder
-                .set_producer_state(id, epoch, queue.next_sequence);
-            (batch.sequence, batch.bytes) = (queue.next_sequence, None);
-            queue.next_sequence = increment_sequence(queue.next_sequence, batch.record_count());
-        }
-        true
-    }
-
-    /// Returns the fatal error, if there is one.
-    pub(super) fn fatal_error(&self) -> Option<&Error> {
-        self.fatal_error.as_ref()
-    }
-
-    /// Fails all unsent batches and prevents retries. Returns true if no record was dropped, meaning that every record
-    /// the producer accepted has been appended or is still in flight.
-    pub(super) fn discard_unsent(&mut self, reason: &Error) -> bool {
-        let was_healthy = self.fatal_error.is_none();
-        self.fatal_error.get_or_insert_with(|| reason.clone());
-        let before = self.outstanding_batches;
-        self.fail_queued_batches(reason);
-        was_healthy && before == self.outstanding_batches
-    }
-
-    /// Clears the error state after a transaction has ended. Call this only when no batch is outstanding. Sequence
-    /// numbers restart at 0 if the producer ID or epoch has changed.
-    pub(super) fn reset_after_transaction(&mut self, producer: (ProducerId, ProducerEpoch)) {
-        if producer != (self.producer_id, self.producer_epoch) {
-            (self.producer_id, self.producer_epoch) = producer;
-            let queues = self
-                .topics
-                .values_mut()
-                .flat_map(|topic| &mut topic.partitions);
-            queues.for_each(|queue| queue.next_sequence = 0);
-        }
-        (self.fatal_error, self.error) = (None, None);
-    }
-
-    fn finish_batch(&mut self, batch: &ProducerBatch, result: Result<i64, Error>) {
-        self.outstanding_batches -= 1;
-        self.is_flushing &= self.outstanding_batches > 0;
-        self.buffered_bytes -= batch.buffered_bytes;
-        if let Err(error) = &result {
-            self.error.get_or_insert_with(|| error.clone());
-        }
-        batch.outcome.set(result);
+        self.is_closing && self.ledger.oldest_flush_number().is_none()
     }
 }
 
-fn new_batch(options: BatchOptions) -> ProducerBatch {
-    ProducerBatch {
-        builder: BatchBuilder::new(options),
-        bytes: None,
-        outcome: Arc::new(BatchOutcome::default()),
-        opened_at: Instant::now(),
-        sequence: options.base_sequence,
-        buffered_bytes: 0,
-    }
-}
-
-fn batch_options(
-    options: &ProducerOptions,
-    id: ProducerId,
-    epoch: ProducerEpoch,
-    sequence: i32,
-) -> BatchOptions {
-    BatchOptions {
-        compression: options.compression,
-        producer_id: id,
-        producer_epoch: epoch,
-        base_sequence: if options.idempotent { sequence } else { -1 },
-        transactional: options.transactional.is_some(),
-        ..BatchOptions::default()
-    }
-}
-
-/// Advances a sequence number, wrapping from 2^31-1 to 0.
-fn increment_sequence(sequence: i32, records: i32) -> i32 {
-    sequence.wrapping_add(records) & i32::MAX
-}
+#[cfg(test)]
+mod tests;

@@ -1,4 +1,65 @@
-//! Key partitioner, compatible with Kafka's Java clients.
+//! Chooses the partition of a record, as Kafka's Java producer does.
+
+use super::new_record::ProducerRecord;
+use std::fmt::Debug;
+use types::SeededRng;
+
+/// A custom rule for the partition of records that do not name one.
+///
+/// # Examples
+///
+/// ```
+/// use thalweg_client::{Partitioner, ProducerRecord, partition_for_key};
+///
+/// /// Keeps the records of a tenant together. Keys have the form `tenant/name`.
+/// #[derive(Debug)]
+/// struct ByTenant;
+///
+/// impl Partitioner for ByTenant {
+///     fn partition(&self, _topic: &str, record: &ProducerRecord<'_>, partition_count: usize) -> Option<i32> {
+///         let tenant = record.key?.split(|byte| *byte == b'/').next()?;
+///         Some(partition_for_key(tenant, partition_count))
+///     }
+/// }
+/// ```
+pub trait Partitioner: Debug + Send + Sync {
+    /// Returns a partition below `partition_count`, or `None` to apply the default rule. Called once for each send.
+    fn partition(
+        &self,
+        topic: &str,
+        record: &ProducerRecord<'_>,
+        partition_count: usize,
+    ) -> Option<i32>;
+}
+
+/// Chooses a partition for the next batch of records without a key (KIP-794).
+///
+/// `backlogs` has the number of pending batches of each partition, or `None` if it has no leader. The shorter its
+/// backlog, the more likely a partition is chosen, so a slow broker gets fewer records.
+///
+/// # Panics
+///
+/// Panics if `backlogs` is empty.
+pub(super) fn choose_sticky_partition(backlogs: &[Option<usize>], rng: &mut SeededRng) -> usize {
+    let Some(longest) = backlogs.iter().flatten().max() else {
+        return rng.below(backlogs.len() as u64) as usize;
+    };
+
+    let weight = |backlog: &Option<usize>| match backlog {
+        Some(backlog) => (longest + 1 - backlog) as u64,
+        None => 0,
+    };
+    let mut draw = rng.below(backlogs.iter().map(weight).sum());
+
+    for (partition, backlog) in backlogs.iter().enumerate() {
+        if draw < weight(backlog) {
+            return partition;
+        }
+        draw -= weight(backlog);
+    }
+
+    unreachable!("the draw is below the sum of the weights")
+}
 
 /// Returns the partition for a key. As in Kafka's Java client, this is the key's murmur2 hash with the sign bit
 /// cleared, modulo the partition count. All clients must map keys in the same way, or they cannot look up or join each
@@ -33,6 +94,19 @@ fn murmur2(data: &[u8]) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sticky_partitions_have_a_leader_and_favor_short_backlogs() {
+        let mut rng = SeededRng::new(1);
+        let mut counts = [0; 3];
+
+        for _ in 0..1_000 {
+            counts[choose_sticky_partition(&[Some(3), None, Some(0)], &mut rng)] += 1;
+        }
+
+        assert_eq!(counts[1], 0);
+        assert!((150..250).contains(&counts[0]), "{counts:?}");
+    }
 
     /// The expected values come from Kafka's `UtilsTest.testMurmur2`.
     #[test]

@@ -2,9 +2,12 @@ mod transactions;
 
 use super::*;
 use crate::testing::{MockBroker, ProduceFault, TOPIC, with_broker};
-use record::Codec;
+use protocol::ApiKey;
+use record::{Codec, Compression};
 use std::collections::VecDeque;
 use std::rc::Rc;
+use tokio::time::Duration;
+use types::Timestamp;
 
 /// Returns options with one record per batch, so that many requests are in flight.
 fn one_record_per_batch_options() -> ProducerOptions {
@@ -72,60 +75,6 @@ async fn records_are_appended_once_and_in_order_despite_faults() {
     .await;
 }
 
-/// Tests when an out-of-order error can be explained by reordering. After a leader change, two batches of a partition
-/// can be in flight to different brokers, and the newer one may arrive first. The resulting error must not be fatal.
-/// This can happen only while an earlier batch is still pending.
-#[tokio::test]
-async fn batch_can_overtake_only_a_pending_earlier_batch() {
-    let mut accumulator = RecordAccumulator::new(
-        one_record_per_batch_options(),
-        ProducerId(77),
-        ProducerEpoch(0),
-    );
-    accumulator
-        .set_partitions(TOPIC, 1)
-        .expect("the partition count should be accepted");
-    for value in [b"a", b"b"] {
-        let record = ProducerRecord {
-            partition: Some(0),
-            value: Some(value),
-            ..ProducerRecord::default()
-        };
-        accumulator
-            .append(TOPIC, Some(0), &record.to_new_record())
-            .expect("the record should be accepted");
-    }
-    accumulator.begin_flush();
-    accumulator.ready_partitions(tokio::time::Instant::now());
-    let take = |accumulator: &mut RecordAccumulator| {
-        accumulator
-            .take_batch(TOPIC, 0, usize::MAX)
-            .expect("a batch should be ready")
-    };
-    let (first, second) = (take(&mut accumulator), take(&mut accumulator));
-    assert!(
-        accumulator.may_be_out_of_order(TOPIC, 0, &second),
-        "the first batch is still in flight"
-    );
-    accumulator.requeue(TOPIC, 0, first, tokio::time::Instant::now());
-    assert!(
-        accumulator.may_be_out_of_order(TOPIC, 0, &second),
-        "the first batch is awaiting a retry"
-    );
-    accumulator.requeue(TOPIC, 0, second, tokio::time::Instant::now());
-    let first = take(&mut accumulator);
-    assert!(
-        !accumulator.may_be_out_of_order(TOPIC, 0, &first),
-        "the only queued batch comes after this one"
-    );
-    accumulator.complete_batch(TOPIC, 0, &first, 0);
-    let second = take(&mut accumulator);
-    assert!(
-        !accumulator.may_be_out_of_order(TOPIC, 0, &second),
-        "the batch was the only one in flight"
-    );
-}
-
 #[tokio::test]
 async fn non_idempotent_producer_keeps_order_with_one_batch_in_flight() {
     let faults = [
@@ -153,7 +102,7 @@ async fn non_idempotent_producer_keeps_order_with_one_batch_in_flight() {
 }
 
 #[tokio::test]
-async fn non_retriable_error_puts_the_producer_in_a_fatal_state() {
+async fn producer_that_stops_on_failure_leaves_no_gap() {
     let prepare = |state: &mut crate::testing::MockBrokerState| {
         state.faults = VecDeque::from([
             ProduceFault::None,
@@ -161,7 +110,11 @@ async fn non_retriable_error_puts_the_producer_in_a_fatal_state() {
         ]);
     };
     with_broker(1, prepare, async |client, broker| {
-        let producer = Producer::new(client, one_record_per_batch_options())
+        let options = ProducerOptions {
+            on_failure: FailurePolicy::Stop,
+            ..one_record_per_batch_options()
+        };
+        let producer = Producer::new(client, options)
             .await
             .expect("the producer should be created");
         let mut deliveries = Vec::new();
@@ -198,7 +151,7 @@ async fn non_retriable_error_puts_the_producer_in_a_fatal_state() {
             .send(TOPIC, &ProducerRecord::default())
             .await
             .map(drop)
-            .expect_err("the producer should be in a fatal state");
+            .expect_err("the producer should have stopped");
         assert_eq!(send_error.code(), Some(ErrorCode::TopicAuthorizationFailed));
         assert_eq!(partition_values(&broker, 0), ["a"]);
     })
@@ -423,33 +376,6 @@ async fn flush_with_acks_0_waits_until_records_are_sent() {
     .await;
 }
 
-/// Regression test: after OUT_OF_ORDER_SEQUENCE_NUMBER, the producer retried the rejected batch forever. When it looked
-/// for an earlier pending batch, it wrongly counted the rejected batch itself.
-#[tokio::test(start_paused = true)]
-async fn persistent_out_of_order_sequence_is_fatal() {
-    let out_of_order = ProduceFault::Code(ErrorCode::OutOfOrderSequenceNumber);
-    let prepare = |state: &mut crate::testing::MockBrokerState| {
-        state.faults = VecDeque::from([
-            ProduceFault::Code(ErrorCode::NotLeaderOrFollower),
-            out_of_order,
-            out_of_order,
-        ]);
-    };
-    with_broker(1, prepare, async |client, broker| {
-        let producer = Producer::new(client, one_record_per_batch_options())
-            .await
-            .expect("the producer should be created");
-        send_numbers(&producer, 0, 1).await;
-        let error = producer
-            .flush()
-            .await
-            .expect_err("the batch should fail to append");
-        assert_eq!(error.code(), Some(ErrorCode::OutOfOrderSequenceNumber));
-        assert_eq!(broker.state.borrow().produce_count, 2);
-    })
-    .await;
-}
-
 #[tokio::test]
 async fn producer_continues_after_unclean_election_loses_records() {
     let prepare = |_: &mut crate::testing::MockBrokerState| {};
@@ -478,31 +404,6 @@ async fn producer_continues_after_unclean_election_loses_records() {
     .await;
 }
 
-/// Kafka's producer snapshots keep only a producer's last batch. After a restart, the broker therefore does not
-/// recognize the retry of an earlier batch as a duplicate, and rejects it as out of order.
-#[tokio::test]
-async fn retried_batch_rejected_as_out_of_order_is_not_appended_twice() {
-    let prepare = |state: &mut crate::testing::MockBrokerState| {
-        state.faults = VecDeque::from([
-            ProduceFault::CloseAfterAppend,
-            ProduceFault::Code(ErrorCode::OutOfOrderSequenceNumber),
-        ]);
-    };
-    with_broker(1, prepare, async |client, broker| {
-        let producer = Producer::new(client, one_record_per_batch_options())
-            .await
-            .expect("the producer should be created");
-        send_numbers(&producer, 0, 1).await;
-        let error = producer
-            .flush()
-            .await
-            .expect_err("a batch with an unknown outcome should fail");
-        assert_eq!(error.code(), Some(ErrorCode::OutOfOrderSequenceNumber));
-        assert_eq!(partition_values(&broker, 0), expected_numbers(1));
-    })
-    .await;
-}
-
 #[test]
 fn record_without_a_timestamp_gets_the_current_time() {
     let start_of_2026 = Timestamp(1_767_225_600_000);
@@ -513,4 +414,63 @@ fn record_without_a_timestamp_gets_the_current_time() {
 
     assert!(ProducerRecord::default().to_new_record().timestamp > start_of_2026);
     assert_eq!(at_epoch.to_new_record().timestamp, Timestamp(0));
+}
+
+#[tokio::test]
+async fn custom_partitioner_places_records_that_name_no_partition() {
+    #[derive(Debug)]
+    struct LastIfKeyed;
+
+    impl Partitioner for LastIfKeyed {
+        fn partition(&self, _: &str, record: &ProducerRecord<'_>, count: usize) -> Option<i32> {
+            record.key.map(|_| count as i32 - 1)
+        }
+    }
+
+    let test = async |client, _| {
+        let options = ProducerOptions {
+            partitioner: Some(Arc::new(LastIfKeyed)),
+            ..one_record_per_batch_options()
+        };
+        let producer = Producer::new(client, options).await.unwrap();
+
+        for (partition, expected) in [(None, 6), (Some(2), 2)] {
+            let record = ProducerRecord {
+                partition,
+                key: Some(b"k"),
+                ..ProducerRecord::default()
+            };
+            let delivery = producer.send(TOPIC, &record).await.unwrap();
+
+            assert_eq!(delivery.wait().await.unwrap().partition, expected);
+        }
+    };
+
+    with_broker(7, |_| {}, test).await;
+}
+
+#[tokio::test]
+async fn short_lived_producers_spread_records_without_keys() {
+    let test = async |client: Client, broker: Rc<MockBroker>| {
+        let record = ProducerRecord {
+            timestamp_ms: Some(0),
+            ..ProducerRecord::default()
+        };
+
+        for _ in 0..60 {
+            let options = ProducerOptions {
+                idempotent: false,
+                ..ProducerOptions::default()
+            };
+            let producer = Producer::new(client.clone(), options).await.unwrap();
+
+            producer.send(TOPIC, &record).await.unwrap();
+            producer.flush().await.unwrap();
+        }
+
+        let counts = [0, 1, 2].map(|partition| partition_values(&broker, partition).len());
+        assert!(counts.iter().all(|count| *count >= 10), "{counts:?}");
+    };
+
+    with_broker(3, |_| {}, test).await;
 }

@@ -5,6 +5,7 @@
 //! the first record sent to it, and every EndTxn bumps the producer epoch. With older versions, each partition is first
 //! added with AddPartitionsToTxn, and the epoch does not change.
 
+use super::sequence::ProducerIdAndEpoch;
 use crate::admin::{CommittedOffset, TopicPartition, group_by_topic};
 use crate::client::{Client, OwnedConnectionPool};
 use crate::consumer::GroupMetadata;
@@ -51,14 +52,21 @@ pub struct TransactionOptions {
     pub timeout: Duration,
 }
 
-/// A producer id with its epoch.
-pub(super) type ProducerIdAndEpoch = (ProducerId, ProducerEpoch);
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// No transaction is open.
+    Idle,
+    /// The transaction takes records and offsets.
+    Open,
+    /// A commit or an abort has begun, and has not succeeded yet.
+    Ending,
+}
 
 struct TransactionState {
     producer: ProducerIdAndEpoch,
     /// The cached node ID of the coordinator.
     coordinator: Option<i32>,
-    is_open: bool,
+    phase: Phase,
     /// Whether the coordinator may already consider the transaction ongoing. If so, the producer must send EndTxn to
     /// finish it.
     is_started: bool,
@@ -91,7 +99,7 @@ impl TransactionManager {
         let state = TransactionState {
             producer: (ProducerId::NONE, ProducerEpoch::NONE),
             coordinator: None,
-            is_open: false,
+            phase: Phase::Idle,
             is_started: false,
             partitions: BTreeSet::new(),
         };
@@ -124,33 +132,31 @@ impl TransactionManager {
         }
     }
 
-    /// Returns whether the producer must bump its epoch explicitly after a gap in its sequence numbers. This is the
-    /// case before KIP-890, where EndTxn leaves the epoch unchanged.
-    pub(super) fn needs_explicit_epoch_bump(&self) -> bool {
-        !self.is_transaction_v2
-    }
-
     pub(super) fn begin(&self) -> Result<(), Error> {
         let mut state = self.state.lock();
-        if state.is_open {
+        if state.phase != Phase::Idle {
             return Err(Error::Invalid(
                 "a transaction is already open: commit or abort it first".to_owned(),
             ));
         }
-        state.is_open = true;
+        state.phase = Phase::Open;
         Ok(())
     }
 
     /// Notes that records or offsets are about to be added to the current transaction. Fails if no transaction is open.
     pub(super) fn mark_transaction_started(&self) -> Result<(), Error> {
         let mut state = self.state.lock();
-        if !state.is_open {
-            return Err(Error::Invalid(
-                "no transaction is open: begin one first".to_owned(),
-            ));
-        }
-        state.is_started |= self.is_transaction_v2;
-        Ok(())
+
+        let reason = match state.phase {
+            Phase::Open => {
+                state.is_started |= self.is_transaction_v2;
+                return Ok(());
+            }
+            Phase::Idle => "no transaction is open: begin one first",
+            Phase::Ending => "the transaction is being committed or aborted",
+        };
+
+        Err(Error::Invalid(reason.to_owned()))
     }
 
     /// Sends InitProducerId with the current ID and epoch to obtain a new epoch.
@@ -306,24 +312,44 @@ impl TransactionManager {
         self.check_coordinator_error(context, frame.decode()?.error_code)
     }
 
-    /// Commits or aborts the transaction.
-    pub(super) async fn end(&self, committed: bool) -> Result<(), Error> {
-        let (is_started, (id, epoch)) = {
-            let state = self.state.lock();
-            if !state.is_open {
-                return Err(Error::Invalid("no transaction is open".to_owned()));
-            }
-            (state.is_started, state.producer)
-        };
-        let next = if is_started {
-            self.send_end_txn(id, epoch, committed).await?
-        } else {
-            (id, epoch)
-        };
+    /// Closes the transaction to further records and offsets. Fails if no transaction is open.
+    pub(super) fn begin_ending(&self) -> Result<(), Error> {
         let mut state = self.state.lock();
-        (state.is_open, state.is_started, state.producer) = (false, false, next);
-        state.partitions.clear();
+        if state.phase == Phase::Idle {
+            return Err(Error::Invalid("no transaction is open".to_owned()));
+        }
+
+        state.phase = Phase::Ending;
         Ok(())
+    }
+
+    /// Commits or aborts the transaction at the coordinator, unless the coordinator has never heard of it.
+    pub(super) async fn end(&self, committed: bool) -> Result<(), Error> {
+        if !self.state.lock().is_started {
+            return Ok(());
+        }
+
+        let (id, epoch) = self.producer_id_and_epoch();
+        let next_producer = self.send_end_txn(id, epoch, committed).await?;
+
+        let mut state = self.state.lock();
+        state.producer = next_producer;
+        state.is_started = false;
+        state.partitions.clear();
+
+        Ok(())
+    }
+
+    /// Allows the next transaction, and returns its producer ID and epoch. Returns `None` if a concurrent commit or
+    /// abort has already done so.
+    pub(super) fn finish(&self) -> Option<ProducerIdAndEpoch> {
+        let mut state = self.state.lock();
+        if state.phase != Phase::Ending {
+            return None;
+        }
+
+        state.phase = Phase::Idle;
+        Some(state.producer)
     }
 
     /// Sends EndTxn. Returns the producer ID and epoch for the next transaction.

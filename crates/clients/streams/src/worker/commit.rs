@@ -10,8 +10,8 @@ use crate::options::ProcessingGuarantee;
 use crate::task_id::TaskId;
 use crate::{offset_metadata, time, topics};
 use client::{
-    Admin, Client, CommittedOffset, Producer, ProducerOptions, ProducerRecord, TopicPartition,
-    TransactionOptions,
+    Admin, Client, CommittedOffset, FailurePolicy, Producer, ProducerOptions, ProducerRecord,
+    TopicPartition, TransactionOptions,
 };
 use record::Header;
 use std::collections::BTreeMap;
@@ -41,6 +41,7 @@ impl SharedAppState {
         let options = ProducerOptions {
             transactional,
             buffer_bytes,
+            on_failure: FailurePolicy::Stop,
             ..ProducerOptions::default()
         };
         Ok(Producer::new(client.clone(), options).await?)

@@ -7,7 +7,10 @@ use client::{Admin, ConfigResource, NewTopic, Producer, ProducerOptions};
 use std::collections::BTreeMap;
 
 /// Starts a cluster with node 1 as the controller. Topic `t` is on nodes 2 and 3 and has three records.
-async fn start_cluster_with_topic(name: &str, min_in_sync: &str) -> (Cluster, Admin, Producer) {
+pub(super) async fn start_cluster_with_topic(
+    name: &str,
+    min_in_sync: &str,
+) -> (Cluster, Admin, Producer) {
     let configs = [
         ("auto.leader.rebalance.enable", "false"),
         ("offsets.topic.num.partitions", "1"),
@@ -36,7 +39,7 @@ async fn start_cluster_with_topic(name: &str, min_in_sync: &str) -> (Cluster, Ad
     (cluster, admin, producer)
 }
 
-async fn wait_for_leader(admin: &Admin, leader: i32) {
+pub(super) async fn wait_for_leader(admin: &Admin, leader: i32) {
     let leads = async || {
         admin
             .describe_topic("t")
