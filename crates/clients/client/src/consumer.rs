@@ -8,6 +8,7 @@
 
 mod assigned_partition;
 pub(crate) mod assignor;
+pub(crate) mod cooperative_assignor;
 mod fetcher;
 pub(crate) mod idle_wait;
 pub(crate) mod membership;
@@ -21,6 +22,7 @@ mod streams_membership;
 use crate::client::{Client, OwnedConnectionPool};
 use crate::error::Error;
 use crate::fetch_types::Isolation;
+use assigned_partition::ReadPosition;
 pub use assignor::{Assignment, Assignor, Subscription};
 use fetcher::{Fetcher, PlannedFetch, PlannedReset, PlannedValidation};
 use idle_wait::IdleWaitRegistration;
@@ -28,6 +30,7 @@ pub use membership::{GroupMetadata, Membership, MembershipOptions};
 pub(crate) use offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 pub use options::{ConsumerOptions, OffsetResetPolicy, Start};
 pub use records::PartitionRecords;
+use records::ReadEpoch;
 use requests::{EpochEnds, FetchFrame, FetchTarget, request_epoch_ends, send_fetch};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -112,39 +115,37 @@ impl Consumer {
         partition: i32,
         start: Start,
     ) -> Result<i64, Error> {
-        let position = self.resolve(topic, partition, start).await?;
+        let position = self
+            .client
+            .resolve_start(topic, partition, start, self.isolation())
+            .await?;
         self.client.leader(topic, partition).await?;
 
         self.fetcher.assign(topic, partition, position);
         Ok(position)
     }
 
-    async fn resolve(&self, topic: &str, partition: i32, start: Start) -> Result<i64, Error> {
-        let timestamp = match start {
-            Start::Offset(offset) if offset >= 0 => return Ok(offset),
-            Start::Offset(offset) => {
-                return Err(Error::Invalid(format!("{offset} is not a valid offset")));
-            }
-            Start::Earliest => EARLIEST_TIMESTAMP,
-            Start::Latest => LATEST_TIMESTAMP,
-            Start::Timestamp(millis) => millis,
-        };
+    /// Assigns a partition at a committed offset. `leader_epoch` is that of the record before it, or -1.
+    pub(crate) fn assign_at(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        offset: i64,
+        leader_epoch: i32,
+    ) {
+        self.fetcher.assign(topic, partition, offset);
 
-        let isolation = self.isolation();
-        let (offset, _) = self
-            .client
-            .list_offset(topic, partition, timestamp, isolation)
-            .await?;
-        if offset >= 0 {
-            return Ok(offset);
+        if let Some(assigned) = self.fetcher.partition_mut(topic, partition) {
+            assigned.set_position_epoch(ReadEpoch {
+                epoch: leader_epoch,
+                since_offset: offset,
+            });
         }
+    }
 
-        // No record is that late.
-        let (end, _) = self
-            .client
-            .list_offset(topic, partition, LATEST_TIMESTAMP, isolation)
-            .await?;
-        Ok(end)
+    /// Returns a partition's position and its log. Returns `None` if it is not assigned, or is getting a new position.
+    pub(crate) fn read_position(&self, topic: &str, partition: i32) -> Option<ReadPosition> {
+        self.fetcher.partition(topic, partition)?.read_position()
     }
 
     fn isolation(&self) -> Isolation {

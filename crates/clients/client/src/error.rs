@@ -144,6 +144,20 @@ impl Error {
         )
     }
 
+    /// Returns whether a commit failed because the group is rebalancing, or has removed the member.
+    #[must_use]
+    pub fn is_assignment_lost(&self) -> bool {
+        matches!(
+            self.code(),
+            Some(
+                ErrorCode::RebalanceInProgress
+                    | ErrorCode::IllegalGeneration
+                    | ErrorCode::UnknownMemberId
+                    | ErrorCode::StaleMemberEpoch
+            )
+        )
+    }
+
     /// Returns whether a retry with fresh metadata may succeed.
     #[must_use]
     pub fn is_retriable(&self) -> bool {

@@ -1,72 +1,90 @@
 //! Group consumer: reads the partitions assigned by a consumer group and commits offsets.
 //!
-//! The only supported assignor is `range`, which the Java client also prefers by default. There is no background
-//! heartbeat: heartbeats are sent from [`GroupConsumer::poll`], so you must call it at least once per session timeout.
-//! Otherwise the member loses its partitions, and the next poll reports the loss.
+//! A `session` talks to the coordinator in the background. The partitions change hands only inside a poll, through the
+//! `handoff`, so the application never loses one in an orderly rebalance while it processes records.
 
-use crate::admin::{Admin, CommittedOffset, TopicPartition};
+mod classic_member;
+mod consumer_member;
+mod handoff;
+mod offsets;
+mod options;
+mod records;
+mod session;
+
+use crate::admin::{CommittedOffset, TopicPartition};
 use crate::client::Client;
-use crate::consumer::assignor::RangeAssignor;
-use crate::consumer::membership::{Membership, MembershipOptions};
-use crate::consumer::{Consumer, ConsumerOptions, PartitionRecords, Start};
+use crate::consumer::{Consumer, GroupMetadata, PartitionRecords, Start};
 use crate::error::Error;
+use futures_util::Stream;
+use handoff::{Change, Handoff, Partitions, SharedHandoff, wait_until};
+use offsets::{LogPosition, Positions};
+pub use options::{GroupConsumerOptions, GroupProtocol};
+pub use records::ConsumerRecord;
+use records::RecordBuffer;
+use session::Session;
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Duration, Instant};
+use types::{ErrorCode, Uuid};
 
-/// Configuration of a group consumer.
-#[derive(Clone, Debug)]
-pub struct GroupConsumerOptions {
-    /// `group.id`.
-    pub group: String,
-    /// The subscribed topics.
-    pub topics: Vec<String>,
-    /// Where to start in a partition that has no committed offset.
-    pub start: Start,
-    /// `session.timeout.ms`.
-    pub session_timeout: Duration,
-    /// How long members may take to revoke their partitions in a rebalance (`max.poll.interval.ms`).
-    pub rebalance_timeout: Duration,
-    /// Fetch options.
-    pub consumer: ConsumerOptions,
-}
-
-impl Default for GroupConsumerOptions {
-    fn default() -> Self {
-        Self {
-            group: String::new(),
-            topics: Vec::new(),
-            start: Start::Earliest,
-            session_timeout: Duration::from_secs(45),
-            rebalance_timeout: Duration::from_secs(60),
-            consumer: ConsumerOptions::default(),
-        }
-    }
-}
+/// The longest time for which a poll waits without noting that the application is alive.
+const TURN_MAX: Duration = Duration::from_secs(1);
+/// Leaves time to fetch between two automatic commits.
+const COMMIT_INTERVAL_MIN: Duration = Duration::from_millis(1);
 
 /// The result of one poll.
 pub enum GroupConsumerEvent {
-    /// These partitions were assigned, each with its starting offset.
+    /// These partitions were added to the member, each with its starting offset. A rebalance may add none.
     Assigned(BTreeMap<TopicPartition, i64>),
     /// Records from the assigned partitions.
     Records(Vec<PartitionRecords>),
-    /// The group is rebalancing. The next poll rejoins the group; until then, offsets can still be committed.
-    Revoked,
+    /// The next poll gives these partitions up. Until then, their offsets can still be committed.
+    Revoked(Vec<TopicPartition>),
+    /// The member is no longer in the group, so others may be reading these partitions. The next poll joins again.
+    Lost(Vec<TopicPartition>),
 }
 
-/// A consumer that reads as a member of a group.
+/// The result of a step that needs requests. It runs as a task, so that a canceled poll does not start it over.
+enum Finished {
+    Positioning(Partitions, Result<Positions, Error>),
+    /// An automatic commit, after which these partitions are released.
+    Commit(Partitions, Result<(), Error>),
+}
+
+/// A consumer that reads as a member of a group. Dropping it leaves the group without a commit.
 ///
 /// # Examples
 ///
-/// Commit offsets after processing, so that each record is processed at least once:
+/// Process each record at least once, with automatic commits:
+///
+/// ```no_run
+/// use std::time::Duration;
+/// use thalweg_client::{GroupConsumer, GroupConsumerOptions};
+///
+/// # async fn example(client: thalweg_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let options = GroupConsumerOptions {
+///     group: "billing".into(),
+///     topics: vec!["orders".into()],
+///     auto_commit_interval: Some(Duration::from_secs(5)),
+///     ..Default::default()
+/// };
+/// let mut consumer = GroupConsumer::new(client, options);
+/// loop {
+///     let record = consumer.next_record().await?;
+///     println!("{}", String::from_utf8_lossy(&record.value.unwrap_or_default()));
+/// }
+/// # }
+/// ```
+///
+/// Read records without copying them, and commit after processing:
 ///
 /// ```no_run
 /// use std::collections::BTreeMap;
 /// use std::ops::ControlFlow;
-/// use thalweg_client::{GroupConsumer, GroupConsumerEvent, GroupConsumerOptions};
+/// use thalweg_client::GroupConsumerEvent;
 ///
-/// # async fn example(client: thalweg_client::Client) -> Result<(), Box<dyn std::error::Error>> {
-/// let options = GroupConsumerOptions { group: "billing".into(), topics: vec!["orders".into()], ..Default::default() };
-/// let mut consumer = GroupConsumer::new(client, options);
+/// # async fn example(mut consumer: thalweg_client::GroupConsumer) -> Result<(), Box<dyn std::error::Error>> {
 /// loop {
 ///     let GroupConsumerEvent::Records(partitions) = consumer.poll().await? else { continue };
 ///     let mut offsets = BTreeMap::new();
@@ -85,59 +103,363 @@ pub enum GroupConsumerEvent {
 /// ```
 pub struct GroupConsumer {
     client: Client,
-    options: GroupConsumerOptions,
+    options: Arc<GroupConsumerOptions>,
     consumer: Consumer,
-    membership: Membership,
-    is_joined: bool,
+    session: Option<Session>,
+    /// The partitions that `consumer` reads, each with the ID that its topic had when it was assigned.
+    assigned: BTreeMap<TopicPartition, Uuid>,
+    /// The partitions that the last poll has reported as revoked. `consumer` has them until the next.
+    revoked: Partitions,
+    /// The step in progress, if any.
+    step: JoinSet<Finished>,
+    /// The ID that each topic had when this consumer first read it.
+    first_topic_ids: BTreeMap<String, Uuid>,
+    next_commit_at: Option<Instant>,
+    buffer: RecordBuffer,
 }
 
 impl GroupConsumer {
     /// Creates a consumer with dedicated connections on `client`. The first poll joins the group.
     #[must_use]
     pub fn new(client: Client, options: GroupConsumerOptions) -> GroupConsumer {
-        let membership = MembershipOptions {
-            group: options.group.clone(),
-            topics: options.topics.clone(),
-            instance: None,
-            session_timeout: options.session_timeout,
-            rebalance_timeout: options.rebalance_timeout,
-        };
         GroupConsumer {
-            membership: Membership::new(client.clone(), membership, Box::new(RangeAssignor)),
             consumer: Consumer::new(client.clone(), options.consumer.clone()),
             client,
-            options,
-            is_joined: false,
+            options: Arc::new(options),
+            session: None,
+            assigned: BTreeMap::new(),
+            revoked: Partitions::new(),
+            step: JoinSet::new(),
+            first_topic_ids: BTreeMap::new(),
+            next_commit_at: None,
+            buffer: RecordBuffer::default(),
         }
     }
 
-    /// Waits for records or an assignment change. Canceling the future loses no records.
+    /// Waits for the next record, and takes part in rebalances meanwhile. To learn of those, use
+    /// [`GroupConsumer::poll`]. An automatic commit covers only the records that earlier calls have returned.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future loses no record.
     ///
     /// # Errors
     ///
-    /// Fails if the coordinator rejects the member or a partition cannot be read.
-    pub async fn poll(&mut self) -> Result<GroupConsumerEvent, Error> {
-        if !self.is_joined {
-            let assigned = self.join().await?;
-            return Ok(GroupConsumerEvent::Assigned(assigned));
-        }
+    /// See [`GroupConsumer::poll`]. Also fails on a corrupt batch, until you seek past it.
+    pub async fn next_record(&mut self) -> Result<ConsumerRecord, Error> {
         loop {
-            if Instant::now() >= self.membership.next_heartbeat_at()
-                && !self.membership.heartbeat().await?
-            {
-                self.is_joined = false;
-                self.consumer.unassign_all();
-                return Ok(GroupConsumerEvent::Revoked);
+            // A long buffer must not keep the heartbeats from running on this thread.
+            tokio::task::consume_budget().await;
+
+            if let Some(record) = self.take_buffered_record()? {
+                return Ok(record);
             }
-            tokio::select! {
-                polled = self.consumer.poll(), if !self.consumer.is_idle() => return Ok(GroupConsumerEvent::Records(polled?)),
-                () = tokio::time::sleep_until(self.membership.next_heartbeat_at()) => {}
+
+            if let GroupConsumerEvent::Records(polled) = self.poll().await? {
+                self.buffer.extend(polled);
             }
+        }
+    }
+
+    /// Returns the results of [`GroupConsumer::next_record`] as a stream that never ends.
+    pub fn records(&mut self) -> impl Stream<Item = Result<ConsumerRecord, Error>> + Send + Unpin {
+        let next = futures_util::stream::unfold(self, |consumer| async move {
+            let record = consumer.next_record().await;
+            Some((record, consumer))
+        });
+
+        Box::pin(next)
+    }
+
+    /// Returns a record of the last poll. Returns `None` if there is none, or a rebalance is waiting for a poll.
+    fn take_buffered_record(&mut self) -> Result<Option<ConsumerRecord>, Error> {
+        if self.buffer.is_empty() || self.check_in() {
+            return Ok(None);
+        }
+
+        // The buffer can last long, so commits go on beside it.
+        if let Some(session) = &self.session
+            && self.is_commit_due()
+        {
+            let handoff = Arc::clone(&session.handoff);
+
+            if let Some(finished) = self.step.try_join_next() {
+                self.finish_step(&handoff, finished)?;
+            } else if self.step.is_empty() {
+                self.start_commit(&handoff, Partitions::new());
+            }
+        }
+
+        self.buffer.pop()
+    }
+
+    /// Restarts `max_poll_interval`, and returns whether a poll would change the assignment. Call this instead of
+    /// polling while you work through the records of a long poll.
+    pub fn check_in(&self) -> bool {
+        let Some(session) = &self.session else {
+            return false;
+        };
+
+        session.note_poll();
+        session.handoff.borrow().has_change()
+    }
+
+    fn is_commit_due(&self) -> bool {
+        self.next_commit_at.is_some_and(|at| at <= Instant::now())
+    }
+
+    /// Moves the positions back to the records that [`GroupConsumer::next_record`] has not returned.
+    fn unread_buffer(&mut self) {
+        for (topic, partition, offset) in self.buffer.first_offsets() {
+            self.consumer.rewind(topic, partition, offset);
+        }
+
+        self.buffer.clear();
+    }
+
+    /// Waits for records or an assignment change. Call this at least once per `max_poll_interval`.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future loses no records and no event. A join or a commit in progress continues.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the coordinator rejects the member or a partition cannot be read. You can poll again after an error.
+    pub async fn poll(&mut self) -> Result<GroupConsumerEvent, Error> {
+        self.unread_buffer();
+        self.check_in();
+
+        // A future that its owner no longer polls must not count as polling, so the loop has to keep turning.
+        let turn = (self.options.max_poll_interval / 4).min(TURN_MAX);
+
+        loop {
+            let start_session = || Session::start(self.client.clone(), Arc::clone(&self.options));
+            let handoff = Arc::clone(&self.session.get_or_insert_with(start_session).handoff);
+
+            let advanced = tokio::time::timeout(turn, self.advance(&handoff)).await;
+            self.check_in();
+
+            if let Some(event) = advanced.unwrap_or(Ok(None))? {
+                return Ok(event);
+            }
+        }
+    }
+
+    /// Takes the most urgent step, and returns its event if it has one. Cancel-safe.
+    async fn advance(
+        &mut self,
+        handoff: &SharedHandoff,
+    ) -> Result<Option<GroupConsumerEvent>, Error> {
+        if let Some(finished) = self.step.join_next().await {
+            return self.finish_step(handoff, finished);
+        }
+
+        if !self.revoked.is_empty() {
+            let revoked = std::mem::take(&mut self.revoked);
+            self.give_up(handoff, revoked);
+            return Ok(None);
+        }
+
+        match self.session.as_ref().and_then(Session::take_change) {
+            Some(Change::End) => self.end_session(handoff).await,
+            Some(Change::Revoke(partitions)) => {
+                self.revoked = partitions;
+                Ok(Some(GroupConsumerEvent::Revoked(Vec::from_iter(
+                    self.revoked.clone(),
+                ))))
+            }
+            Some(Change::Acquire(partitions)) => {
+                self.start_positioning(partitions);
+                Ok(None)
+            }
+            None if self.is_commit_due() => {
+                self.start_commit(handoff, Partitions::new());
+                Ok(None)
+            }
+            None => self.fetch(handoff).await,
+        }
+    }
+
+    /// Waits for records, or until there is another step to take.
+    async fn fetch(
+        &mut self,
+        handoff: &SharedHandoff,
+    ) -> Result<Option<GroupConsumerEvent>, Error> {
+        let commit_at = self.next_commit_at;
+
+        tokio::select! {
+            biased;
+            () = wait_until(handoff, Handoff::has_change) => Ok(None),
+            polled = self.consumer.poll(), if !self.assigned.is_empty() => {
+                Ok(Some(GroupConsumerEvent::Records(polled?)))
+            }
+            () = tokio::time::sleep_until(commit_at.unwrap_or_else(Instant::now)), if commit_at.is_some() => Ok(None),
+        }
+    }
+
+    fn start_positioning(&mut self, partitions: Partitions) {
+        let client = self.client.clone();
+        let options = Arc::clone(&self.options);
+        let topic_ids = self.first_topic_ids.clone();
+
+        assert!(self.step.is_empty(), "another step is in progress");
+        self.step.spawn(async move {
+            let positions =
+                offsets::find_start_positions(&client, &options, &partitions, &topic_ids).await;
+            Finished::Positioning(partitions, positions)
+        });
+    }
+
+    /// Stops reading `partitions`, and releases them after an automatic commit.
+    fn give_up(&mut self, handoff: &SharedHandoff, partitions: Partitions) {
+        self.start_commit(handoff, partitions.clone());
+
+        for key in &partitions {
+            self.consumer.unassign(&key.0, key.1);
+            self.assigned.remove(key);
+        }
+    }
+
+    fn start_commit(&mut self, handoff: &SharedHandoff, released: Partitions) {
+        let client = self.client.clone();
+        let handoff = Arc::clone(handoff);
+        let positions = self.positions_to_commit();
+
+        assert!(self.step.is_empty(), "another step is in progress");
+        self.step.spawn(async move {
+            let result = offsets::commit_positions(&client, &handoff, positions).await;
+            Finished::Commit(released, result)
+        });
+    }
+
+    /// Returns the positions of an automatic commit, which are none if the application commits.
+    fn positions_to_commit(&self) -> Positions {
+        let mut positions = Positions::new();
+        if self.options.auto_commit_interval.is_none() {
+            return positions;
+        }
+
+        for (key, assigned_topic_id) in &self.assigned {
+            let Some(read) = self.consumer.read_position(&key.0, key.1) else {
+                continue;
+            };
+
+            let topic_id = read.topic_id.unwrap_or(*assigned_topic_id);
+            let position = LogPosition {
+                offset: read.offset,
+                leader_epoch: read.leader_epoch,
+                topic_id,
+            };
+            positions.insert(key.clone(), position);
+        }
+
+        for (topic, partition, offset) in self.buffer.first_offsets() {
+            if let Some(position) = positions.get_mut(&(topic.to_owned(), partition)) {
+                position.offset = offset;
+            }
+        }
+
+        positions
+    }
+
+    fn finish_step(
+        &mut self,
+        handoff: &SharedHandoff,
+        finished: Result<Finished, JoinError>,
+    ) -> Result<Option<GroupConsumerEvent>, Error> {
+        let internal =
+            |error| Error::Invalid(format!("internal error in a group consumer: {error}"));
+
+        match finished.map_err(internal)? {
+            Finished::Positioning(_, Ok(positions)) => Ok(Some(self.start_reading(positions))),
+            Finished::Positioning(partitions, Err(error)) => {
+                // The next poll is offered the partitions again.
+                handoff.send_modify(|handoff| handoff.release(&partitions));
+                Err(error)
+            }
+            Finished::Commit(released, result) => {
+                handoff.send_modify(|handoff| handoff.release(&released));
+                self.schedule_commit();
+
+                match result {
+                    Err(error) if error.is_assignment_lost() => {
+                        tracing::warn!(%error, "an automatic commit failed, so some records may be read again");
+                        Ok(None)
+                    }
+                    result => result.map(|()| None),
+                }
+            }
+        }
+    }
+
+    fn start_reading(&mut self, positions: Positions) -> GroupConsumerEvent {
+        let mut offsets = BTreeMap::new();
+
+        for (key, position) in positions {
+            self.consumer
+                .assign_at(&key.0, key.1, position.offset, position.leader_epoch);
+            self.first_topic_ids
+                .entry(key.0.clone())
+                .or_insert(position.topic_id);
+
+            self.assigned.insert(key.clone(), position.topic_id);
+            offsets.insert(key, position.offset);
+        }
+
+        if self.next_commit_at.is_none() {
+            self.schedule_commit();
+        }
+        GroupConsumerEvent::Assigned(offsets)
+    }
+
+    fn schedule_commit(&mut self) {
+        let interval = self.options.auto_commit_interval;
+
+        self.next_commit_at = interval
+            .and_then(|interval| Instant::now().checked_add(interval.max(COMMIT_INTERVAL_MIN)));
+    }
+
+    /// Reports the lost partitions, and in the next call the error, if there is one. Then allows a new session.
+    async fn end_session(
+        &mut self,
+        handoff: &SharedHandoff,
+    ) -> Result<Option<GroupConsumerEvent>, Error> {
+        self.next_commit_at = None;
+        self.consumer.unassign_all();
+
+        let lost = std::mem::take(&mut self.assigned);
+        if !lost.is_empty() {
+            return Ok(Some(GroupConsumerEvent::Lost(lost.into_keys().collect())));
+        }
+
+        // A static member cannot join while it is still leaving.
+        if let Some(session) = &mut self.session
+            && let Err(error) = session.close().await
+        {
+            tracing::debug!(%error, "failed to leave the group after the membership had ended");
+        }
+        self.session = None;
+
+        // Only the first join has a deadline. A consumer that has been reading outlasts any outage.
+        let has_read = !self.first_topic_ids.is_empty();
+        let is_outage =
+            |error: &Error| error.is_retriable() || matches!(error, Error::Deadline { .. });
+
+        match handoff.borrow().error.clone() {
+            Some(error) if has_read && is_outage(&error) => {
+                tracing::warn!(%error, "failed to rejoin the group; retrying");
+                Ok(None)
+            }
+            Some(error) => Err(error),
+            None => Ok(None),
         }
     }
 
     /// Returns no more records of a partition until it is resumed or assigned again. It stays assigned to this member.
     pub fn pause(&mut self, topic: &str, partition: i32) {
+        self.unread_buffer();
+
         // Seeking discards the fetch that is in flight.
         if let Some(position) = self.consumer.position(topic, partition) {
             self.consumer.rewind(topic, partition, position);
@@ -151,57 +473,99 @@ impl GroupConsumer {
         self.consumer.set_paused(topic, partition, false);
     }
 
+    /// Moves the position in one of the member's partitions, resumes that partition, and returns the new position.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped before it completes, the position is unchanged.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the partition is not assigned to this member, or the position cannot be resolved.
+    pub async fn seek(&mut self, topic: &str, partition: i32, start: Start) -> Result<i64, Error> {
+        if self.consumer.position(topic, partition).is_none() {
+            return Err(Error::Invalid(format!(
+                "{topic}-{partition} is not assigned to this consumer"
+            )));
+        }
+
+        self.unread_buffer();
+        self.consumer.assign(topic, partition, start).await
+    }
+
+    /// Returns the member's identity, for [`Producer::commit_offsets`](crate::Producer::commit_offsets). Returns `None`
+    /// if it is not in the group.
+    #[must_use]
+    pub fn metadata(&self) -> Option<GroupMetadata> {
+        let handoff = self.session.as_ref()?.handoff.borrow();
+        let is_member = !handoff.has_ended() && !handoff.member.member.is_empty();
+
+        is_member.then(|| handoff.member.clone())
+    }
+
     /// Commits offsets. Each is the offset of the next record to read in its partition.
     ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the offsets may or may not be committed.
+    ///
     /// # Errors
     ///
-    /// Returns ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID or REBALANCE_IN_PROGRESS if the partitions have been reassigned.
-    /// Their new owners read the records again.
+    /// Fails if the coordinator rejects the commit. If [`Error::is_assignment_lost`] holds, the group is rebalancing or
+    /// has removed the member, and the records may be read again.
     pub async fn commit(&self, offsets: &BTreeMap<TopicPartition, i64>) -> Result<(), Error> {
-        let committed = |(tp, offset): (&TopicPartition, &i64)| {
-            (
-                tp.clone(),
+        let Some(session) = &self.session else {
+            let code = ErrorCode::UnknownMemberId.code();
+            return Err(Error::broker(
+                "cannot commit offsets",
+                code,
+                Some("this consumer is not in its group"),
+            ));
+        };
+
+        let mut committed = BTreeMap::new();
+        for (key, &offset) in offsets {
+            // The epoch lets the next reader notice a truncation (KIP-320).
+            let read = self.consumer.read_position(&key.0, key.1);
+            let leader_epoch = read
+                .filter(|read| read.offset >= offset)
+                .map_or(-1, |read| read.leader_epoch);
+
+            committed.insert(
+                key.clone(),
                 CommittedOffset {
-                    offset: *offset,
-                    leader_epoch: -1,
+                    offset,
+                    leader_epoch,
                     metadata: String::new(),
                 },
-            )
-        };
-        let offsets = offsets.iter().map(committed).collect();
-        Admin::new(self.client.clone())
-            .commit_member_offsets(&self.membership.metadata(), &offsets)
-            .await
+            );
+        }
+
+        offsets::commit(&self.client, &session.handoff, &committed).await
     }
 
-    /// Leaves the group, so that other members need not wait for the session timeout.
+    /// Makes a last automatic commit, and leaves the group so that other members need not wait for the session timeout.
+    /// A static member keeps its partitions until then, so that it can return.
     ///
     /// # Errors
     ///
-    /// Fails if the coordinator cannot be reached.
-    pub async fn leave(self) -> Result<(), Error> {
-        self.membership.leave().await
-    }
+    /// Fails if the commit fails or the coordinator cannot be reached. The member leaves even if the commit fails.
+    pub async fn leave(mut self) -> Result<(), Error> {
+        let Some(mut session) = self.session.take() else {
+            return Ok(());
+        };
 
-    /// Joins the group and starts reading the assigned partitions.
-    async fn join(&mut self) -> Result<BTreeMap<TopicPartition, i64>, Error> {
-        let assigned = self.membership.join().await?;
-        let isolation = self.options.consumer.isolation;
-        let committed = Admin::new(self.client.clone())
-            .group_offsets(&self.options.group, isolation)
-            .await?;
-        let mut start_positions = BTreeMap::new();
-        for (topic, partitions) in assigned.partitions {
-            for partition in partitions {
-                let tp = (topic.clone(), partition);
-                let start = committed
-                    .get(&tp)
-                    .map_or(self.options.start, |known| Start::Offset(known.offset));
-                let offset = self.consumer.assign(&topic, partition, start).await?;
-                start_positions.insert(tp, offset);
-            }
-        }
-        self.is_joined = true;
-        Ok(start_positions)
+        // An earlier commit must not overtake the last one, and may have positions that the last one lacks.
+        let earlier_commit = match self.step.join_next().await {
+            Some(Ok(Finished::Commit(_, result))) => result,
+            _ => Ok(()),
+        };
+
+        let positions = self.positions_to_commit();
+        let last_commit =
+            offsets::commit_positions(&self.client, &session.handoff, positions).await;
+
+        let left = session.close().await;
+        earlier_commit.and(last_commit).and(left)
     }
 }

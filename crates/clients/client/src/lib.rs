@@ -62,7 +62,9 @@ pub use consumer::{
 };
 pub use error::{AdvertisedUnreachable, Error};
 pub use fetch_types::{Discontinuity, Isolation};
-pub use group_consumer::{GroupConsumer, GroupConsumerEvent, GroupConsumerOptions};
+pub use group_consumer::{
+    ConsumerRecord, GroupConsumer, GroupConsumerEvent, GroupConsumerOptions, GroupProtocol,
+};
 pub use metadata::{BrokerNode, ClusterMetadata, PartitionMetadata, TopicMetadata};
 pub use producer::{
     Acks, Delivery, FailurePolicy, Partitioner, Producer, ProducerOptions, ProducerRecord,

@@ -1,15 +1,15 @@
 //! Consumer instances of the v2 API, which the proxy keeps between HTTP requests.
 //!
 //! An instance that is idle for five minutes is dropped, along with its group membership. Every request runs to
-//! completion even if its HTTP client disconnects, because a consumer that abandoned a join partway would stall the
-//! group's rebalance.
+//! completion even if its HTTP client disconnects.
 
 use crate::UserProxy;
 use crate::entity::{Format, UNREADABLE_RECORD_CODE};
 use crate::reply::{ProxyError, Reply};
 use client::{
     CommittedOffset, Consumer, ConsumerOptions, GroupConsumer, GroupConsumerEvent,
-    GroupConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start, TopicPartition,
+    GroupConsumerOptions, GroupProtocol, Isolation, OffsetResetPolicy, PartitionRecords, Start,
+    TopicPartition,
 };
 use schema_formats::wire_format;
 use serde_json::{Value, json};
@@ -19,7 +19,6 @@ use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Mutex;
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 use types::CollectMap;
 
@@ -153,106 +152,42 @@ enum ConsumerState {
     Idle,
     /// Manually assigned partitions.
     Assigned(Box<Consumer>),
-    /// Subscribed but not a group member. The next request for records joins the group.
-    NotJoined(Box<GroupConsumer>, Vec<String>),
-    /// A group member subscribed to these topics.
-    Member(Box<GroupConsumer>, Vec<String>),
-    /// The consumer is joining the group and waiting for its assignment. The join runs in its own task, because it can
-    /// outlast the HTTP request's timeout and must not be canceled.
-    Joining(JoinHandle<GroupPollResult>, Vec<String>),
+    /// Subscribed to these topics. The first request for records joins the group.
+    Subscribed(Box<GroupConsumer>, Vec<String>),
 }
 
-type GroupPollResult = (
-    Box<GroupConsumer>,
-    Result<GroupConsumerEvent, client::Error>,
-);
-
 impl ConsumerState {
-    /// Starts joining the group if the consumer is subscribed but not a member.
-    fn join(&mut self) {
-        *self = match std::mem::replace(self, ConsumerState::Idle) {
-            ConsumerState::NotJoined(mut member, topics) => {
-                let joining = tokio::task::spawn_local(async move {
-                    let polled = member.poll().await;
-                    (member, polled)
-                });
-                ConsumerState::Joining(joining, topics)
-            }
-            other => other,
-        };
-    }
-
     fn topics(&self) -> &[String] {
         match self {
-            ConsumerState::NotJoined(_, topics)
-            | ConsumerState::Member(_, topics)
-            | ConsumerState::Joining(_, topics) => topics,
+            ConsumerState::Subscribed(_, topics) => topics,
             ConsumerState::Idle | ConsumerState::Assigned(_) => &[],
         }
     }
 
     /// Polls until `deadline`. Returns `None` on timeout.
     async fn poll(&mut self, deadline: Instant) -> Result<Option<GroupConsumerEvent>, ProxyError> {
-        self.join();
-        let (joined, topics) = match self {
-            ConsumerState::Idle | ConsumerState::NotJoined(..) => {
-                return Err(ProxyError::new(
-                    500,
-                    "the consumer has no subscription and no assignment",
-                ));
-            }
+        match self {
+            ConsumerState::Idle => Err(ProxyError::new(
+                500,
+                "the consumer has no subscription and no assignment",
+            )),
             ConsumerState::Assigned(consumer) => {
                 let polled = timeout_at(deadline, consumer.poll())
                     .await
                     .ok()
                     .transpose()?;
-                return Ok(polled.map(GroupConsumerEvent::Records));
+                Ok(polled.map(GroupConsumerEvent::Records))
             }
-            ConsumerState::Member(member, topics) => {
-                let polled = timeout_at(deadline, member.poll()).await.ok().transpose()?;
-                if let Some(GroupConsumerEvent::Revoked) = polled {
-                    let topics = std::mem::take(topics);
-                    if let ConsumerState::Member(member, _) =
-                        std::mem::replace(self, ConsumerState::Idle)
-                    {
-                        *self = ConsumerState::NotJoined(member, topics);
-                    }
-                }
-                return Ok(polled);
+            ConsumerState::Subscribed(member, _) => {
+                Ok(timeout_at(deadline, member.poll()).await.ok().transpose()?)
             }
-            ConsumerState::Joining(joining, topics) => match timeout_at(deadline, joining).await {
-                Err(_) => return Ok(None),
-                Ok(joined) => (joined, std::mem::take(topics)),
-            },
-        };
-        *self = ConsumerState::Idle;
-        let (member, polled) = joined
-            .map_err(|error| ProxyError::new(500, format!("the consumer failed: {error}")))?;
-        *self = if polled.is_ok() {
-            ConsumerState::Member(member, topics)
-        } else {
-            ConsumerState::NotJoined(member, topics)
-        };
-        Ok(Some(polled?))
+        }
     }
 
     /// Stops consuming. A group member leaves its group.
     async fn stop(self) -> Result<(), ProxyError> {
         match self {
-            ConsumerState::NotJoined(member, _) | ConsumerState::Member(member, _) => {
-                Ok(member.leave().await?)
-            }
-            ConsumerState::Joining(joining, _) => {
-                tokio::task::spawn_local(async move {
-                    let Ok((member, _)) = joining.await else {
-                        return;
-                    };
-                    if let Err(error) = member.leave().await {
-                        tracing::debug!(%error, "consumer failed to leave its group");
-                    }
-                });
-                Ok(())
-            }
+            ConsumerState::Subscribed(member, _) => Ok(member.leave().await?),
             ConsumerState::Idle | ConsumerState::Assigned(_) => Ok(()),
         }
     }
@@ -280,7 +215,7 @@ struct BufferedRecord {
 }
 
 impl ConsumerInstances {
-    /// Drops idle instances. A dropped member leaves its group when its session times out.
+    /// Drops idle instances.
     fn evict_idle(&self) {
         self.instances
             .borrow_mut()
@@ -443,13 +378,12 @@ impl ConsumerInstance {
                 group: self.group.clone(),
                 topics: topics.clone(),
                 start: self.settings.start,
-                // The consumer contacts the group coordinator only when the HTTP client requests records, so its
-                // session must last as long as the instance may be idle.
-                session_timeout: IDLE_MAX,
-                rebalance_timeout: IDLE_MAX,
+                protocol: GroupProtocol::ClassicEager,
+                max_poll_interval: IDLE_MAX,
                 consumer: self.settings.to_consumer_options(),
+                ..GroupConsumerOptions::default()
             };
-            self.reader = ConsumerState::NotJoined(
+            self.reader = ConsumerState::Subscribed(
                 Box::new(GroupConsumer::new(proxy.client.clone(), options)),
                 topics,
             );
@@ -497,9 +431,7 @@ impl ConsumerInstance {
                 "No current assignment for partition {}-{}",
                 tp.0, tp.1
             ))),
-            ConsumerState::NotJoined(..)
-            | ConsumerState::Member(..)
-            | ConsumerState::Joining(..) => Err(illegal(
+            ConsumerState::Subscribed(..) => Err(illegal(
                 "seeking is supported only with a manual assignment, not with a subscription"
                     .to_owned(),
             )),
@@ -534,6 +466,14 @@ impl ConsumerInstance {
             .min(WAIT_MAX);
         let bytes_max = number("max_bytes")?.and_then(|bytes| usize::try_from(bytes).ok());
         self.maybe_auto_commit(proxy).await?;
+
+        // The buffered records are for the next owner of their partitions.
+        if let ConsumerState::Subscribed(member, _) = &self.reader
+            && member.check_in()
+        {
+            self.buffered.clear();
+        }
+
         let deadline = Instant::now() + wait;
         while self.buffered.is_empty() {
             match self.reader.poll(deadline).await? {
@@ -544,7 +484,7 @@ impl ConsumerInstance {
                 Some(GroupConsumerEvent::Assigned(partitions)) => {
                     self.partitions = partitions.into_keys().collect()
                 }
-                Some(GroupConsumerEvent::Revoked) => {
+                Some(GroupConsumerEvent::Revoked(_) | GroupConsumerEvent::Lost(_)) => {
                     self.read.clear();
                     self.partitions.clear();
                 }
@@ -643,10 +583,17 @@ impl ConsumerInstance {
 
     /// If auto-commit is enabled, commits the offsets of the records returned to the client so far.
     async fn maybe_auto_commit(&mut self, proxy: &UserProxy) -> Result<(), ProxyError> {
-        if self.settings.auto_commit {
-            self.commit(proxy, &Value::Null).await.map(drop)
-        } else {
-            Ok(())
+        if !self.settings.auto_commit {
+            return Ok(());
+        }
+
+        match self.commit_offsets(proxy, &self.read).await {
+            // Failing would prevent the poll through which the consumer rejoins.
+            Err(error) if error.is_assignment_lost() => {
+                tracing::warn!(%error, "an automatic commit failed, so some records may be read again");
+                Ok(())
+            }
+            committed => Ok(committed?),
         }
     }
 
@@ -661,27 +608,40 @@ impl ConsumerInstance {
                 .map(|(tp, offset)| (tp, offset + 1))
                 .collect_map(),
         };
-        match &self.reader {
-            _ if read.is_empty() => {}
-            ConsumerState::Member(member, _) => member.commit(&read).await?,
-            _ => {
-                let committed = |(tp, offset)| {
-                    (
-                        tp,
-                        CommittedOffset {
-                            offset,
-                            leader_epoch: -1,
-                            metadata: String::new(),
-                        },
-                    )
-                };
-                proxy
-                    .admin
-                    .commit_group_offsets(&self.group, &read.into_iter().map(committed).collect())
-                    .await?;
-            }
-        }
+
+        self.commit_offsets(proxy, &read).await?;
         Ok(Reply::ok(json!([])))
+    }
+
+    async fn commit_offsets(
+        &self,
+        proxy: &UserProxy,
+        offsets: &BTreeMap<TopicPartition, i64>,
+    ) -> Result<(), client::Error> {
+        if offsets.is_empty() {
+            return Ok(());
+        }
+
+        if let ConsumerState::Subscribed(member, _) = &self.reader
+            && (member.metadata().is_some() || !self.partitions.is_empty())
+        {
+            return member.commit(offsets).await;
+        }
+
+        let committed = |(tp, &offset): (&TopicPartition, &i64)| {
+            (
+                tp.clone(),
+                CommittedOffset {
+                    offset,
+                    leader_epoch: -1,
+                    metadata: String::new(),
+                },
+            )
+        };
+        proxy
+            .admin
+            .commit_group_offsets(&self.group, &offsets.iter().map(committed).collect())
+            .await
     }
 
     async fn get_committed_offsets(

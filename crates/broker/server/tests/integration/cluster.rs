@@ -14,6 +14,7 @@ mod empty_disks;
 mod feature_levels;
 mod followers;
 mod full_disks;
+mod group_consumers;
 mod hanging_sync;
 mod health;
 mod heartbeats;

@@ -62,6 +62,15 @@ impl LogEnds {
     };
 }
 
+/// A position, and what is known of the log that it belongs to.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReadPosition {
+    pub(crate) offset: i64,
+    /// The leader epoch of the last batch that was read, or -1.
+    pub(crate) leader_epoch: i32,
+    pub(crate) topic_id: Option<Uuid>,
+}
+
 pub(super) struct AssignedPartition {
     pub(super) key: TopicPartitionKey,
     policy: OffsetResetPolicy,
@@ -154,6 +163,19 @@ impl AssignedPartition {
         self.reset_timestamp = None;
         self.ends = LogEnds::UNKNOWN;
         self.pending_request = None;
+    }
+
+    /// Returns the position, or `None` while it is being replaced.
+    pub(super) fn read_position(&self) -> Option<ReadPosition> {
+        if self.reset_timestamp.is_some() {
+            return None;
+        }
+
+        Some(ReadPosition {
+            offset: self.position,
+            leader_epoch: self.position_epoch.map_or(UNKNOWN_EPOCH, |read| read.epoch),
+            topic_id: self.position_topic_id,
+        })
     }
 
     /// Returns whether the next fetch must return the partition even if it has no new records.
@@ -352,8 +374,8 @@ impl AssignedPartition {
         self.validated_leader_epoch = self.route.leader_epoch;
     }
 
-    fn set_position_epoch(&mut self, read: ReadEpoch) {
-        self.position_epoch = (read.epoch != UNKNOWN_EPOCH).then_some(read);
+    pub(super) fn set_position_epoch(&mut self, read: ReadEpoch) {
+        self.position_epoch = (read.epoch >= 0).then_some(read);
     }
 
     /// Takes a fetch that has read up to `next_offset`. `last_epoch` is `None` if it has returned no batch.

@@ -9,6 +9,10 @@ pub struct Subscription {
     pub topics: BTreeSet<String>,
     /// Assignor-specific data. This is untrusted input and may contain any bytes.
     pub user_data: Vec<u8>,
+    /// The topic and number of each partition that the member keeps reading during the rebalance (KIP-429).
+    pub owned: Vec<(String, i32)>,
+    /// The generation in which the member was given `owned`, or -1 if it does not say.
+    pub generation: i32,
 }
 
 /// The assignment that the group leader sends to a member.
@@ -94,7 +98,7 @@ mod tests {
     fn range_assignor_matches_java() {
         let reads = |names: &[&str]| Subscription {
             topics: names.iter().map(|name| (*name).to_owned()).collect(),
-            user_data: Vec::new(),
+            ..Subscription::default()
         };
         let members = BTreeMap::from([
             ("a".to_owned(), reads(&["x", "y"])),

@@ -13,7 +13,7 @@ use protocol::consumer_protocol;
 use protocol::messages::consumer_protocol_assignment::{
     ConsumerProtocolAssignment, TopicPartition,
 };
-use protocol::messages::consumer_protocol_subscription::ConsumerProtocolSubscription;
+use protocol::messages::consumer_protocol_subscription::{self, ConsumerProtocolSubscription};
 use protocol::messages::heartbeat_request::HeartbeatRequest;
 use protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
 use protocol::messages::join_group_response::JoinGroupResponse;
@@ -27,6 +27,8 @@ use types::ErrorCode;
 const PROTOCOL_TYPE: &str = "consumer";
 /// The consumer protocol version used to encode subscriptions and assignments. Every client can read version 0.
 const CONSUMER_PROTOCOL_VERSION: i16 = 0;
+/// First consumer protocol version whose subscriptions have the owned partitions and their generation (KIP-792).
+const OWNED_PARTITIONS_VERSION: i16 = 2;
 /// First LeaveGroup version that takes a list of members (KIP-345).
 const BATCH_LEAVE_MIN_VERSION: i16 = 3;
 
@@ -85,6 +87,10 @@ pub struct Membership {
     /// response has arrived.
     has_sent_join: bool,
     generation: i32,
+    /// The partitions that a cooperative member keeps reading while it rejoins, by topic.
+    claim: Option<BTreeMap<String, Vec<i32>>>,
+    /// When the coordinator last showed that it has this member.
+    confirmed_at: Instant,
     /// When the next heartbeat is due.
     next_heartbeat_at: Instant,
     last_heartbeat_at: Instant,
@@ -112,6 +118,8 @@ impl Membership {
             member: String::new(),
             has_sent_join: false,
             generation: -1,
+            claim: None,
+            confirmed_at: now,
             next_heartbeat_at: now,
             last_heartbeat_at: now,
             subscribed_partition_counts: None,
@@ -162,6 +170,29 @@ impl Membership {
         self.assignor = assignor;
     }
 
+    /// Replaces the topics that the next join subscribes to.
+    pub(crate) fn set_topics(&mut self, topics: Vec<String>) {
+        self.options.topics = topics;
+    }
+
+    /// Sets the topic and number of each partition that the next join claims to own (KIP-429).
+    pub(crate) fn claim_partitions(&mut self, owned: &BTreeSet<(String, i32)>) {
+        let mut partitions: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+        for (topic, partition) in owned {
+            partitions
+                .entry(topic.clone())
+                .or_default()
+                .push(*partition);
+        }
+
+        self.claim = Some(partitions);
+    }
+
+    /// Returns whether the coordinator has not confirmed the membership for a whole session timeout.
+    pub(crate) fn has_session_expired(&self) -> bool {
+        self.confirmed_at.elapsed() >= self.options.session_timeout
+    }
+
     /// Joins the group, retrying across rebalances, and returns this member's assignment.
     ///
     /// # Errors
@@ -175,6 +206,7 @@ impl Membership {
                 Err(error) => self.handle_join_error(started, error).await?,
             }
         };
+        self.confirmed_at = Instant::now();
         self.plan_heartbeat();
         Ok(assigned)
     }
@@ -199,9 +231,13 @@ impl Membership {
             return Ok(false);
         }
         match self.try_heartbeat().await {
-            Ok(()) => Ok(true),
+            Ok(()) => {
+                self.confirmed_at = Instant::now();
+                Ok(true)
+            }
             Err(error) => match error.code() {
                 Some(ErrorCode::RebalanceInProgress) => {
+                    self.confirmed_at = Instant::now();
                     self.client.heartbeat_scheduler().notify_rebalance();
                     Ok(false)
                 }
@@ -296,7 +332,10 @@ impl Membership {
             Some(ErrorCode::MemberIdRequired | ErrorCode::RebalanceInProgress) => return Ok(()),
             Some(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration) => {
                 self.member.clear();
-                return Ok(());
+
+                // Others may have the claimed partitions by now, which the caller must learn at once.
+                let has_claimed = self.claim.take().is_some_and(|claim| !claim.is_empty());
+                return if has_claimed { Err(error) } else { Ok(()) };
             }
             _ => {}
         }
@@ -308,26 +347,40 @@ impl Membership {
         Ok(())
     }
 
-    fn join_request(&self) -> Result<JoinGroupRequest<'static>, Error> {
-        let topics = self
-            .options
-            .topics
-            .iter()
-            .map(|topic| Cow::Borrowed(topic.as_str()))
-            .collect();
-        let user_data = Some(self.assignor.user_data())
-            .filter(|bytes| !bytes.is_empty())
-            .map(Cow::Owned);
-        let subscription = ConsumerProtocolSubscription {
-            topics,
-            user_data,
+    fn encode_subscription(&self) -> Result<Vec<u8>, Error> {
+        let topics = self.options.topics.iter();
+        let user_data = self.assignor.user_data();
+
+        let mut version = CONSUMER_PROTOCOL_VERSION;
+        let mut subscription = ConsumerProtocolSubscription {
+            topics: topics.map(|topic| Cow::Borrowed(topic.as_str())).collect(),
+            user_data: (!user_data.is_empty()).then_some(Cow::Owned(user_data)),
             ..ConsumerProtocolSubscription::default()
         };
-        let metadata =
-            consumer_protocol::subscription_bytes(&subscription, CONSUMER_PROTOCOL_VERSION)
-                .map_err(|error| {
-                    Error::Invalid(format!("{}: {error}", self.error_context("join")))
-                })?;
+
+        if let Some(claim) = &self.claim {
+            version = OWNED_PARTITIONS_VERSION;
+            subscription.generation_id = self.generation;
+
+            // Before KIP-792, the cooperative assignor of Java's group leader looks for the generation here.
+            subscription.user_data = Some(Cow::Owned(self.generation.to_be_bytes().to_vec()));
+
+            for (topic, partitions) in claim {
+                subscription.owned_partitions.push(
+                    consumer_protocol_subscription::TopicPartition {
+                        topic: Cow::Borrowed(topic),
+                        partitions: partitions.clone(),
+                    },
+                );
+            }
+        }
+
+        consumer_protocol::subscription_bytes(&subscription, version)
+            .map_err(|error| Error::Invalid(format!("{}: {error}", self.error_context("join"))))
+    }
+
+    fn join_request(&self) -> Result<JoinGroupRequest<'static>, Error> {
+        let metadata = self.encode_subscription()?;
         let millis = |duration: Duration| i32::try_from(duration.as_millis()).unwrap_or(i32::MAX);
         Ok(JoinGroupRequest {
             group_id: Cow::Owned(self.options.group.clone()),
@@ -463,9 +516,25 @@ impl Membership {
                 .user_data
                 .map(Cow::into_owned)
                 .unwrap_or_default();
+
+            let mut owned = Vec::new();
+            for topic in subscription.owned_partitions {
+                owned.extend(
+                    topic
+                        .partitions
+                        .iter()
+                        .map(|number| (topic.topic.to_string(), *number)),
+                );
+            }
+
             members.insert(
                 member.member_id.to_string(),
-                Subscription { topics, user_data },
+                Subscription {
+                    topics,
+                    user_data,
+                    owned,
+                    generation: subscription.generation_id,
+                },
             );
         }
         Ok(members)

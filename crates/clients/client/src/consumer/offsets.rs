@@ -1,6 +1,7 @@
 //! Offset lookup by timestamp or by one of Kafka's special timestamp values.
 
 use super::Consumer;
+use super::options::Start;
 use crate::client::{Client, PoolId};
 use crate::error::Error;
 use crate::fetch_types::Isolation;
@@ -42,6 +43,38 @@ impl Consumer {
 }
 
 impl Client {
+    /// Returns the offset at which to start reading a partition.
+    pub(crate) async fn resolve_start(
+        &self,
+        topic: &str,
+        partition: i32,
+        start: Start,
+        isolation: Isolation,
+    ) -> Result<i64, Error> {
+        let timestamp = match start {
+            Start::Offset(offset) if offset >= 0 => return Ok(offset),
+            Start::Offset(offset) => {
+                return Err(Error::Invalid(format!("{offset} is not a valid offset")));
+            }
+            Start::Earliest => EARLIEST_TIMESTAMP,
+            Start::Latest => LATEST_TIMESTAMP,
+            Start::Timestamp(millis) => millis,
+        };
+
+        let (offset, _) = self
+            .list_offset(topic, partition, timestamp, isolation)
+            .await?;
+        if offset >= 0 {
+            return Ok(offset);
+        }
+
+        // No record is that late.
+        let (end, _) = self
+            .list_offset(topic, partition, LATEST_TIMESTAMP, isolation)
+            .await?;
+        Ok(end)
+    }
+
     /// Returns the offset for `timestamp` in a partition, and the timestamp of that record. `timestamp` is in
     /// milliseconds since the Unix epoch, or one of Kafka's special values: -1 latest, -2 earliest, -3 the record with
     /// the largest timestamp (KIP-734). The offset is -1 if no record matches.

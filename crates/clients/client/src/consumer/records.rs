@@ -121,6 +121,16 @@ impl PartitionRecords {
         })
     }
 
+    /// Returns the offset from which records are visited.
+    pub(crate) fn start_offset(&self) -> i64 {
+        self.position
+    }
+
+    /// Stops visiting the records before `offset`.
+    pub(crate) fn skip_to(&mut self, offset: i64) {
+        self.position = offset;
+    }
+
     /// Returns the offset after the last batch, which is the next fetch position.
     #[must_use]
     pub fn next_offset(&self) -> i64 {

@@ -28,7 +28,7 @@ async fn new_consumer(
         consumer
             .assign("t", partition, Start::Earliest)
             .await
-            .unwrap();
+            .expect("the partition should exist");
     }
     consumer
 }
@@ -42,7 +42,10 @@ async fn read(
     let mut discontinuity = None;
 
     while values.len() < count {
-        let polled = consumer.poll_with_timeout(WAIT_TIMEOUT).await.unwrap()?;
+        let polled = consumer
+            .poll_with_timeout(WAIT_TIMEOUT)
+            .await
+            .expect("the poll should not time out")?;
 
         for records in polled.iter().filter(|records| records.partition == 0) {
             values.extend(parse_record_values(records));

@@ -47,6 +47,7 @@ async fn consume_in_group(client: &Client, count: usize) -> Vec<u32> {
     let options = GroupConsumerOptions {
         group: "classic".to_owned(),
         topics: vec!["t".to_owned()],
+        protocol: client::GroupProtocol::ClassicEager,
         ..GroupConsumerOptions::default()
     };
     let (mut member, mut read, mut offsets) = (

@@ -11,7 +11,8 @@ use cli_common::output::{self, Failure, ProgressReporter};
 use cli_common::time::now_ms;
 use client::{
     Admin, Client, Consumer, ConsumerOptions, GroupConsumer, GroupConsumerEvent,
-    GroupConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start, TopicPartition,
+    GroupConsumerOptions, GroupProtocol, Isolation, OffsetResetPolicy, PartitionRecords, Start,
+    TopicPartition,
 };
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
@@ -22,7 +23,6 @@ use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Duration, Instant};
-use types::ErrorCode;
 
 /// Offset commit interval, like `auto.commit.interval.ms`.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
@@ -82,6 +82,8 @@ impl<'a> ConsumeLoop<'a> {
                 let options = GroupConsumerOptions {
                     group,
                     topics,
+                    // Joining must not convert the group of an application to another protocol.
+                    protocol: GroupProtocol::ClassicEager,
                     start,
                     consumer,
                     ..GroupConsumerOptions::default()
@@ -284,7 +286,7 @@ impl<'a> ConsumeLoop<'a> {
                 GroupConsumerEvent::Assigned(partitions) => {
                     self.on_partitions_assigned(partitions).await?
                 }
-                GroupConsumerEvent::Revoked => {
+                GroupConsumerEvent::Revoked(_) | GroupConsumerEvent::Lost(_) => {
                     self.commit().await?;
                     self.ranges.clear();
                     self.is_joining = true;
@@ -336,7 +338,7 @@ impl<'a> ConsumeLoop<'a> {
             return Ok(());
         }
         match member.commit(&printed).await {
-            Err(error) if is_assignment_lost(&error) => {
+            Err(error) if error.is_assignment_lost() => {
                 eprintln!(
                     "thalweg: the group has rebalanced; other members will read some records again"
                 );
@@ -441,15 +443,6 @@ impl RecordSource {
             RecordSource::Member(member) => member.poll().await?,
         })
     }
-}
-
-fn is_assignment_lost(error: &client::Error) -> bool {
-    let codes = [
-        ErrorCode::IllegalGeneration,
-        ErrorCode::UnknownMemberId,
-        ErrorCode::RebalanceInProgress,
-    ];
-    error.code().is_some_and(|code| codes.contains(&code))
 }
 
 /// Converts milliseconds since the Unix epoch to an instant. Returns `None` if the time is too far in the future.

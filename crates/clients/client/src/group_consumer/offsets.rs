@@ -1,0 +1,166 @@
+//! Finds where a member starts in its new partitions, and commits where it has got to.
+
+use super::handoff::{Handoff, Partitions, SharedHandoff, wait_until};
+use super::options::GroupConsumerOptions;
+use crate::admin::{Admin, CommittedOffset, TopicPartition};
+use crate::client::Client;
+use crate::consumer::Start;
+use crate::error::Error;
+use std::collections::BTreeMap;
+use types::{ErrorCode, Uuid};
+
+/// An offset, and the log that it belongs to.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LogPosition {
+    pub(super) offset: i64,
+    /// The leader epoch of the record before the offset, or -1.
+    pub(super) leader_epoch: i32,
+    pub(super) topic_id: Uuid,
+}
+
+impl From<LogPosition> for CommittedOffset {
+    fn from(position: LogPosition) -> CommittedOffset {
+        CommittedOffset {
+            offset: position.offset,
+            leader_epoch: position.leader_epoch,
+            metadata: String::new(),
+        }
+    }
+}
+
+pub(super) type Positions = BTreeMap<TopicPartition, LogPosition>;
+
+/// Returns the start position of each partition. `read_topics` has the first ID that each topic was read with.
+pub(super) async fn find_start_positions(
+    client: &Client,
+    options: &GroupConsumerOptions,
+    partitions: &Partitions,
+    read_topics: &BTreeMap<String, Uuid>,
+) -> Result<Positions, Error> {
+    if partitions.is_empty() {
+        return Ok(Positions::new());
+    }
+
+    let topic_ids = current_topic_ids(client, partitions.iter().collect()).await?;
+    let isolation = options.consumer.isolation;
+    let committed = Admin::new(client.clone())
+        .group_offsets(&options.group, isolation)
+        .await?;
+
+    let mut positions = Positions::new();
+    for key in partitions {
+        let (topic, partition) = key;
+        let topic_id = topic_ids.get(topic).copied().unwrap_or(Uuid::ZERO);
+
+        // Deleting a topic deletes its offsets. All records of its successor are new, even for `Start::Latest`.
+        let is_recreated = read_topics.get(topic).is_some_and(|read| *read != topic_id);
+        let start = if is_recreated {
+            Start::Earliest
+        } else {
+            options.start
+        };
+
+        let (offset, leader_epoch) = match committed.get(key) {
+            Some(committed) => (committed.offset, committed.leader_epoch),
+            None => (
+                client
+                    .resolve_start(topic, *partition, start, isolation)
+                    .await?,
+                -1,
+            ),
+        };
+        positions.insert(
+            key.clone(),
+            LogPosition {
+                offset,
+                leader_epoch,
+                topic_id,
+            },
+        );
+    }
+
+    Ok(positions)
+}
+
+/// Commits the positions whose topics still exist. A position in a deleted topic would skip records of its successor.
+pub(super) async fn commit_positions(
+    client: &Client,
+    handoff: &SharedHandoff,
+    mut positions: Positions,
+) -> Result<(), Error> {
+    if positions.is_empty() {
+        return Ok(());
+    }
+
+    let topic_ids = current_topic_ids(client, positions.keys().collect()).await?;
+    positions.retain(|(topic, _), position| topic_ids.get(topic) == Some(&position.topic_id));
+
+    let offsets = positions
+        .into_iter()
+        .map(|(key, position)| (key, position.into()));
+    commit(client, handoff, &offsets.collect()).await
+}
+
+/// Commits offsets as the member of `handoff`.
+pub(super) async fn commit(
+    client: &Client,
+    handoff: &SharedHandoff,
+    offsets: &BTreeMap<TopicPartition, CommittedOffset>,
+) -> Result<(), Error> {
+    if offsets.is_empty() {
+        return Ok(());
+    }
+    let admin = Admin::new(client.clone());
+
+    loop {
+        let member = handoff.borrow().member.clone();
+
+        let has_ended = handoff.borrow().has_ended();
+        if has_ended {
+            let context = format!("cannot commit offsets of group {}", member.group);
+            let reason = "this consumer has lost its partitions";
+            return Err(Error::broker(
+                context,
+                ErrorCode::UnknownMemberId.code(),
+                Some(reason),
+            ));
+        }
+
+        let error = match admin.commit_member_offsets(&member, offsets).await {
+            Err(error) if error.is_assignment_lost() => error,
+            result => return result,
+        };
+
+        // The member keeps its partitions when a heartbeat raises its epoch (KIP-848) or it rejoins (KIP-429).
+        let has_news = |handoff: &Handoff| handoff.member != member || handoff.has_ended();
+        let is_epoch_stale = error.code() == Some(ErrorCode::StaleMemberEpoch);
+        let is_rejoining = handoff.borrow().is_rejoining;
+
+        let expects_news = is_epoch_stale || is_rejoining || has_news(&handoff.borrow());
+        if !expects_news {
+            return Err(error);
+        }
+
+        let timeout = client.options().api_timeout;
+        if tokio::time::timeout(timeout, wait_until(handoff, has_news))
+            .await
+            .is_err()
+        {
+            return Err(error);
+        }
+    }
+}
+
+/// Requests the IDs of the topics of `partitions`, which must be sorted. Omits topics that do not exist.
+async fn current_topic_ids(
+    client: &Client,
+    partitions: Vec<&TopicPartition>,
+) -> Result<BTreeMap<String, Uuid>, Error> {
+    let mut names = Vec::from_iter(partitions.iter().map(|(topic, _)| topic.as_str()));
+    names.dedup();
+
+    let metadata = client.refresh_topics(&names).await?;
+    let topics = names.iter().filter_map(|name| metadata.topics.get(*name));
+
+    Ok(topics.map(|topic| (topic.name.clone(), topic.id)).collect())
+}
