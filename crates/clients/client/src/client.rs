@@ -790,7 +790,7 @@ fn leader_of(topic: &TopicMetadata, partition: i32) -> Result<i32, Error> {
     }
 }
 
-/// Returns the backoff of an operation that has been failing for `elapsed`. It lengthens an outage by at most an eighth.
+/// Returns the backoff of an operation that has been failing for `elapsed`. It adds about an eighth to an outage.
 pub(crate) fn backoff_after(elapsed: Duration) -> Duration {
     (elapsed / 8).clamp(INITIAL_BACKOFF, MAX_BACKOFF)
 }

@@ -56,8 +56,8 @@ enum Response {
 
 /// A consumer with manual partition assignment.
 ///
-/// Once it has read from a partition, it notices if the log is truncated or the topic is created again. It then fails or
-/// reports a [`Discontinuity`](crate::Discontinuity), as [`ConsumerOptions::offset_reset`] says.
+/// Once it has read from a partition, it notices if the log is truncated or the topic is created again. It then fails
+/// or reports a [`Discontinuity`](crate::Discontinuity), as [`ConsumerOptions::offset_reset`] says.
 ///
 /// # Examples
 ///

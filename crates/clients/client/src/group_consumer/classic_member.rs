@@ -25,7 +25,7 @@ const REBALANCE_TIMEOUT_MAX: Duration = Duration::from_millis(i32::MAX as u64);
 enum Standing {
     Stable,
     MustRejoin,
-    /// The coordinator has removed the member, or has been silent for long enough to, so others may have its partitions.
+    /// The coordinator has removed the member, or may have. Others may be reading its partitions.
     Removed,
 }
 
