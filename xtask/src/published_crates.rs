@@ -12,15 +12,15 @@ const PUBLISHED_CRATES: [&str; 14] = [
     "thalweg-authorizer",
     "thalweg-balancer",
     "thalweg-blocking-calls",
+    "thalweg-channel",
     "thalweg-client",
     "thalweg-config",
     "thalweg-kerberos",
-    "thalweg-network",
     "thalweg-protocol",
-    "thalweg-quota",
     "thalweg-record",
     "thalweg-streams",
     "thalweg-streams-dsl",
+    "thalweg-tls",
     "thalweg-types",
 ];
 

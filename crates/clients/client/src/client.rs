@@ -10,7 +10,7 @@ use crate::client::members::HeartbeatScheduler;
 use crate::client::shared_long_polls::SharedLongPolls;
 use crate::error::{AdvertisedUnreachable, Error};
 use crate::metadata::{BrokerNode, ClusterMetadata, MetadataCache, TopicMetadata};
-use network::{Channel, ChannelError, ChannelOptions, ResponseFrame};
+use channel::{Channel, ChannelError, ChannelOptions, ResponseFrame};
 use parking_lot::Mutex;
 use protocol::ApiKey;
 use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};

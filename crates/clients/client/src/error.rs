@@ -1,7 +1,7 @@
 //! Client errors. Each error message is a single sentence that tells the user what went wrong in actionable terms.
 
 use crate::fetch_types::Discontinuity;
-use network::ChannelError;
+use channel::ChannelError;
 use types::ErrorCode;
 
 const WRONG_ADDRESS_ADVICE: &str =

@@ -76,7 +76,7 @@ pub use state_topic::{ReplayState, StateTopic, read_state, read_to_end};
 // Re-export the types from other crates that appear in this crate's API, so that users need to depend only on this
 // crate.
 pub use auth::ScramHash;
-pub use network::{Channel, ChannelError, ChannelOptions, ClientSecurity, ResponseFrame};
+pub use channel::{Channel, ChannelError, ChannelOptions, ClientSecurity, ResponseFrame};
 pub use protocol;
 pub use record::{Codec, Compression, Header, HeaderIter, RecordView};
 pub use types::{ConfigError, ErrorCode, Offset, Timestamp, Uuid};

@@ -9,7 +9,7 @@ mod records;
 use crate::client::{Client, INITIAL_BACKOFF, OwnedConnectionPool, PoolId};
 use crate::coordinator::CoordinatorKind;
 use crate::error::Error;
-use network::ResponseFrame;
+use channel::ResponseFrame;
 use protocol::messages::share_acknowledge_request::{self, ShareAcknowledgeRequest};
 use protocol::messages::share_fetch_request::{
     AcknowledgementBatch, FetchPartition, FetchTopic, ForgottenTopic, ShareFetchRequest,

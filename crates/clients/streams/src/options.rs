@@ -4,9 +4,9 @@ use crate::dead_letters::{DeadLetterOptions, ErrorPolicy};
 use crate::error::Error;
 use crate::memory::{self, MemoryBudget};
 use crate::shared_state_dir::SharedStateDir;
+use client::ClientSecurity;
 use client::{ClientOptions, Isolation, Start};
 use config::Properties;
-use network::ClientSecurity;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -181,7 +181,8 @@ impl StreamsOptions {
         let path = path.as_ref();
         let text = std::fs::read_to_string(path)
             .map_err(|error| Error::Invalid(format!("cannot read {}: {error}", path.display())))?;
-        let properties = network::resolve_placeholders(&Properties::parse(&text));
+        let properties =
+            config::resolve_placeholders(&Properties::parse(&text), &SystemEnvAndFiles);
         StreamsOptions::from_properties(
             &properties.map_err(|error| Error::Invalid(format!("{}: {error}", path.display())))?,
         )
@@ -355,6 +356,19 @@ fn parse_processing_handler(class: &str) -> Result<ErrorPolicy, &'static str> {
         _ => Err(
             "Kafka's LogAndFailProcessingExceptionHandler or LogAndContinueProcessingExceptionHandler",
         ),
+    }
+}
+
+/// The sources of placeholders such as `${env:NAME}` (KIP-421).
+struct SystemEnvAndFiles;
+
+impl config::EnvAndFileAccess for SystemEnvAndFiles {
+    fn env_var(&self, name: &str) -> Option<String> {
+        std::env::var(name).ok()
+    }
+
+    fn read_file(&self, path: &Path) -> std::io::Result<String> {
+        std::fs::read_to_string(path)
     }
 }
 

@@ -102,7 +102,7 @@ struct Connection<S: Service> {
     transport: Transport,
     cx: ConnectionContext<S::Session>,
     resources: ConnectionResources<S>,
-    input: ReceiveBuffer<Rc<BufferPool>>,
+    input: ReceiveBuffer,
     response_slots: VecDeque<ResponseSlot>,
     /// The pending reply to a request that later requests depend on. No further frames are handled until it resolves.
     blocking_reply: Option<BlockingReply>,

@@ -12,13 +12,13 @@ use crate::quotas::{ConnectionPermit, ListenerRole};
 use crate::service::{ConnectionInfo, Service};
 use crate::shutdown::ShutdownSignal;
 use crate::transport::Transport;
-use crate::transport::tls::TlsServer;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::AsRawFd;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tls::TlsServer;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -466,7 +466,7 @@ async fn tls_handshake<S>(
 ) -> Option<Transport> {
     let mut shutdown = wiring.shutdown.clone();
     let shaken = tokio::select! {
-        shaken = tls.accept_transport(stream) => shaken,
+        shaken = Transport::accept_tls(tls, stream) => shaken,
         _ = shutdown.wait_started() => return None,
     };
     match shaken {

@@ -4,8 +4,8 @@ use crate::quotas::{ConnectionQuotas, ListenerRole};
 use crate::request_memory::RequestMemory;
 use crate::response_memory::ResponseMemory;
 use crate::service::{ConnectionObserver, NoObserver};
-use crate::transport::tls::TlsServer;
 use std::sync::Arc;
+use tls::TlsServer;
 use tokio::time::Duration;
 
 /// Kafka's default of `socket.request.max.bytes`.

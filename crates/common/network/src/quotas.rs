@@ -3,7 +3,7 @@
 //!
 //! The connection counts are exact, because they are updated under a single lock whenever a connection opens or closes.
 
-use crate::name_cache::NameCache;
+use channel::NameCache;
 use parking_lot::Mutex;
 use quota::{QuotaTable, Rate, RateWindow};
 use std::collections::BTreeMap;

@@ -3,13 +3,14 @@
 //! Plaintext connections must have no overhead compared with a bare socket. The transport is therefore an enum, and
 //! each method matches on it and calls the socket directly in the plaintext case.
 
-pub(crate) mod tls;
+mod kernel_tls;
 
-use crate::transport::tls::{KernelTls, ReadAheadSocket, peer_certificate};
+pub(crate) use kernel_tls::KernelTls;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use tls::{ReadAheadSocket, TlsServer, peer_certificate};
 use tokio::io::AsyncWrite;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
@@ -26,6 +27,31 @@ pub(crate) enum Transport {
 }
 
 impl Transport {
+    /// Runs the server side of the TLS handshake, and then switches to kernel TLS if that is enabled and available.
+    pub(crate) async fn accept_tls(server: &TlsServer, socket: TcpStream) -> io::Result<Transport> {
+        if !server.prefers_kernel_tls() {
+            let stream = server.accept(socket).await?;
+            return Ok(Transport::Tls(Box::new(stream)));
+        }
+
+        let socket = ReadAheadSocket::reading_one_record_at_a_time(socket);
+        let mut stream = server.handshake(socket).await?;
+
+        // The kernel can take over only if this process has read nothing that follows the handshake.
+        let (socket, connection) = stream.get_mut();
+        let buffered = connection.process_new_packets().map_err(io::Error::other)?;
+        let is_at_record_boundary = socket.enable_read_ahead();
+        let can_hand_over = is_at_record_boundary && buffered.plaintext_bytes_to_read() == 0;
+
+        if can_hand_over && kernel_tls::try_enable_kernel_tls(socket.socket()) {
+            let (socket, connection) = stream.into_inner();
+            let tls = KernelTls::from_handshake(socket, connection)?;
+            return Ok(Transport::KernelTls(Box::new(tls)));
+        }
+
+        Ok(Transport::Tls(Box::new(TlsStream::Server(stream))))
+    }
+
     /// Returns the underlying socket.
     pub(crate) fn socket(&self) -> &TcpStream {
         match self {

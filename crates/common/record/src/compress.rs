@@ -2,14 +2,32 @@
 //!
 //! Decompression is always streamed and bounded. Sizes declared in a batch are never trusted: memory use grows only
 //! with the bytes actually received. Each codec's format is implemented in its own module.
+#![cfg_attr(
+    not(all(
+        feature = "gzip",
+        feature = "lz4",
+        feature = "snappy",
+        feature = "zstd"
+    )),
+    allow(
+        dead_code,
+        unused_variables,
+        reason = "the codecs share helpers and parameters"
+    )
+)]
 
 mod blocks;
+#[cfg(feature = "gzip")]
 mod gzip;
+#[cfg(feature = "lz4")]
 mod lz4;
 mod stream;
+#[cfg(feature = "snappy")]
 mod xerial;
+#[cfg(feature = "zstd")]
 mod zstandard;
 
+#[cfg(feature = "lz4")]
 pub(crate) use lz4::fix_legacy_lz4_header;
 pub use stream::CompressionScratch;
 pub(crate) use stream::Reader;
@@ -55,6 +73,18 @@ impl Codec {
             3 => Some(Codec::Lz4),
             4 => Some(Codec::Zstd),
             _ => None,
+        }
+    }
+
+    /// Returns whether this build includes the codec. Each codec is a Cargo feature of the same name.
+    #[must_use]
+    pub const fn is_available(self) -> bool {
+        match self {
+            Codec::None => true,
+            Codec::Gzip => cfg!(feature = "gzip"),
+            Codec::Snappy => cfg!(feature = "snappy"),
+            Codec::Lz4 => cfg!(feature = "lz4"),
+            Codec::Zstd => cfg!(feature = "zstd"),
         }
     }
 
@@ -135,6 +165,9 @@ pub enum CompressError {
     /// The batch attributes specify an unknown codec.
     #[error("the compression codec is unknown")]
     UnknownCodec,
+    /// This build does not include the codec.
+    #[error("{0} compression needs the Cargo feature `{0}`, which this program was built without")]
+    Unavailable(&'static str),
     /// The compressed data is corrupt.
     #[error("failed to decompress the {0} data")]
     Corrupt(&'static str),

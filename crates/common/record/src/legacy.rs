@@ -8,7 +8,6 @@
 use crate::builder::{BatchBuilder, BatchOptions, NewRecord};
 use crate::compress::{
     Codec, CompressError, Compression, MAX_DECOMPRESSED_BATCH_BYTES, decompress,
-    fix_legacy_lz4_header,
 };
 use crate::crc::crc32c;
 use crate::header::{
@@ -96,10 +95,16 @@ impl<'a> LegacyMessage<'a> {
             return self.build_batch(codec, &[*self]);
         }
 
-        let mut compressed = Cow::Borrowed(self.value.unwrap_or_default());
-        if codec == Codec::Lz4 && self.version == 0 {
-            fix_legacy_lz4_header(compressed.to_mut());
-        }
+        let compressed = Cow::Borrowed(self.value.unwrap_or_default());
+        #[cfg(feature = "lz4")]
+        let compressed = if codec == Codec::Lz4 && self.version == 0 {
+            let mut fixed = compressed.into_owned();
+            crate::compress::fix_legacy_lz4_header(&mut fixed);
+            Cow::Owned(fixed)
+        } else {
+            compressed
+        };
+
         let mut contents = Vec::new();
         decompress(
             codec,

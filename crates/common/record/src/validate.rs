@@ -93,9 +93,9 @@ impl From<BatchError> for BatchRejection {
             BatchError::UnsupportedMagic(_)
             | BatchError::Truncated { .. }
             | BatchError::Record { .. } => ErrorCode::InvalidRecord,
-            BatchError::Compression(CompressError::UnknownCodec) => {
-                ErrorCode::UnsupportedCompressionType
-            }
+            BatchError::Compression(
+                CompressError::UnknownCodec | CompressError::Unavailable(_),
+            ) => ErrorCode::UnsupportedCompressionType,
             // Return INVALID_RECORD rather than the retriable CORRUPT_MESSAGE. The checksum was valid, so the data was
             // not damaged in transit and a retry would fail the same way.
             BatchError::Compression(CompressError::Corrupt(_)) => ErrorCode::InvalidRecord,

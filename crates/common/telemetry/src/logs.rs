@@ -17,6 +17,7 @@ use types::ConfigError;
 const LOGGERS: &[&str] = &[
     "thalweg",
     "thalweg_apis",
+    "thalweg_channel",
     "thalweg_cli_common",
     "thalweg_client",
     "thalweg_console",
@@ -41,6 +42,7 @@ const LOGGERS: &[&str] = &[
     "thalweg_streams",
     "thalweg_supervisor",
     "thalweg_telemetry",
+    "thalweg_tls",
 ];
 /// Kafka's name for the root logger. Its level applies to every logger that has no level of its own.
 pub const ROOT_LOGGER: &str = "root";

@@ -5,11 +5,14 @@
 //! elsewhere. Secrets never appear in errors or in `Debug` output.
 
 mod delegation;
+#[cfg(feature = "certificates")]
 mod distinguished_name;
+#[cfg(feature = "certificates")]
 mod encrypted_key;
 mod error;
 mod gssapi;
 mod jaas;
+#[cfg(feature = "certificates")]
 mod key_store;
 mod mapping_rules;
 mod mechanism;
@@ -20,6 +23,7 @@ mod scram;
 mod secret;
 
 pub use delegation::TokenKey;
+#[cfg(feature = "certificates")]
 pub use distinguished_name::{certificate_expiry_ms, certificate_subject};
 pub use error::AuthError;
 pub use gssapi::{
@@ -27,6 +31,7 @@ pub use gssapi::{
     select_security_layer,
 };
 pub use jaas::{LoginModule, parse_login_module};
+#[cfg(feature = "certificates")]
 pub use key_store::{KeyEntry, KeyStore, StoreKind};
 pub use mapping_rules::MappingRules;
 pub use mechanism::Mechanism;

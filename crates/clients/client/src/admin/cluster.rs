@@ -4,7 +4,7 @@ use super::Admin;
 use crate::client::PoolId;
 use crate::error::Error;
 use crate::metadata::{BrokerNode, TopicMetadata};
-use network::Channel;
+use channel::Channel;
 use protocol::ApiKey;
 use protocol::custom_tagged_fields::UNCLEANABLE_PARTITION_TAG;
 use protocol::messages::add_raft_voter_request::{self, AddRaftVoterRequest};

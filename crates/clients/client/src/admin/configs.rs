@@ -3,7 +3,7 @@
 
 use super::{Admin, ControllerEndpoint};
 use crate::error::Error;
-use network::Channel;
+use channel::Channel;
 use protocol::ApiKey;
 use protocol::messages::alter_configs_request::{self as legacy, AlterConfigsRequest};
 use protocol::messages::describe_configs_request::{

@@ -8,7 +8,7 @@ mod queries;
 use super::{Admin, QuorumDescription};
 use crate::error::Error;
 use crate::metadata::BrokerNode;
-use network::ChannelError;
+use channel::ChannelError;
 use protocol::replica_status::ReplicaProgress;
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use super::Admin;
 use crate::error::Error;
-use network::Channel;
+use channel::Channel;
 use protocol::messages::alter_mirror_request::{AlterMirrorRequest, MirrorSetting};
 use protocol::messages::describe_mirrors_request::DescribeMirrorsRequest;
 use protocol::messages::describe_mirrors_response::{

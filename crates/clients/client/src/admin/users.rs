@@ -67,7 +67,7 @@ impl Admin {
         hash: ScramHash,
         password: &str,
     ) -> Result<(), Error> {
-        let salt = network::random_hex().into_bytes();
+        let salt = channel::random_hex().into_bytes();
         let upsertion = ScramCredentialUpsertion {
             name: user.into(),
             mechanism: hash.code(),

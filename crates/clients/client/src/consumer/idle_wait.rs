@@ -7,7 +7,7 @@ use crate::consumer::options::ConsumerOptions;
 use crate::consumer::requests::{FetchTarget, fetch_request, send_fetch};
 use crate::error::Error;
 use crate::fetch_types::{Isolation, TopicPartitionKey};
-use network::ResponseFrame;
+use channel::ResponseFrame;
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::fetch_response::PartitionData;
 use std::collections::BTreeMap;

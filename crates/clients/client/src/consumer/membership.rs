@@ -8,7 +8,7 @@ use crate::client::members::MemberCountGuard;
 use crate::client::{Client, INITIAL_BACKOFF, OwnedConnectionPool, PoolId};
 use crate::coordinator::CoordinatorKind;
 use crate::error::Error;
-use network::Channel;
+use channel::Channel;
 use protocol::consumer_protocol;
 use protocol::messages::consumer_protocol_assignment::{
     ConsumerProtocolAssignment, TopicPartition,

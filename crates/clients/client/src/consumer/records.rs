@@ -3,7 +3,7 @@
 use super::options::ConsumerOptions;
 use crate::error::Error;
 use crate::fetch_types::{Discontinuity, Isolation, TopicPartitionKey};
-use network::ResponseFrame;
+use channel::ResponseFrame;
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::fetch_response::PartitionData;
 use record::control::ControlType;

@@ -4,7 +4,7 @@ use super::options::ConsumerOptions;
 use crate::client::{Client, PoolId};
 use crate::error::Error;
 use crate::fetch_types::{Isolation, TopicPartitionKey};
-use network::ResponseFrame;
+use channel::ResponseFrame;
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,

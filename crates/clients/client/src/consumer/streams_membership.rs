@@ -9,7 +9,7 @@ use super::GroupMetadata;
 use crate::client::{Client, INITIAL_BACKOFF, PoolId};
 use crate::coordinator::CoordinatorKind;
 use crate::error::Error;
-use network::Channel;
+use channel::Channel;
 use protocol::messages::streams_group_heartbeat_request::{
     StreamsGroupHeartbeatRequest, TaskIds, TaskOffset, Topology,
 };

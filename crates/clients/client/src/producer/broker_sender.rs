@@ -6,7 +6,7 @@ use super::options::Acks;
 use super::partition_queue::Attempt;
 use super::sender::Shared;
 use crate::error::Error;
-use network::{Channel, InFlightRequest};
+use channel::{Channel, InFlightRequest};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::{PartitionProduceResponse, ProduceResponse};
 use protocol::wire::Records;

@@ -11,7 +11,7 @@ use crate::client::{Client, OwnedConnectionPool};
 use crate::consumer::GroupMetadata;
 use crate::coordinator::CoordinatorKind;
 use crate::error::Error;
-use network::ResponseFrame;
+use channel::ResponseFrame;
 use parking_lot::Mutex;
 use protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
 use protocol::messages::add_partitions_to_txn_request::{

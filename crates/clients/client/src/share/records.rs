@@ -2,7 +2,7 @@
 
 use super::TopicIdPartition;
 use crate::error::Error;
-use network::ResponseFrame;
+use channel::ResponseFrame;
 use protocol::messages::share_fetch_request::ShareFetchRequest;
 use protocol::messages::share_fetch_response::PartitionData;
 use protocol::wire::Records;

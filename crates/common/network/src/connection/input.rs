@@ -1,23 +1,23 @@
 //! The receiving half of a connection: a receive buffer and the frames in it.
 //!
-//! For incoming requests, the buffer grows only as bytes arrive. Space is allocated in advance only on client
-//! connections, for responses to requests that this process sent.
+//! The buffer grows only as bytes arrive.
 //!
 //! Buffer capacity beyond [`BUFFER_BYTES`] counts against the node's request memory, through the connection's
 //! [`RequestReservation`].
 
-use crate::buffer_pool::{BUFFER_BYTES, ReadBufferSource};
+use crate::buffer_pool::{BUFFER_BYTES, BufferPool};
 use crate::error::ProtocolError;
 use crate::request_memory::{RequestReservation, ReserveOutcome};
-use crate::transport::Transport;
-use crate::transport::tls::{KernelTls, ReadAheadSocket};
+use crate::transport::{KernelTls, Transport};
 use bytes::BufMut;
 use bytes::buf::Limit;
 use std::future::Future;
 use std::io;
 use std::ops::Range;
 use std::pin::pin;
+use std::rc::Rc;
 use std::task::{Context, Poll, ready};
+use tls::ReadAheadSocket;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::{Duration, Instant};
@@ -39,8 +39,6 @@ const MIN_CONTENDED_BYTES_PER_SECOND: u64 = 256 * 1024;
 pub(crate) const CONTENDED_GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// A buffer with more than this capacity is replaced by a smaller one when only a few unhandled bytes remain in it.
 const SHRINK_THRESHOLD_BYTES: usize = 1024 * 1024;
-/// The maximum number of bytes that are allocated for a response based on its size prefix, before its data has arrived.
-const MAX_PREALLOCATED_BYTES: usize = 2 * 1024 * 1024;
 
 /// The result of a read.
 #[derive(Debug, PartialEq, Eq)]
@@ -56,8 +54,8 @@ pub(crate) enum ReceiveOutcome {
 }
 
 /// The receive buffer. `buffer[start..]` has been received but not yet handled.
-pub(crate) struct ReceiveBuffer<P> {
-    pool: P,
+pub(crate) struct ReceiveBuffer {
+    pool: Rc<BufferPool>,
     buffer: Vec<u8>,
     start: usize,
     frame_bytes_max: usize,
@@ -94,8 +92,12 @@ impl ReceiveProgress {
     }
 }
 
-impl<P: ReadBufferSource> ReceiveBuffer<P> {
-    pub(crate) fn new(pool: P, share: RequestReservation, frame_bytes_max: usize) -> Self {
+impl ReceiveBuffer {
+    pub(crate) fn new(
+        pool: Rc<BufferPool>,
+        share: RequestReservation,
+        frame_bytes_max: usize,
+    ) -> Self {
         Self {
             pool,
             buffer: Vec::new(),
@@ -149,17 +151,6 @@ impl<P: ReadBufferSource> ReceiveBuffer<P> {
         self.partial_frame_started_at = None;
         self.share.on_frame_complete();
         Ok(Some(body_start..self.start))
-    }
-
-    /// Returns a frame from [`ReceiveBuffer::next_frame`] as an owned buffer, including its size prefix. If the receive
-    /// buffer holds only this frame and is at least half full, the buffer itself is returned to avoid a copy.
-    pub(crate) fn take_frame(&mut self, frame: Range<usize>) -> Vec<u8> {
-        let fills_buffer = frame.start == SIZE_BYTES && frame.end == self.buffer.len();
-        if fills_buffer && frame.end >= self.buffer.capacity() / 2 {
-            self.start = 0;
-            return std::mem::take(&mut self.buffer);
-        }
-        self.buffer[frame.start - SIZE_BYTES..frame.end].to_vec()
     }
 
     /// Discards the bytes that have been handled. Called when no complete frame is left in the buffer. A large buffer
@@ -294,12 +285,8 @@ impl<P: ReadBufferSource> ReceiveBuffer<P> {
     /// available.
     ///
     /// A large size prefix alone cannot cause a large allocation: the buffer grows to at most twice the bytes received
-    /// so far, or [`BUFFER_BYTES`] if that is more (attacks S01 and S03 in docs/internals/attacks.md). Responses are
-    /// the exception: up to [`MAX_PREALLOCATED_BYTES`] are allocated for them in advance.
+    /// so far, or [`BUFFER_BYTES`] if that is more (attacks S01 and S03 in docs/internals/attacks.md).
     fn reserve_for_read(&mut self, cx: &Context<'_>) -> io::Result<Option<usize>> {
-        if P::RETURNS_BUFFER_AS_FRAME {
-            return self.reserve_for_one_frame().map(Some);
-        }
         let buffered = self.buffer.len() - self.start;
         if buffered == 0 {
             let desired = self.last_frame_bytes.clamp(self.read_bytes, READ_BYTES_MAX);
@@ -340,28 +327,6 @@ impl<P: ReadBufferSource> ReceiveBuffer<P> {
         }
         let spare = self.buffer.capacity() - self.buffer.len();
         Ok((spare > 0).then(|| space.min(spare)))
-    }
-
-    /// Reserves space so that a large frame is the only content of its buffer, which lets [`ReceiveBuffer::take_frame`]
-    /// return the buffer without copying. The first read is kept small and reveals the frame size, so few bytes are
-    /// copied when the buffer grows.
-    fn reserve_for_one_frame(&mut self) -> io::Result<usize> {
-        self.buffer.drain(..std::mem::take(&mut self.start));
-        let buffered = self.buffer.len();
-        let frame = SIZE_BYTES
-            + self
-                .first_frame_size()
-                .map_err(io::Error::other)?
-                .unwrap_or(0);
-        let desired = frame.clamp(BUFFER_BYTES, MAX_PREALLOCATED_BYTES.max(2 * buffered));
-        if self.buffer.capacity() < desired.min(MAX_PREALLOCATED_BYTES)
-            || self.buffer.capacity() == buffered
-        {
-            // Reserve one extra byte so that the frame's last read does not fill the buffer. Tokio treats such a short
-            // read as having drained the socket, which saves a system call.
-            self.buffer.reserve_exact(desired + 1 - buffered);
-        }
-        Ok((desired + 1).min(self.buffer.capacity()) - buffered)
     }
 
     /// Takes a buffer from the pool. If the memory budget cannot cover that buffer's capacity, allocates a small buffer

@@ -1,8 +1,17 @@
 //! A common reader and writer for all codecs, and the contexts that they reuse across batches.
 
 use super::blocks::{CHUNK_BYTES, copy_prefix};
-use super::{Codec, CompressError, Compression, gzip, lz4, xerial, zstandard};
+#[cfg(feature = "gzip")]
+use super::gzip;
+#[cfg(feature = "lz4")]
+use super::lz4;
+#[cfg(feature = "snappy")]
+use super::xerial;
+#[cfg(feature = "zstd")]
+use super::zstandard;
+use super::{Codec, CompressError, Compression};
 use std::fmt;
+use std::marker::PhantomData;
 
 /// The maximum size of a buffer that is kept for reuse. Larger buffers are freed after the batch, so that one unusually
 /// large batch does not hold memory permanently.
@@ -38,6 +47,10 @@ impl CompressionScratch {
     }
 
     /// Compresses `input` and appends the result to `out`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the codec is not [available](Codec::is_available).
     pub fn compress(&mut self, compression: Compression, input: &[u8], out: &mut Vec<u8>) {
         let mut writer = self.contexts.writer(compression, Some(input.len()), out);
         writer.write(input, out);
@@ -115,8 +128,11 @@ pub(crate) struct CodecContexts {
     block: Vec<u8>,
     /// A block after compression.
     compressed_block: Vec<u8>,
+    #[cfg(feature = "gzip")]
     gzip: gzip::GzipContexts,
+    #[cfg(feature = "snappy")]
     snappy: Option<Box<snap::raw::Encoder>>,
+    #[cfg(feature = "zstd")]
     zstd: zstandard::ZstdContexts,
 }
 
@@ -132,17 +148,23 @@ impl CodecContexts {
     ) -> Result<Reader<'a>, CompressError> {
         Ok(match codec {
             Codec::None => Reader::None(input),
+            #[cfg(feature = "gzip")]
             Codec::Gzip => Reader::Gzip(self.gzip.reader(input)),
+            #[cfg(feature = "snappy")]
             Codec::Snappy => {
                 Reader::Snappy(xerial::Reader::new(input, bytes_max, &mut self.block)?)
             }
+            #[cfg(feature = "lz4")]
             Codec::Lz4 => Reader::Lz4(lz4::Reader::new(input, &mut self.block)?),
+            #[cfg(feature = "zstd")]
             Codec::Zstd => Reader::Zstd(self.zstd.reader(input)?),
+            #[allow(unreachable_patterns, reason = "reachable without some Cargo features")]
+            _ => return Err(CompressError::Unavailable(codec.name())),
         })
     }
 
     /// Returns a compressing writer and immediately writes the stream header to `out`. If `size` is given, it must be
-    /// the exact number of uncompressed bytes that will be written.
+    /// the exact number of uncompressed bytes that will be written. The codec must be [available](Codec::is_available).
     pub(crate) fn writer(
         &mut self,
         compression: Compression,
@@ -150,11 +172,13 @@ impl CodecContexts {
         out: &mut Vec<u8>,
     ) -> Writer<'_> {
         match compression.codec {
-            Codec::None => Writer::None,
+            Codec::None => Writer::None(PhantomData),
+            #[cfg(feature = "gzip")]
             Codec::Gzip => Writer::Gzip(
                 self.gzip
                     .writer(compression.level_or(gzip::LEVEL_DEFAULT), out),
             ),
+            #[cfg(feature = "snappy")]
             Codec::Snappy => {
                 let encoder = self
                     .snappy
@@ -166,6 +190,7 @@ impl CodecContexts {
                     out,
                 ))
             }
+            #[cfg(feature = "lz4")]
             Codec::Lz4 => {
                 let level = compression.level_or(lz4::LEVEL_DEFAULT);
                 Writer::Lz4(lz4::Writer::new(
@@ -175,10 +200,13 @@ impl CodecContexts {
                     out,
                 ))
             }
+            #[cfg(feature = "zstd")]
             Codec::Zstd => Writer::Zstd(
                 self.zstd
                     .writer(compression.level_or(zstandard::LEVEL_DEFAULT), size),
             ),
+            #[allow(unreachable_patterns, reason = "reachable without some Cargo features")]
+            codec => panic!("{}", CompressError::Unavailable(codec.name())),
         }
     }
 
@@ -193,6 +221,7 @@ impl CodecContexts {
                 *buffer = Vec::new();
             }
         }
+        #[cfg(feature = "zstd")]
         self.zstd.trim(MAX_RETAINED_ZSTD_BYTES);
     }
 }
@@ -200,9 +229,13 @@ impl CodecContexts {
 /// A stream of decompressed bytes.
 pub(crate) enum Reader<'a> {
     None(&'a [u8]),
+    #[cfg(feature = "gzip")]
     Gzip(gzip::Reader<'a>),
+    #[cfg(feature = "snappy")]
     Snappy(xerial::Reader<'a>),
+    #[cfg(feature = "lz4")]
     Lz4(lz4::Reader<'a>),
+    #[cfg(feature = "zstd")]
     Zstd(zstandard::Reader<'a>),
 }
 
@@ -211,9 +244,13 @@ impl Reader<'_> {
     pub(crate) fn read(&mut self, out: &mut [u8]) -> Result<usize, CompressError> {
         match self {
             Reader::None(input) => Ok(copy_prefix(input, out)),
+            #[cfg(feature = "gzip")]
             Reader::Gzip(reader) => reader.read(out),
+            #[cfg(feature = "snappy")]
             Reader::Snappy(reader) => reader.read(out),
+            #[cfg(feature = "lz4")]
             Reader::Lz4(reader) => reader.read(out),
+            #[cfg(feature = "zstd")]
             Reader::Zstd(reader) => reader.read(out),
         }
     }
@@ -221,30 +258,42 @@ impl Reader<'_> {
 
 /// A compressing writer. Every call must be given the same output buffer.
 pub(crate) enum Writer<'a> {
-    None,
+    None(PhantomData<&'a ()>),
+    #[cfg(feature = "gzip")]
     Gzip(gzip::Writer<'a>),
+    #[cfg(feature = "snappy")]
     Snappy(xerial::Writer<'a>),
+    #[cfg(feature = "lz4")]
     Lz4(lz4::Writer<'a>),
+    #[cfg(feature = "zstd")]
     Zstd(zstandard::Writer<'a>),
 }
 
 impl Writer<'_> {
     pub(crate) fn write(&mut self, input: &[u8], out: &mut Vec<u8>) {
         match self {
-            Writer::None => out.extend_from_slice(input),
+            Writer::None(_) => out.extend_from_slice(input),
+            #[cfg(feature = "gzip")]
             Writer::Gzip(writer) => writer.write(input, out),
+            #[cfg(feature = "snappy")]
             Writer::Snappy(writer) => writer.write(input, out),
+            #[cfg(feature = "lz4")]
             Writer::Lz4(writer) => writer.write(input, out),
+            #[cfg(feature = "zstd")]
             Writer::Zstd(writer) => writer.write(input, out),
         }
     }
 
     pub(crate) fn finish(self, out: &mut Vec<u8>) {
         match self {
-            Writer::None => {}
+            Writer::None(_) => {}
+            #[cfg(feature = "gzip")]
             Writer::Gzip(writer) => writer.finish(out),
+            #[cfg(feature = "snappy")]
             Writer::Snappy(writer) => writer.finish(out),
+            #[cfg(feature = "lz4")]
             Writer::Lz4(writer) => writer.finish(out),
+            #[cfg(feature = "zstd")]
             Writer::Zstd(writer) => writer.finish(out),
         }
     }

@@ -5,7 +5,7 @@ mod streams;
 
 use super::super::Admin;
 use crate::error::Error;
-use network::Channel;
+use channel::Channel;
 use protocol::ApiKey;
 use protocol::custom_tagged_fields::{GROUP_LAG, REBALANCE_HISTORY_TAG};
 use protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;

@@ -6,7 +6,7 @@ use crate::admin::Admin;
 use crate::admin::topic_limits::MAX_TOPICS_PER_REQUEST;
 use crate::error::Error;
 use crate::metadata::{BrokerNode, TopicMetadata};
-use network::{Channel, ChannelError, ChannelOptions};
+use channel::{Channel, ChannelError, ChannelOptions};
 use protocol::custom_tagged_fields::{
     FULL_LOG_DIR_TAG, REPLICA_STATUS_TAG, SLOW_LOG_DIR_TAG, STALLED_LOG_DIR_TAG,
 };

@@ -3,7 +3,7 @@
 use super::*;
 use crate::metadata::PartitionMetadata;
 use crate::producer::sequence::LAST_EPOCH;
-use network::ChannelError;
+use channel::ChannelError;
 use record::BatchView;
 use std::collections::VecDeque;
 use types::{ProducerEpoch, ProducerId};

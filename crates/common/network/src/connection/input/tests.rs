@@ -1,6 +1,4 @@
 use super::*;
-use crate::buffer_pool::BufferPool;
-use std::rc::Rc;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -14,10 +12,7 @@ async fn socket_pair() -> (TcpStream, Transport) {
     )
 }
 
-async fn receive(
-    input: &mut ReceiveBuffer<Rc<BufferPool>>,
-    stream: &mut Transport,
-) -> ReceiveOutcome {
+async fn receive(input: &mut ReceiveBuffer, stream: &mut Transport) -> ReceiveOutcome {
     std::future::poll_fn(|cx| Poll::Ready(input.receive(stream, cx)))
         .await
         .expect("reads")
@@ -56,58 +51,6 @@ async fn receive_buffer_grows_only_with_bytes_received() {
             );
         }
     }
-}
-
-/// Receives a response of `size` bytes that is sent in chunks. Returns the successive capacities of its buffer.
-async fn receive_and_track_capacities(size: usize) -> Vec<usize> {
-    let (mut near, mut far) = socket_pair().await;
-    let mut input = ReceiveBuffer::new(
-        crate::buffer_pool::NoPool,
-        RequestReservation::default(),
-        100 << 20,
-    );
-    let sent = [
-        &i32::try_from(size).expect("small").to_be_bytes(),
-        &vec![7; size][..],
-    ]
-    .concat();
-    let (mut received, mut capacities) = (0, Vec::new());
-    for chunk in sent.chunks(10_000) {
-        near.write_all(chunk).await.expect("writes");
-        let until = received + chunk.len();
-        while received < until {
-            match std::future::poll_fn(|cx| Poll::Ready(input.receive(&mut far, cx)))
-                .await
-                .expect("reads")
-            {
-                ReceiveOutcome::Bytes(bytes) => received += bytes,
-                _ => tokio::task::yield_now().await,
-            }
-            capacities.extend(Some(input.buffer.capacity()).filter(|capacity| *capacity > 0));
-        }
-    }
-    capacities.dedup();
-    let frame = input.next_frame().expect("valid").expect("complete");
-    let owned = input.take_frame(frame);
-    assert!(
-        owned == sent && input.buffer.capacity() == 0,
-        "the frame should take over the receive buffer"
-    );
-    capacities
-}
-
-/// Covers attack S01 of `docs/internals/attacks.md`.
-#[tokio::test]
-async fn response_buffer_is_preallocated_up_to_a_limit() {
-    assert_eq!(
-        receive_and_track_capacities(300_000).await,
-        [BUFFER_BYTES + 1, 300_005]
-    );
-    let believed = MAX_PREALLOCATED_BYTES + 1;
-    assert_eq!(
-        receive_and_track_capacities(5_000_000).await,
-        [BUFFER_BYTES + 1, believed, 2 * believed + 1, 5_000_005]
-    );
 }
 
 /// Covers attack S13 of `docs/internals/attacks.md`.

@@ -4,7 +4,7 @@ mod kernel_tls;
 
 use super::files::{os_file, set_up_response, test_content};
 use super::*;
-use crate::transport::tls::{ReadAheadSocket, TlsClient, TlsSettings};
+use ::tls::{ReadAheadSocket, TlsClient, TlsSettings};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::CertificateDer;

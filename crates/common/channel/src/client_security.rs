@@ -1,15 +1,14 @@
 //! Client-side encryption and authentication: Kafka's `security.protocol`, `ssl.*` and `sasl.*` configs.
 
-use crate::http_client::{HttpTimeouts, PostForm, fetch_from_identity_provider_with_timeouts};
-use crate::outbound::channel::{Channel, ChannelError};
-use crate::transport::Transport;
-use crate::transport::tls::{TlsClient, TlsSettings};
+#[cfg(feature = "kerberos")]
+mod gssapi;
+#[cfg(feature = "tls")]
+mod token_endpoint;
+
+use crate::channel::{Channel, ChannelError};
+use crate::socket::Socket;
 use arc_swap::ArcSwap;
-use auth::{Credentials, KerberosLogin, Mechanism, SaslClient, Secret, parse_login_module};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use kerberos::{Initiator, KerberosError};
-use parking_lot::Mutex;
+use auth::{Credentials, Mechanism, SaslClient, Secret, parse_login_module};
 use protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -17,16 +16,17 @@ use std::borrow::Cow;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+#[cfg(feature = "tls")]
+use tls::{TlsClient, TlsSettings};
+#[cfg(feature = "tls")]
+use token_endpoint::TokenEndpoint;
 use tokio::net::TcpStream;
-use tokio::time::{Duration, Instant};
+use tokio::time::Duration;
 use types::{ConfigError, ErrorCode};
 
 /// The fraction of a SASL session's lifetime after which the connection is replaced, so that the session does not
 /// expire during a request.
 const SESSION_SHARE: f64 = 0.85;
-/// How long a login waits for a new OAuth token before it falls back to the previous token, if that token is still
-/// valid. The timeout is much shorter than a broker's session timeout.
-const TOKEN_REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The TLS and SASL settings of a client's connections.
 #[derive(Debug)]
@@ -34,6 +34,7 @@ pub struct ClientSecurity(ArcSwap<SecuritySettings>);
 
 #[derive(Debug)]
 struct SecuritySettings {
+    #[cfg(feature = "tls")]
     tls: Option<TlsClient>,
     login: Option<SaslLogin>,
 }
@@ -52,65 +53,11 @@ enum CredentialSource {
     /// A token file that is renewed externally.
     TokenFile(PathBuf),
     /// An identity provider's token endpoint, using the client credentials grant (RFC 6749, 4.4).
+    #[cfg(feature = "tls")]
     Endpoint(Box<TokenEndpoint>),
     /// A Kerberos keytab or ticket cache.
-    Kerberos(Arc<Initiator>),
-}
-
-#[derive(Debug)]
-struct TokenEndpoint {
-    url: String,
-    tls: Arc<TlsClient>,
-    authorization: Secret,
-    body: String,
-    timeouts: HttpTimeouts,
-    /// The most recently fetched OAuth token and its expiration time.
-    cached_token: Mutex<Option<(Secret, Instant)>>,
-}
-
-impl TokenEndpoint {
-    /// Returns a new OAuth token. If the identity provider is slow or fails, returns the previous token as long as it
-    /// is still valid. This lets nodes stay connected to each other during an outage of the provider.
-    async fn token(&self) -> Result<Secret, String> {
-        let last = self
-            .cached_token
-            .lock()
-            .clone()
-            .filter(|(_, expires)| Instant::now() + TOKEN_REFRESH_TIMEOUT < *expires);
-        let Some((last, _)) = last else {
-            return self.fetch_token().await;
-        };
-        let fetched = tokio::time::timeout(TOKEN_REFRESH_TIMEOUT, self.fetch_token()).await;
-        Ok(fetched.ok().and_then(Result::ok).unwrap_or(last))
-    }
-
-    async fn fetch_token(&self) -> Result<Secret, String> {
-        let (form, requested) = (
-            PostForm {
-                authorization: self.authorization.expose_secret(),
-                body: &self.body,
-            },
-            Instant::now(),
-        );
-        let response = fetch_from_identity_provider_with_timeouts(
-            &self.tls,
-            &self.url,
-            Some(form),
-            self.timeouts,
-        )
-        .await;
-        let response = response
-            .map_err(|error| format!("failed to get a token from {}: {error}", self.url))?;
-        let response: serde_json::Value = serde_json::from_slice(&response).unwrap_or_default();
-        let token = response["access_token"]
-            .as_str()
-            .ok_or_else(|| format!("the response from {} has no access_token", self.url))?;
-        let expires = response["expires_in"]
-            .as_u64()
-            .and_then(|secs| requested.checked_add(Duration::from_secs(secs)));
-        *self.cached_token.lock() = expires.map(|expires| (Secret::new(token), expires));
-        Ok(Secret::new(token))
-    }
+    #[cfg(feature = "kerberos")]
+    Kerberos(Arc<kerberos::Initiator>),
 }
 
 impl ClientSecurity {
@@ -145,33 +92,31 @@ impl ClientSecurity {
                 .into());
             }
         };
-        let tls = match has_tls {
-            true => {
-                let settings = TlsSettings::from_configs(get_config)?;
-                // In Kafka, an empty value disables hostname verification.
-                let any_host = get_config("ssl.endpoint.identification.algorithm")
-                    .is_some_and(|algorithm| algorithm.trim().is_empty());
-                Some(TlsClient::new(if any_host {
-                    settings.skip_hostname_verification()
-                } else {
-                    settings
-                })?)
-            }
-            false => None,
+
+        #[cfg(not(feature = "tls"))]
+        if has_tls {
+            return Err(missing_feature(
+                &format!("security.protocol={protocol}"),
+                "tls",
+            ));
+        }
+
+        let settings = SecuritySettings {
+            #[cfg(feature = "tls")]
+            tls: has_tls.then(|| tls_client(get_config)).transpose()?,
+            login: has_login.then(login).transpose()?,
         };
-        let login = if has_login { Some(login()?) } else { None };
         Ok(Some(Arc::new(ClientSecurity(ArcSwap::from_pointee(
-            SecuritySettings { tls, login },
+            settings,
         )))))
     }
 
     /// Reloads the TLS files if any has changed.
+    #[cfg(feature = "tls")]
     pub fn reload_if_changed(&self) {
-        self.0
-            .load()
-            .tls
-            .iter()
-            .for_each(TlsClient::reload_if_changed);
+        if let Some(tls) = &self.0.load().tls {
+            tls.reload_if_changed();
+        }
     }
 
     /// Replaces these security settings with those of `other`. The change affects only new connections.
@@ -180,6 +125,7 @@ impl ClientSecurity {
     }
 
     /// Returns whether connections use TLS.
+    #[cfg(feature = "tls")]
     #[must_use]
     pub fn uses_tls(&self) -> bool {
         self.0.load().tls.is_some()
@@ -200,11 +146,18 @@ impl ClientSecurity {
     }
 
     /// Runs the TLS handshake with `host`, if TLS is configured.
-    pub(crate) async fn connect_tls(&self, host: &str, stream: TcpStream) -> io::Result<Transport> {
-        match &self.0.load_full().tls {
-            None => Ok(Transport::Plain(stream)),
-            Some(tls) => Ok(Transport::Tls(Box::new(tls.connect(host, stream).await?))),
+    #[cfg_attr(
+        not(feature = "tls"),
+        expect(unused_variables, reason = "only TLS needs the host")
+    )]
+    pub(crate) async fn connect_tls(&self, host: &str, stream: TcpStream) -> io::Result<Socket> {
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &self.0.load_full().tls {
+            let stream = tls.connect(host, stream).await?;
+            return Ok(Socket::Tls(Box::new(stream)));
         }
+
+        Ok(Socket::Plain(stream))
     }
 
     /// Authenticates to the broker on `host` with SASL, if configured, and returns how long the session may be used.
@@ -280,9 +233,19 @@ impl SaslLogin {
             });
         }
         if mechanism == Mechanism::Gssapi {
+            #[cfg(not(feature = "kerberos"))]
+            return Err(missing_feature(
+                "sasl.mechanism=GSSAPI, which is the default,",
+                "kerberos",
+            ));
+
+            #[cfg(feature = "kerberos")]
             return Ok(SaslLogin {
                 mechanism,
-                credentials: kerberos_source(get_config, jaas.as_deref())?,
+                credentials: CredentialSource::Kerberos(gssapi::initiator(
+                    get_config,
+                    jaas.as_deref(),
+                )?),
             });
         }
         let jaas =
@@ -319,23 +282,30 @@ impl SaslLogin {
                     token.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
                 Ok(Some(Credentials::Bearer(Secret::new(token.trim()))))
             }
+            #[cfg(feature = "tls")]
             CredentialSource::Endpoint(endpoint) => {
                 Ok(Some(Credentials::Bearer(endpoint.token().await?)))
             }
+            #[cfg(feature = "kerberos")]
             CredentialSource::Kerberos(_) => Ok(None),
         }
     }
 
+    #[cfg_attr(
+        not(feature = "kerberos"),
+        expect(unused_variables, reason = "only Kerberos needs the host")
+    )]
     async fn authenticate(
         &self,
         channel: &Channel,
         host: &str,
     ) -> Result<Option<Duration>, ChannelError> {
+        #[cfg(feature = "kerberos")]
         if let CredentialSource::Kerberos(initiator) = &self.credentials {
-            return self
-                .authenticate_with_kerberos(channel, initiator, host)
-                .await;
+            self.send_sasl_handshake(channel).await?;
+            return gssapi::authenticate(channel, initiator, host).await;
         }
+
         let failed = |reason: &str| authentication_failed(channel, reason);
         let credentials = self
             .current_credentials()
@@ -350,35 +320,6 @@ impl SaslLogin {
             let (challenge, lifetime) = exchange_message(channel, &message).await?;
             match login.respond(&challenge).map_err(|error| failed(&error))? {
                 Some(next) => message = next,
-                None => return Ok(lifetime),
-            }
-        }
-    }
-
-    async fn authenticate_with_kerberos(
-        &self,
-        channel: &Channel,
-        initiator: &Arc<Initiator>,
-        host: &str,
-    ) -> Result<Option<Duration>, ChannelError> {
-        let failed = |error: KerberosError| match error.is_retriable {
-            true => ChannelError::Connect {
-                address: channel.address().to_string(),
-                reason: error.message,
-                is_connection_refused: false,
-            },
-            false => authentication_failed(channel, &error.message),
-        };
-        self.send_sasl_handshake(channel).await?;
-        let (mut exchange, mut message) = initiator.start(host).await.map_err(failed)?;
-        loop {
-            let response = exchange_message(channel, &message).await;
-            if let Err(ChannelError::AuthenticationFailed { .. }) = response {
-                initiator.renew_early();
-            }
-            let (challenge, lifetime) = response?;
-            match exchange.respond(&challenge).await.map_err(failed)? {
-                Some(next) => (exchange, message) = next,
                 None => return Ok(lifetime),
             }
         }
@@ -446,24 +387,6 @@ fn authentication_failed(channel: &Channel, reason: &str) -> ChannelError {
     }
 }
 
-/// Reads the Kerberos login from a client's configs.
-fn kerberos_source(
-    get_config: &dyn Fn(&str) -> Option<String>,
-    jaas: Option<&str>,
-) -> Result<CredentialSource, ConfigError> {
-    let service_name = get_config("sasl.kerberos.service.name");
-    let login = jaas.map_or(Ok(None), |jaas| {
-        KerberosLogin::parse(jaas, service_name.as_deref().map(str::trim))
-    })?;
-    let login = login.ok_or(
-        "sasl.mechanism: GSSAPI (Kerberos), which is the default, needs a Krb5LoginModule in sasl.jaas.config. Without \
-         Kerberos, set the mechanism to SCRAM-SHA-512, OAUTHBEARER or PLAIN",
-    )?;
-    Ok(CredentialSource::Kerberos(Arc::new(Initiator::new(
-        login, get_config,
-    )?)))
-}
-
 /// Reads the OAuth token source from a client's configs.
 fn token_source(
     get_config: &dyn Fn(&str) -> Option<String>,
@@ -479,63 +402,35 @@ fn token_source(
                 .into(),
         );
     }
-    let module = jaas
-        .map(parse_login_module)
-        .transpose()
-        .map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
-    let option = |name: &str| Some(module.as_ref()?.option(name)?.to_owned());
-    // Kafka 4.1 added dedicated configs for the OAuth client settings (KIP-1139). Fall back to the older JAAS options
-    // if those configs are not set.
-    let either = |config: &str, older: &str| {
-        get_config(config)
-            .filter(|get_config| !get_config.is_empty())
-            .or_else(|| option(older))
-    };
-    let id = either("sasl.oauthbearer.client.credentials.client.id", "clientId");
-    let secret = either(
-        "sasl.oauthbearer.client.credentials.client.secret",
-        "clientSecret",
-    );
-    let (Some(id), Some(secret)) = (id, secret) else {
-        return Err("set both sasl.oauthbearer.client.credentials.client.id and sasl.oauthbearer.client.credentials.client.secret".into());
-    };
-    let scope = either("sasl.oauthbearer.scope", "scope").map(|scope| ("scope", scope));
-    let tls = Arc::new(TlsClient::new(TlsSettings::from_configs(&option)?)?);
-    let authorization = Secret::new(format!(
-        "Basic {}",
-        STANDARD.encode(format!("{id}:{secret}"))
-    ));
-    let mut form = form_urlencoded::Serializer::new(String::new());
-    let body = form
-        .append_pair("grant_type", "client_credentials")
-        .extend_pairs(scope)
-        .finish();
-    let timeout = |name: &str, default: Duration| match get_config(name)
-        .filter(|millis| !millis.trim().is_empty())
+
+    #[cfg(feature = "tls")]
     {
-        None => Ok(default),
-        Some(millis) => match millis.trim().parse::<u32>() {
-            Ok(millis @ 1..) => Ok(Duration::from_millis(millis.into())),
-            _ => Err(format!(
-                "{name} is {millis}: expected a positive number of milliseconds"
-            )),
-        },
-    };
-    let timeouts = HttpTimeouts {
-        connect: timeout(
-            "sasl.login.connect.timeout.ms",
-            HttpTimeouts::default().connect,
-        )?,
-        read: timeout("sasl.login.read.timeout.ms", HttpTimeouts::default().read)?,
-    };
-    Ok(CredentialSource::Endpoint(Box::new(TokenEndpoint {
-        url,
-        tls,
-        authorization,
-        body,
-        timeouts,
-        cached_token: Mutex::default(),
-    })))
+        let endpoint = TokenEndpoint::from_configs(url, get_config, jaas)?;
+        Ok(CredentialSource::Endpoint(Box::new(endpoint)))
+    }
+    #[cfg(not(feature = "tls"))]
+    {
+        let _unused = jaas;
+        Err(missing_feature("an https:// token endpoint", "tls"))
+    }
+}
+
+#[cfg(feature = "tls")]
+fn tls_client(get_config: &dyn Fn(&str) -> Option<String>) -> Result<TlsClient, ConfigError> {
+    let mut settings = TlsSettings::from_configs(get_config)?;
+
+    // In Kafka, an empty value disables hostname verification.
+    let algorithm = get_config("ssl.endpoint.identification.algorithm");
+    if algorithm.is_some_and(|algorithm| algorithm.trim().is_empty()) {
+        settings = settings.skip_hostname_verification();
+    }
+
+    TlsClient::new(settings)
+}
+
+#[cfg(not(all(feature = "kerberos", feature = "tls")))]
+fn missing_feature(setting: &str, feature: &str) -> ConfigError {
+    format!("{setting} needs the Cargo feature `{feature}` of thalweg-client, which this program was built without").into()
 }
 
 fn error_name(code: i16) -> &'static str {
@@ -568,7 +463,7 @@ pub fn random_bytes<const N: usize>() -> [u8; N] {
     bytes
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "kerberos", feature = "tls"))]
 mod tests {
     use super::ClientSecurity;
 

@@ -4,15 +4,12 @@
 //! New connections use the latest files, and open connections are unaffected. An invalid file is logged and ignored.
 
 mod cert_verification;
-mod kernel_tls;
 mod read_ahead;
 mod settings;
 
-use crate::transport::Transport;
 use arc_swap::ArcSwap;
-pub(crate) use kernel_tls::KernelTls;
 use parking_lot::Mutex;
-pub(crate) use read_ahead::ReadAheadSocket;
+pub use read_ahead::ReadAheadSocket;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, CommonState, server::Acceptor};
 pub use settings::{ClientAuth, TlsSettings};
@@ -165,35 +162,18 @@ impl TlsServer {
             .map(TlsStream::Server)
     }
 
-    /// Runs [`TlsServer::accept`], and then switches to kernel TLS if that is enabled and available.
-    pub(crate) async fn accept_transport(&self, stream: TcpStream) -> io::Result<Transport> {
-        if !self.0.load().settings.kernel_tls_enabled {
-            return self
-                .accept(stream)
-                .await
-                .map(|stream| Transport::Tls(Box::new(stream)));
-        }
-        let mut stream = self
-            .handshake(ReadAheadSocket::reading_one_record_at_a_time(stream))
-            .await?;
-        let (below, connection) = stream.get_mut();
-        let has_read_on = connection
-            .process_new_packets()
-            .map_err(io::Error::other)?
-            .plaintext_bytes_to_read()
-            > 0;
-        if below.enable_read_ahead()
-            && !has_read_on
-            && kernel_tls::try_enable_kernel_tls(below.socket())
-        {
-            let (below, connection) = stream.into_inner();
-            return KernelTls::from_handshake(below, connection)
-                .map(|tls| Transport::KernelTls(Box::new(tls)));
-        }
-        Ok(Transport::Tls(Box::new(TlsStream::Server(stream))))
+    /// Returns whether `thalweg.ssl.kernel.enable` is set. The keys of a connection can then be extracted.
+    #[must_use]
+    pub fn prefers_kernel_tls(&self) -> bool {
+        self.0.load().settings.kernel_tls_enabled
     }
 
-    async fn handshake(
+    /// Runs [`TlsServer::accept`] on a socket that the caller has prepared.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the handshake is incompatible with the settings or times out.
+    pub async fn handshake(
         &self,
         below: ReadAheadSocket,
     ) -> io::Result<server::TlsStream<ReadAheadSocket>> {
@@ -212,7 +192,8 @@ impl TlsServer {
 }
 
 /// Returns the certificate that the peer presented.
-pub(crate) fn peer_certificate(connection: &CommonState) -> Option<Arc<[u8]>> {
+#[must_use]
+pub fn peer_certificate(connection: &CommonState) -> Option<Arc<[u8]>> {
     connection
         .peer_certificates()?
         .first()

@@ -1,8 +1,9 @@
 //! A channel that sends through [`PeerTransport`] instead of a socket, so that a client can run in the simulator.
 
-use super::task::{CompletionSender, ConnectionState, SIZE_BYTES, SendCommand};
-use crate::outbound::channel::{EncodedBody, ProgressCallback};
-use crate::outbound::peers::{PeerAddress, PeerError, PeerRequest, PeerTransport};
+use super::response_buffer::SIZE_BYTES;
+use super::task::{CompletionSender, ConnectionState, SendCommand};
+use crate::channel::{EncodedBody, ProgressCallback};
+use crate::peers::{PeerAddress, PeerError, PeerRequest, PeerTransport};
 use protocol::wire::{Reader, Writer};
 use protocol::{ApiKey, frame};
 use std::sync::Arc;

@@ -8,18 +8,17 @@
 mod impersonation;
 mod peer_transport_relay;
 mod progress;
+mod response_buffer;
 mod task;
 mod versions;
 
+use crate::channel::task::{CompletionSender, ConnectionState, ConnectionTask, SendCommand};
+use crate::client_security::ClientSecurity;
 use crate::dial::{DialOptions, dial, split_address};
 use crate::name_cache::NameCache;
-use crate::outbound::channel::task::{
-    CompletionSender, ConnectionState, ConnectionTask, SendCommand,
-};
-use crate::outbound::client_security::ClientSecurity;
-use crate::outbound::peers::{PeerAddress, PeerRequest, PeerTransport};
-use crate::outbound::spawner::Spawner;
-use crate::transport::Transport;
+use crate::peers::{PeerAddress, PeerRequest, PeerTransport};
+use crate::socket::Socket;
+use crate::spawner::Spawner;
 pub use impersonation::ImpersonatedUser;
 pub use progress::ProgressCallback;
 use protocol::wire::{DecodeError, Encode, EncodeError, Reader, Request, Sink};
@@ -99,6 +98,7 @@ impl Default for ChannelOptions {
 
 /// An error on a channel.
 #[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum ChannelError {
     /// The connection could not be established.
     #[error("cannot connect to {address}: {reason}")]
@@ -267,8 +267,8 @@ impl Channel {
             is_connection_refused: false,
         };
         let security = options.security.clone();
-        let transport = match &security {
-            None => Transport::Plain(stream),
+        let socket = match &security {
+            None => Socket::Plain(stream),
             Some(security) => {
                 let protected = tokio::time::timeout(
                     options.connect_timeout,
@@ -280,7 +280,7 @@ impl Channel {
                 protected.map_err(|error| failed(format!("TLS failed: {error}")))?
             }
         };
-        let channel = Channel::from_transport(transport, options, spawner)
+        let channel = Channel::from_socket(socket, options, spawner)
             .map_err(|error| failed(error.to_string()))?
             .fetch_api_versions()
             .await?;
@@ -351,15 +351,15 @@ impl Channel {
         }
     }
 
-    fn from_transport(
-        transport: Transport,
+    fn from_socket(
+        socket: Socket,
         options: ChannelOptions,
         spawner: Spawner,
     ) -> std::io::Result<Channel> {
-        let address = transport.socket().peer_addr()?;
+        let address = socket.tcp().peer_addr()?;
         let (commands, receiver) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
         let state = Arc::new(ConnectionState::default());
-        let task = ConnectionTask::new(transport, receiver, Arc::clone(&state), &options);
+        let task = ConnectionTask::new(socket, receiver, Arc::clone(&state), &options);
         spawner.spawn(task.run());
         Ok(Channel::new(address, options, commands, state))
     }
@@ -703,7 +703,7 @@ impl ResponseBody {
         version: i16,
         correlation_id: i32,
     ) -> Result<Self, ChannelError> {
-        let mut reader = Reader::new(&bytes[task::SIZE_BYTES..]);
+        let mut reader = Reader::new(&bytes[response_buffer::SIZE_BYTES..]);
         let read = frame::decode_response_header(&mut reader, key, version).map_err(|error| {
             ChannelError::Decode {
                 api: key.name(),

@@ -35,7 +35,7 @@ pub(crate) const MAX_ADDRESSES: usize = 32;
 type Lookup = Box<dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync>;
 
 /// The cached addresses of host names.
-pub(crate) struct NameCache {
+pub struct NameCache {
     lookup: Lookup,
     state: Mutex<CacheState>,
 }
@@ -61,7 +61,7 @@ struct CachedName {
 
 impl NameCache {
     /// Returns the process's cache of the system resolver.
-    pub(crate) fn system() -> &'static Arc<NameCache> {
+    pub fn system() -> &'static Arc<NameCache> {
         static SYSTEM: LazyLock<Arc<NameCache>> = LazyLock::new(|| {
             NameCache::new(Box::new(|host| Ok((host, 0).to_socket_addrs()?.collect())))
         });
@@ -76,7 +76,11 @@ impl NameCache {
     }
 
     /// Returns at least one address of `host`, which is a name or an IP address. The ports are unspecified.
-    pub(crate) async fn resolve(self: &Arc<Self>, host: &str) -> io::Result<Vec<SocketAddr>> {
+    ///
+    /// # Errors
+    ///
+    /// Fails if the lookup fails or times out, and no earlier addresses are cached.
+    pub async fn resolve(self: &Arc<Self>, host: &str) -> io::Result<Vec<SocketAddr>> {
         if let Some(ip) = parse_ip(host) {
             return Ok(vec![SocketAddr::new(ip, 0)]);
         }
@@ -98,7 +102,7 @@ impl NameCache {
     }
 
     /// Returns whether `ip` is a cached address of `host`. Starts a lookup if one is due, but does not wait for it.
-    pub(crate) fn has_address(self: &Arc<Self>, host: &str, ip: IpAddr) -> bool {
+    pub fn has_address(self: &Arc<Self>, host: &str, ip: IpAddr) -> bool {
         if let Some(literal) = parse_ip(host) {
             return literal == ip;
         }
@@ -111,7 +115,7 @@ impl NameCache {
     }
 
     /// Starts a lookup of the name `host` if one is due, but does not wait for it.
-    pub(crate) fn prefetch(self: &Arc<Self>, host: &str) {
+    pub fn prefetch(self: &Arc<Self>, host: &str) {
         // If no lookup can start, the cached addresses stay in use and the next call tries again.
         let _lookup = self.refresh(host);
     }

@@ -4,7 +4,6 @@
 
 use crate::dial::{DialOptions, dial};
 use crate::name_cache::NameCache;
-use crate::transport::tls::{TlsClient, TlsSocket};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::{Body, Incoming};
@@ -19,6 +18,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
+use tls::{TlsClient, TlsSocket};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::Instant;

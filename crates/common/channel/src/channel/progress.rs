@@ -3,13 +3,8 @@
 //! Progress is the arrival of response bytes, or the peer's acknowledgment of bytes of the oldest in-flight request.
 //! Writing to the socket is not progress, because the kernel buffers megabytes. Neither is the acknowledgment of later
 //! requests, because the kernel of a frozen process still acknowledges them.
-#![expect(
-    unsafe_code,
-    reason = "needed for the SIOCOUTQ ioctl, which rustix lacks"
-)]
 
 use std::fmt;
-use std::os::fd::AsRawFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Context;
@@ -89,7 +84,14 @@ impl UploadMonitor {
 }
 
 /// Returns the number of bytes in the socket's send buffer, or 0 if the kernel does not report it.
+#[cfg(target_os = "linux")]
+#[expect(
+    unsafe_code,
+    reason = "needed for the SIOCOUTQ ioctl, which rustix lacks"
+)]
 fn unacknowledged_bytes(socket: &TcpStream) -> u64 {
+    use std::os::fd::AsRawFd;
+
     let mut bytes: libc::c_int = 0;
     // SAFETY: this ioctl writes one `int` through the pointer, which refers to `bytes`.
     let result = unsafe { libc::ioctl(socket.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
@@ -98,4 +100,10 @@ fn unacknowledged_bytes(socket: &TcpStream) -> u64 {
     } else {
         0
     }
+}
+
+/// Returns 0, so that a byte counts as acknowledged once it is written to the socket.
+#[cfg(not(target_os = "linux"))]
+fn unacknowledged_bytes(_socket: &TcpStream) -> u64 {
+    0
 }

@@ -9,7 +9,7 @@
 //!    [`IDENTITY_TAG`].
 
 use super::{Channel, ChannelError, ChannelOptions};
-use crate::outbound::client_security::ClientSecurity;
+use crate::client_security::ClientSecurity;
 use protocol::custom_tagged_fields::IDENTITY_TAG;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::wire::UnknownTags;

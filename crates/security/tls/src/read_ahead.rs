@@ -89,7 +89,8 @@ impl ReadAheadSocket {
 
     /// Creates a socket that reads one TLS record at a time instead of reading ahead. This leaves any requests that
     /// follow the handshake in the kernel's socket buffer, which is required for switching to kernel TLS.
-    pub(crate) fn reading_one_record_at_a_time(stream: TcpStream) -> ReadAheadSocket {
+    #[must_use]
+    pub fn reading_one_record_at_a_time(stream: TcpStream) -> ReadAheadSocket {
         ReadAheadSocket {
             record: Some(RecordCursor::default()),
             ..ReadAheadSocket::new(stream)
@@ -98,17 +99,21 @@ impl ReadAheadSocket {
 
     /// Stops reading one TLS record at a time and starts reading ahead. Returns whether the bytes read so far end at a
     /// record boundary.
-    pub(crate) fn enable_read_ahead(&mut self) -> bool {
+    pub fn enable_read_ahead(&mut self) -> bool {
         self.record
             .take()
             .is_some_and(|record| record.read == 0 || record.remaining() == 0)
     }
 
-    pub(crate) fn into_socket(self) -> TcpStream {
+    /// Returns the socket, and discards any bytes that were read ahead.
+    #[must_use]
+    pub fn into_socket(self) -> TcpStream {
         self.stream
     }
 
-    pub(crate) fn socket(&self) -> &TcpStream {
+    /// Returns the underlying socket.
+    #[must_use]
+    pub fn socket(&self) -> &TcpStream {
         &self.stream
     }
 

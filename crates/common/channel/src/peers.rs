@@ -3,13 +3,13 @@
 //! Every request completes with exactly one response or error. A node whose process has exited can be told apart from a
 //! node that is merely unresponsive: an exited node's connections close, and new connections to it are refused.
 
-use crate::dial::{DialOptions, dial, split_address};
-use crate::name_cache::NameCache;
-use crate::outbound::channel::{
+use crate::channel::{
     Channel, ChannelError, ChannelOptions, EncodedBody, ProgressCallback, ResponseBody,
 };
-use crate::outbound::client_security::ClientSecurity;
-use crate::outbound::spawner::Spawner;
+use crate::client_security::ClientSecurity;
+use crate::dial::{DialOptions, dial, split_address};
+use crate::name_cache::NameCache;
+use crate::spawner::Spawner;
 use parking_lot::Mutex;
 use protocol::wire::{Decode, Encode, EncodeError, Reader, Request, Writer};
 use protocol::{ApiKey, frame};
@@ -666,7 +666,7 @@ async fn run_connection(
 async fn start_request(
     channel: &Channel,
     request: PeerRequest,
-) -> Result<crate::outbound::channel::RawInFlightRequest, ChannelError> {
+) -> Result<crate::channel::RawInFlightRequest, ChannelError> {
     let PeerRequest { key, version, .. } = request;
     if !channel
         .broker_versions(key)

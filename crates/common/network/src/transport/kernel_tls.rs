@@ -9,11 +9,11 @@
     reason = "needed for socket options and a control message that rustix lacks"
 )]
 
-use super::ReadAheadSocket;
 use rustls::{ConnectionTrafficSecrets, ProtocolVersion, ServerConnection};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::sync::{Arc, Once};
+use tls::ReadAheadSocket;
 use tokio::net::TcpStream;
 
 /// The maximum number of bytes that may be encrypted with one key. This is the AES-GCM limit of 2^24 full-size records
@@ -62,7 +62,7 @@ impl KernelTls {
         connection: ServerConnection,
     ) -> io::Result<KernelTls> {
         let socket = below.into_socket();
-        let peer_certificate = super::peer_certificate(&connection);
+        let peer_certificate = tls::peer_certificate(&connection);
         let version = match connection.protocol_version() {
             Some(ProtocolVersion::TLSv1_2) => libc::TLS_1_2_VERSION,
             _ => libc::TLS_1_3_VERSION,

@@ -2,11 +2,8 @@
 
 use super::ChannelOptions;
 use super::progress::{PROGRESS_INTERVAL, ProgressCallback, UploadMonitor};
-use crate::buffer_pool::NoPool;
-use crate::connection::input::{ReceiveBuffer, ReceiveOutcome};
-use crate::error::ProtocolError;
-use crate::request_memory::RequestReservation;
-use crate::transport::Transport;
+use super::response_buffer::{ResponseBuffer, SIZE_BYTES};
+use crate::socket::Socket;
 use std::collections::VecDeque;
 use std::future::Future;
 use std::io::{self, IoSlice};
@@ -17,8 +14,6 @@ use std::task::{Context, Poll};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Duration, Instant, Sleep};
 
-/// Length of the size prefix before every frame.
-pub(super) const SIZE_BYTES: usize = 4;
 /// The maximum number of request bytes that may wait to be written to the socket. While this limit is reached, the task
 /// accepts no new requests.
 const MAX_UNSENT_BYTES: usize = 1024 * 1024;
@@ -108,11 +103,11 @@ impl IdleTimer {
 }
 
 pub(super) struct ConnectionTask {
-    transport: Transport,
+    socket: Socket,
     commands: mpsc::Receiver<SendCommand>,
     state: Arc<ConnectionState>,
     max_in_flight: usize,
-    input: ReceiveBuffer<NoPool>,
+    input: ResponseBuffer,
     send_queue: VecDeque<QueuedFrame>,
     /// The number of bytes of the first queued frame that have already been sent.
     front_frame_sent_bytes: usize,
@@ -131,21 +126,17 @@ pub(super) struct ConnectionTask {
 
 impl ConnectionTask {
     pub(super) fn new(
-        transport: Transport,
+        socket: Socket,
         commands: mpsc::Receiver<SendCommand>,
         state: Arc<ConnectionState>,
         options: &ChannelOptions,
     ) -> Self {
         Self {
-            transport,
+            socket,
             commands,
             state,
             max_in_flight: options.max_in_flight,
-            input: ReceiveBuffer::new(
-                NoPool,
-                RequestReservation::default(),
-                options.response_bytes_max,
-            ),
+            input: ResponseBuffer::new(options.response_bytes_max),
             send_queue: VecDeque::new(),
             front_frame_sent_bytes: 0,
             unsent_bytes: 0,
@@ -181,14 +172,14 @@ impl ConnectionTask {
             };
             let received = match self.receive_responses(cx) {
                 Ok(received) => received,
-                Err(reason) => return Poll::Ready(reason.into()),
+                Err(error) => return Poll::Ready(error.to_string()),
             };
             if self.closing
                 && self.in_flight.is_empty()
                 && self.send_queue.is_empty()
-                && !self.transport.has_buffered_output()
+                && !self.socket.has_buffered_output()
             {
-                self.transport.send_close_notify(cx);
+                self.socket.shut_down(cx);
                 return Poll::Ready("closed by the client".to_owned());
             }
             if !(progressed || sent || received) {
@@ -207,7 +198,7 @@ impl ConnectionTask {
         if let Some(oldest) = self.in_flight.front()
             && self.upload.poll_progress(
                 cx,
-                self.transport.socket(),
+                self.socket.tcp(),
                 self.written_bytes,
                 oldest.end_position,
             )
@@ -290,7 +281,7 @@ impl ConnectionTask {
                 slices[count] = IoSlice::new(&outbound.frame[start..]);
                 (start, count) = (0, count + 1);
             }
-            match self.transport.poll_write(cx, &slices[..count]) {
+            match self.socket.poll_write(cx, &slices[..count]) {
                 Poll::Pending => return Ok(moved),
                 Poll::Ready(sent) => {
                     moved = true;
@@ -298,7 +289,7 @@ impl ConnectionTask {
                 }
             }
         }
-        match self.transport.poll_flush(cx) {
+        match self.socket.poll_flush(cx) {
             Poll::Ready(Err(error)) => Err(error),
             Poll::Ready(Ok(())) | Poll::Pending => Ok(moved),
         }
@@ -321,42 +312,45 @@ impl ConnectionTask {
         }
     }
 
-    fn receive_responses(&mut self, cx: &mut Context<'_>) -> Result<bool, ProtocolError> {
-        match self.input.receive(&mut self.transport, cx) {
-            // `WaitingForMemory` cannot occur here, because client connections do not use the shared memory budget.
-            Ok(ReceiveOutcome::WouldBlock | ReceiveOutcome::WaitingForMemory) => return Ok(false),
-            Ok(ReceiveOutcome::Bytes(_)) => {}
-            Ok(ReceiveOutcome::End) => return Err("closed by the broker".into()),
-            Err(error) => return Err(error.to_string().into()),
+    /// Reads from the socket once, and completes the requests whose responses have arrived. Returns whether it read any
+    /// bytes.
+    fn receive_responses(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
+        match self.input.poll_receive(&mut self.socket, cx)? {
+            Poll::Pending => return Ok(false),
+            Poll::Ready(0) => return Err(io::Error::other("closed by the broker")),
+            Poll::Ready(_) => {}
         }
-        while let Some(frame) = self.input.next_frame()? {
-            let bytes = self.input.take_frame(frame);
-            let id = bytes
-                .get(SIZE_BYTES..2 * SIZE_BYTES)
-                .and_then(|id| id.first_chunk())
-                .copied()
-                .map(i32::from_be_bytes);
-            match self.in_flight.pop_front() {
-                Some(awaited) if Some(awaited.correlation_id) == id => {
-                    self.upload.on_response(awaited.end_position);
-                    // Ignore a send error, which only means that the caller was canceled and dropped the receiver.
-                    drop(awaited.reply.send(bytes));
-                }
-                Some(AwaitedResponse {
-                    correlation_id: expected,
-                    ..
-                }) => {
-                    return Err(format!(
-                        "received correlation ID {id:?} where {expected} was expected"
-                    )
-                    .into());
-                }
-                None => return Err("received a response with no request in flight".into()),
-            }
+
+        while let Some(frame) = self.input.take_frame()? {
+            self.complete_oldest_request(frame)?;
         }
-        self.input.compact();
+
         self.on_bytes_received();
         self.record_activity();
         Ok(true)
+    }
+
+    fn complete_oldest_request(&mut self, frame: Vec<u8>) -> io::Result<()> {
+        let Some(awaited) = self.in_flight.pop_front() else {
+            return Err(io::Error::other(
+                "received a response with no request in flight",
+            ));
+        };
+
+        let expected = awaited.correlation_id;
+        let id = frame[SIZE_BYTES..]
+            .first_chunk()
+            .copied()
+            .map(i32::from_be_bytes);
+        if id != Some(expected) {
+            let message = format!("received correlation ID {id:?} where {expected} was expected");
+            return Err(io::Error::other(message));
+        }
+
+        self.upload.on_response(awaited.end_position);
+
+        // A send fails only if the caller was canceled.
+        drop(awaited.reply.send(frame));
+        Ok(())
     }
 }
