@@ -1,20 +1,19 @@
 //! Reads topics from a cluster.
 //!
-//! The client's futures are not `Send`, so they cannot run on DataFusion's threads. Each reader polls them on one
-//! thread, which starts on first use and ends with the reader. Sockets and timers stay on the client's runtime.
+//! The requests run as tasks on the client's runtime. Its sockets belong there, and a busy query cannot delay them.
 
 use super::{FetchedBatches, PartitionRange, TopicReader};
 use async_trait::async_trait;
 use client::{Client, Consumer, ConsumerOptions, ErrorCode, Isolation, Start};
 use datafusion::error::{DataFusionError, Result};
-use futures_util::future::LocalBoxFuture;
-use futures_util::stream::{self, BoxStream, FuturesUnordered, StreamExt};
+use futures_util::stream::{self, BoxStream, StreamExt};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::{OnceCell, mpsc, oneshot};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 /// The special timestamps of ListOffsets for the log start offset, which includes tiered data, and for the end offset.
@@ -28,9 +27,7 @@ const MAX_ACTIVE_PARTITIONS: usize = 64;
 const MAX_FETCH_BYTES: i32 = 4 << 20;
 /// `fetch.max.wait.ms`. The consumer fetches ahead at the end of a partition, which delays the next partitions.
 const MAX_FETCH_WAIT: Duration = Duration::from_millis(20);
-const MAX_QUEUED_JOBS: usize = 64;
 
-type Job = Box<dyn FnOnce(Client) -> LocalBoxFuture<'static, ()> + Send>;
 /// Carries the batches of a fetch, and then `None` if the fetch is complete.
 type FetchSender = mpsc::Sender<Result<Option<FetchedBatches>>>;
 
@@ -39,7 +36,6 @@ pub struct KafkaTopicReader {
     client: Client,
     runtime: Handle,
     stall_timeout: Duration,
-    jobs: OnceCell<mpsc::Sender<Job>>,
 }
 
 impl KafkaTopicReader {
@@ -54,24 +50,28 @@ impl KafkaTopicReader {
             client,
             runtime: Handle::current(),
             stall_timeout,
-            jobs: OnceCell::new(),
         }
     }
 
-    fn start_thread(&self) -> Result<mpsc::Sender<Job>> {
-        let (sender, jobs) = mpsc::channel(MAX_QUEUED_JOBS);
-        let (client, runtime) = (self.client.clone(), self.runtime.clone());
-        let thread = std::thread::Builder::new().name("sql-fetch".to_owned());
-        thread.spawn(move || runtime.block_on(run_jobs(client, jobs)))?;
-        Ok(sender)
-    }
+    /// Runs an offset lookup on the client's runtime. Dropping the future cancels it.
+    async fn look_up<T: Send + 'static>(
+        &self,
+        topic: &str,
+        lookup: impl Future<Output = Result<T, client::Error>> + Send + 'static,
+    ) -> Result<T> {
+        let timeout = self.stall_timeout;
 
-    async fn submit(&self, job: Job) -> Result<()> {
-        let jobs = self
-            .jobs
-            .get_or_try_init(|| std::future::ready(self.start_thread()))
-            .await?;
-        jobs.send(job).await.map_err(|_| reader_stopped())
+        let mut task = JoinSet::new();
+        task.spawn_on(
+            async move { tokio::time::timeout(timeout, lookup).await },
+            &self.runtime,
+        );
+
+        match task.join_next().await {
+            Some(Ok(Ok(result))) => result.map_err(client_error),
+            Some(Ok(Err(_elapsed))) => Err(stalled(topic, timeout)),
+            Some(Err(_)) | None => Err(reader_stopped()),
+        }
     }
 }
 
@@ -84,9 +84,9 @@ impl fmt::Debug for KafkaTopicReader {
 #[async_trait]
 impl TopicReader for KafkaTopicReader {
     async fn offsets(&self, topic: &str) -> Result<Vec<PartitionRange>> {
-        let (job, response) = lookup_job(topic, self.stall_timeout, list_ranges);
-        self.submit(job).await?;
-        response.await.map_err(|_| reader_stopped())?
+        let lookup = list_ranges(self.client.clone(), topic.to_owned());
+
+        self.look_up(topic, lookup).await
     }
 
     async fn offsets_for_time(
@@ -95,13 +95,13 @@ impl TopicReader for KafkaTopicReader {
         partitions: Vec<i32>,
         timestamp_ms: i64,
     ) -> Result<Vec<Option<i64>>> {
-        let (job, response) = time_lookup_job(topic, self.stall_timeout, partitions, timestamp_ms);
-        self.submit(job).await?;
-        let offsets = response.await.map_err(|_| reader_stopped())??;
-        Ok(offsets
-            .into_iter()
-            .map(|offset| (offset >= 0).then_some(offset))
-            .collect())
+        let client = self.client.clone();
+        let name = topic.to_owned();
+        let lookup = async move { list_offsets(&client, &name, &partitions, timestamp_ms).await };
+
+        let offsets = self.look_up(topic, lookup).await?;
+        let if_found = |offset: i64| (offset >= 0).then_some(offset);
+        Ok(offsets.into_iter().map(if_found).collect())
     }
 
     async fn fetch(
@@ -109,14 +109,21 @@ impl TopicReader for KafkaTopicReader {
         topic: &str,
         ranges: Vec<PartitionRange>,
     ) -> Result<BoxStream<'static, Result<FetchedBatches>>> {
+        let client = self.client.clone();
+        let topic = topic.to_owned();
+        let stall_timeout = self.stall_timeout;
         let (sender, mut receiver) = mpsc::channel(1);
-        self.submit(fetch_job(
-            topic.to_owned(),
-            ranges,
-            self.stall_timeout,
-            sender,
-        ))
-        .await?;
+
+        self.runtime.spawn(async move {
+            let result = tokio::select! {
+                result = fetch_ranges(client, &topic, ranges, stall_timeout, &sender) => result,
+                () = sender.closed() => return,
+            };
+
+            // Sending fails only if the query has ended.
+            drop(sender.send(result.map(|()| None)).await);
+        });
+
         // A channel that closes without the final `None` must not look like the end of the data.
         let batches = stream::poll_fn(move |context| {
             receiver
@@ -125,62 +132,6 @@ impl TopicReader for KafkaTopicReader {
         });
         Ok(batches.boxed())
     }
-}
-
-async fn run_jobs(client: Client, mut jobs: mpsc::Receiver<Job>) {
-    let mut running = FuturesUnordered::<LocalBoxFuture<'static, ()>>::new();
-    loop {
-        tokio::select! {
-            job = jobs.recv() => match job {
-                Some(job) => running.push(job(client.clone())),
-                None => return,
-            },
-            Some(()) = running.next() => {}
-        }
-    }
-}
-
-/// Returns a job that runs an offset lookup, and the receiver of the result. Dropping the receiver cancels the job.
-fn lookup_job<T, F>(
-    topic: &str,
-    timeout: Duration,
-    lookup: impl FnOnce(Client, String) -> F + Send + 'static,
-) -> (Job, oneshot::Receiver<Result<T>>)
-where
-    T: Send + 'static,
-    F: Future<Output = Result<T, client::Error>> + 'static,
-{
-    let (topic, (mut sender, receiver)) = (topic.to_owned(), oneshot::channel::<Result<T>>());
-    let job: Job = Box::new(move |client: Client| -> LocalBoxFuture<'static, ()> {
-        Box::pin(async move {
-            let result = tokio::select! {
-                result = tokio::time::timeout(timeout, lookup(client, topic.clone())) => result,
-                () = sender.closed() => return,
-            };
-            let result = match result {
-                Ok(result) => result.map_err(client_error),
-                Err(_) => Err(stalled(&topic, timeout)),
-            };
-            // Sending fails only if the query has ended.
-            drop(sender.send(result));
-        })
-    });
-    (job, receiver)
-}
-
-fn time_lookup_job(
-    topic: &str,
-    timeout: Duration,
-    partitions: Vec<i32>,
-    timestamp_ms: i64,
-) -> (Job, oneshot::Receiver<Result<Vec<i64>>>) {
-    lookup_job(
-        topic,
-        timeout,
-        move |client: Client, topic: String| async move {
-            list_offsets(&client, &topic, &partitions, timestamp_ms).await
-        },
-    )
 }
 
 async fn list_ranges(client: Client, topic: String) -> Result<Vec<PartitionRange>, client::Error> {
@@ -211,24 +162,6 @@ async fn list_offsets(
         .collect();
     let offsets = client.list_offsets(&keys, timestamp_ms, ISOLATION).await?;
     Ok(keys.iter().map(|key| offsets[key]).collect())
-}
-
-fn fetch_job(
-    topic: String,
-    ranges: Vec<PartitionRange>,
-    stall_timeout: Duration,
-    sender: FetchSender,
-) -> Job {
-    Box::new(move |client: Client| -> LocalBoxFuture<'static, ()> {
-        Box::pin(async move {
-            let result = tokio::select! {
-                result = fetch_ranges(client, &topic, ranges, stall_timeout, &sender) => result,
-                () = sender.closed() => return,
-            };
-            // Sending fails only if the query has ended.
-            drop(sender.send(result.map(|()| None)).await);
-        })
-    })
 }
 
 async fn fetch_ranges(
@@ -313,6 +246,6 @@ fn stalled(topic: &str, timeout: Duration) -> DataFusionError {
 
 fn reader_stopped() -> DataFusionError {
     DataFusionError::External(
-        "failed to read a topic: the fetch thread has stopped; run the query again".into(),
+        "failed to read a topic: the fetch task has stopped; run the query again".into(),
     )
 }
