@@ -7,10 +7,9 @@ use std::path::Path;
 
 /// The crates that can be published: the client and streams libraries and their dependencies. `cargo package` fails if
 /// one of them depends on a workspace crate that is not listed here, such as a part of the broker.
-const PUBLISHED_CRATES: [&str; 14] = [
+const PUBLISHED_CRATES: [&str; 13] = [
     "thalweg-auth",
     "thalweg-authorizer",
-    "thalweg-balancer",
     "thalweg-blocking-calls",
     "thalweg-channel",
     "thalweg-client",

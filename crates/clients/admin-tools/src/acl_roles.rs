@@ -1,6 +1,6 @@
 //! Roles: shorthands for the ACL operations that a kind of client needs. The cluster stores only plain ACLs.
 
-use authorizer::{Operation, ResourceType};
+use client::acl::{Operation, ResourceType};
 
 /// A named set of ACL operations for each resource type, with a description of its purpose.
 #[derive(Debug)]

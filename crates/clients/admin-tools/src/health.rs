@@ -5,11 +5,9 @@ mod mirrors;
 mod partitions;
 mod queries;
 
-use super::{Admin, QuorumDescription};
-use crate::error::Error;
-use crate::metadata::BrokerNode;
-use channel::ChannelError;
+use client::{Admin, BrokerNode, ChannelError, Error, QuorumDescription};
 use protocol::replica_status::ReplicaProgress;
+use queries::{collect_facts, probe_fenced_brokers};
 use std::time::Duration;
 
 pub use findings::HealthFinding;
@@ -119,124 +117,122 @@ pub struct ClusterHealth {
     pub quorum: Option<QuorumDescription>,
 }
 
-impl Admin {
-    /// Checks the health of brokers, controllers and partitions.
-    ///
-    /// # Errors
-    /// Fails if no broker responds.
-    pub async fn check_health(&self) -> Result<ClusterHealth, Error> {
-        let cluster = self.describe_cluster().await?;
-        let topics = self.list_topics().await?;
-        let mut problems = Vec::new();
-        let quorum = match tokio::time::timeout(QUORUM_WAIT, self.describe_quorum()).await {
-            // DescribeQuorum is not available before Kafka 3.3.
-            Ok(Err(error)) if error.is_unsupported() => None,
-            Ok(Err(Error::Deadline { .. })) | Err(_) => {
-                self.client.reset_shared_channels();
-                problems.push(HealthProblem::no_active_controller());
-                None
-            }
-            Ok(quorum) => Some(quorum?),
-        };
-        if let Some(quorum) = &quorum {
-            problems.extend(lagging_voter_problems(quorum));
-            problems.extend(self.stale_broker_problems(quorum, &cluster.brokers).await);
+/// Checks the health of brokers, controllers and partitions.
+///
+/// # Errors
+/// Fails if no broker responds.
+pub async fn check_health(admin: &Admin) -> Result<ClusterHealth, Error> {
+    let cluster = admin.describe_cluster().await?;
+    let topics = admin.list_topics().await?;
+    let mut problems = Vec::new();
+    let quorum = match tokio::time::timeout(QUORUM_WAIT, admin.describe_quorum()).await {
+        // DescribeQuorum is not available before Kafka 3.3.
+        Ok(Err(error)) if error.is_unsupported() => None,
+        Ok(Err(Error::Deadline { .. })) | Err(_) => {
+            admin.client().reset_shared_channels();
+            problems.push(HealthProblem::no_active_controller());
+            None
         }
-        let (fenced, facts) = tokio::join!(
-            self.probe_fenced_brokers(&cluster.brokers),
-            self.collect_facts(&cluster.brokers, &topics)
-        );
+        Ok(quorum) => Some(quorum?),
+    };
+    if let Some(quorum) = &quorum {
+        problems.extend(lagging_voter_problems(quorum));
+        problems.extend(stale_broker_problems(admin, quorum, &cluster.brokers).await);
+    }
+    let (fenced, facts) = tokio::join!(
+        probe_fenced_brokers(admin, &cluster.brokers),
+        collect_facts(admin, &cluster.brokers, &topics)
+    );
+    problems.extend(
+        fenced
+            .into_iter()
+            .map(|(node, probe)| fenced_broker_problem(&node, probe)),
+    );
+    problems.extend(
+        facts
+            .full_dirs
+            .iter()
+            .map(|(broker, path)| full_disk_problem(*broker, path)),
+    );
+    for (broker, error) in &facts.unreachable {
+        problems.push(unreachable_broker_problem(*broker, error));
+    }
+    for (broker, path) in &facts.stalled_dirs {
+        problems.push(stalled_disk_problem(*broker, path));
+    }
+    for (broker, path) in &facts.slow_dirs {
+        problems.push(slow_disk_problem(*broker, path));
+    }
+    problems.sort_by(|a, b| a.subject.cmp(&b.subject));
+    for topic in &topics {
         problems.extend(
-            fenced
-                .into_iter()
-                .map(|(node, probe)| fenced_broker_problem(&node, probe)),
-        );
-        problems.extend(
-            facts
-                .full_dirs
+            topic
+                .partitions
                 .iter()
-                .map(|(broker, path)| full_disk_problem(*broker, path)),
+                .filter_map(|partition| facts.diagnose(&topic.name, partition)),
         );
-        for (broker, error) in &facts.unreachable {
-            problems.push(unreachable_broker_problem(*broker, error));
-        }
-        for (broker, path) in &facts.stalled_dirs {
-            problems.push(stalled_disk_problem(*broker, path));
-        }
-        for (broker, path) in &facts.slow_dirs {
-            problems.push(slow_disk_problem(*broker, path));
-        }
-        problems.sort_by(|a, b| a.subject.cmp(&b.subject));
-        for topic in &topics {
-            problems.extend(
-                topic
-                    .partitions
-                    .iter()
-                    .filter_map(|partition| facts.diagnose(&topic.name, partition)),
-            );
-        }
-        problems.sort_by_key(|problem| problem.severity);
-        let partitions = topics.iter().map(|topic| topic.partitions.len()).sum();
-        Ok(ClusterHealth {
-            problems,
-            brokers: facts.serving.len(),
-            topics: topics.len(),
-            partitions,
-            quorum,
-        })
     }
+    problems.sort_by_key(|problem| problem.severity);
+    let partitions = topics.iter().map(|topic| topic.partitions.len()).sum();
+    Ok(ClusterHealth {
+        problems,
+        brokers: facts.serving.len(),
+        topics: topics.len(),
+        partitions,
+        quorum,
+    })
+}
 
-    /// Reports the unfenced `brokers` that do not keep up with the metadata log. After an election, a broker has
-    /// [`LAG_MAX_MS`] to find the new controller, so this may wait that long.
-    async fn stale_broker_problems(
-        &self,
-        quorum: &QuorumDescription,
-        brokers: &[(BrokerNode, bool)],
-    ) -> Vec<HealthProblem> {
-        let unfenced = brokers.iter().filter(|(_, is_fenced)| !is_fenced);
-        let ids: Vec<i32> = unfenced.map(|(node, _)| node.id).collect();
+/// Reports the unfenced `brokers` that do not keep up with the metadata log. After an election, a broker has
+/// [`LAG_MAX_MS`] to find the new controller, so this may wait that long.
+async fn stale_broker_problems(
+    admin: &Admin,
+    quorum: &QuorumDescription,
+    brokers: &[(BrokerNode, bool)],
+) -> Vec<HealthProblem> {
+    let unfenced = brokers.iter().filter(|(_, is_fenced)| !is_fenced);
+    let ids: Vec<i32> = unfenced.map(|(node, _)| node.id).collect();
 
-        let mut latest = quorum.clone();
-        let wait_for_brokers = async {
-            while !ids.iter().all(|id| is_replica(&latest, *id)) {
-                tokio::time::sleep(QUORUM_POLL_INTERVAL).await;
+    let mut latest = quorum.clone();
+    let wait_for_brokers = async {
+        while !ids.iter().all(|id| is_replica(&latest, *id)) {
+            tokio::time::sleep(QUORUM_POLL_INTERVAL).await;
 
-                // After an error, the previous description is still the best evidence.
-                if let Ok(described) = self.describe_quorum().await {
-                    latest = described;
-                }
+            // After an error, the previous description is still the best evidence.
+            if let Ok(described) = admin.describe_quorum().await {
+                latest = described;
             }
-        };
-        let max_wait = Duration::from_millis(LAG_MAX_MS.unsigned_abs());
-        let _timed_out = tokio::time::timeout(max_wait, wait_for_brokers).await;
+        }
+    };
+    let max_wait = Duration::from_millis(LAG_MAX_MS.unsigned_abs());
+    let _timed_out = tokio::time::timeout(max_wait, wait_for_brokers).await;
 
-        ids.iter()
-            .filter_map(|id| stale_broker_problem(&latest, *id))
-            .collect()
-    }
+    ids.iter()
+        .filter_map(|id| stale_broker_problem(&latest, *id))
+        .collect()
+}
 
-    /// Checks mirrors in addition to [`Admin::check_health`]. Their problems often originate in another cluster, so
-    /// they belong in a report, but should not block an operation such as resizing this one.
-    ///
-    /// # Errors
-    /// Fails if no broker responds.
-    pub async fn check_health_with_mirrors(&self) -> Result<ClusterHealth, Error> {
-        let (health, mirrors) = tokio::join!(self.check_health(), self.describe_mirrors(None));
-        let mut health = health?;
-        // Apache Kafka has no mirrors.
-        let mirrors = mirrors.or_else(|error| {
-            if error.is_unsupported() {
-                Ok(Vec::new())
-            } else {
-                Err(error)
-            }
-        })?;
-        health
-            .problems
-            .extend(mirrors.iter().flat_map(mirrors::diagnose));
-        health.problems.sort_by_key(|problem| problem.severity);
-        Ok(health)
-    }
+/// Checks mirrors in addition to [`check_health`]. Their problems often originate in another cluster, so
+/// they belong in a report, but should not block an operation such as resizing this one.
+///
+/// # Errors
+/// Fails if no broker responds.
+pub async fn check_health_with_mirrors(admin: &Admin) -> Result<ClusterHealth, Error> {
+    let (health, mirrors) = tokio::join!(check_health(admin,), admin.describe_mirrors(None));
+    let mut health = health?;
+    // Apache Kafka has no mirrors.
+    let mirrors = mirrors.or_else(|error| {
+        if error.is_unsupported() {
+            Ok(Vec::new())
+        } else {
+            Err(error)
+        }
+    })?;
+    health
+        .problems
+        .extend(mirrors.iter().flat_map(mirrors::diagnose));
+    health.problems.sort_by_key(|problem| problem.severity);
+    Ok(health)
 }
 
 /// Describes a fenced broker. `probe` is the result of connecting to it.

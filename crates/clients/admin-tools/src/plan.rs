@@ -4,98 +4,95 @@
 mod execution;
 mod throttle;
 
-use super::topic_limits::MAX_TOPICS_PER_REQUEST;
-use super::{Admin, LogDirDescription};
-use crate::error::Error;
+use crate::topic_limits::{MAX_TOPICS_PER_REQUEST, topic_limits};
 pub use balancer::{
     Broker, ClusterLoad, DISK_CEILING_PERCENT, DiskUsage, OnlineLogDir, PlannedReassignment,
     Reason, ReplicaAssignment, Schedule, plan_balance, plan_drain,
 };
-pub use execution::ExecutionOptions;
+use client::{Admin, Error, LogDirDescription};
+pub use execution::{ExecutionOptions, check_plan_can_start, execute_plan};
 use std::collections::{BTreeMap, BTreeSet};
 
-impl Admin {
-    /// Returns the brokers with their disk space, and the partitions with their sizes. A broker is eligible for new
-    /// replicas if it is not fenced and has a log directory that is online and not cordoned.
-    ///
-    /// # Errors
-    /// Fails if a broker that is not fenced does not respond.
-    pub async fn cluster_load(&self) -> Result<ClusterLoad, Error> {
-        let mut brokers = BTreeMap::new();
-        let mut sizes: BTreeMap<(String, i32), i64> = BTreeMap::new();
-        let described = self.describe_cluster().await?;
-        for (node, is_fenced) in described.brokers {
-            let dirs = if is_fenced {
-                Vec::new()
-            } else {
-                self.describe_log_dirs(node.id).await?
+/// Returns the brokers with their disk space, and the partitions with their sizes. A broker is eligible for new
+/// replicas if it is not fenced and has a log directory that is online and not cordoned.
+///
+/// # Errors
+/// Fails if a broker that is not fenced does not respond.
+pub async fn cluster_load(admin: &Admin) -> Result<ClusterLoad, Error> {
+    let mut brokers = BTreeMap::new();
+    let mut sizes: BTreeMap<(String, i32), i64> = BTreeMap::new();
+    let described = admin.describe_cluster().await?;
+    for (node, is_fenced) in described.brokers {
+        let dirs = if is_fenced {
+            Vec::new()
+        } else {
+            admin.describe_log_dirs(node.id).await?
+        };
+        brokers.insert(node.id, broker_from_log_dirs(node.rack, &dirs));
+        for replica in dirs.into_iter().flat_map(|dir| dir.replicas) {
+            // A replica that is catching up will grow to the size of the largest one.
+            let size = sizes.entry((replica.topic, replica.partition)).or_default();
+            *size = replica.size_bytes.max(*size);
+        }
+    }
+    let mut assignments = replica_assignments(admin).await?;
+    for assignment in &mut assignments {
+        let size = sizes.get(&(assignment.topic.clone(), assignment.partition));
+        assignment.size_bytes = size.map_or(0, |size| size.unsigned_abs());
+    }
+
+    let topics: BTreeSet<&str> = assignments
+        .iter()
+        .map(|assignment| assignment.topic.as_str())
+        .collect();
+    let mut segment_bytes = BTreeMap::new();
+    for topics in Vec::from_iter(topics).chunks(MAX_TOPICS_PER_REQUEST) {
+        segment_bytes.extend(topic_limits::<u64>(admin, topics, "segment.bytes").await?);
+    }
+
+    Ok(ClusterLoad {
+        brokers,
+        assignments,
+        segment_bytes,
+        ..ClusterLoad::default()
+    })
+}
+
+/// Returns all partition assignments, without their sizes. A partition being reassigned is reported with its target
+/// replicas.
+///
+/// # Errors
+/// Fails if no broker responds.
+pub async fn replica_assignments(admin: &Admin) -> Result<Vec<ReplicaAssignment>, Error> {
+    // List reassignments before fetching the topic metadata. If a reassignment completes between the two requests,
+    // the metadata then already shows its new replicas.
+    let moves = admin.reassignments().await?;
+    let moves: BTreeMap<_, _> = moves
+        .iter()
+        .map(|one| ((&one.topic, one.partition), one))
+        .collect();
+    let topics = admin.list_topics().await?;
+    let assignments = topics.iter().flat_map(|topic| {
+        let assignment = |partition: &client::PartitionMetadata| {
+            let replicas = match moves.get(&(&topic.name, partition.partition)) {
+                Some(one) => one
+                    .replicas
+                    .iter()
+                    .copied()
+                    .filter(|node| !one.removing.contains(node))
+                    .collect(),
+                None => partition.replicas.clone(),
             };
-            brokers.insert(node.id, broker_from_log_dirs(node.rack, &dirs));
-            for replica in dirs.into_iter().flat_map(|dir| dir.replicas) {
-                // A replica that is catching up will grow to the size of the largest one.
-                let size = sizes.entry((replica.topic, replica.partition)).or_default();
-                *size = replica.size_bytes.max(*size);
+            ReplicaAssignment {
+                topic: topic.name.clone(),
+                partition: partition.partition,
+                replicas,
+                size_bytes: 0,
             }
-        }
-        let mut assignments = self.replica_assignments().await?;
-        for assignment in &mut assignments {
-            let size = sizes.get(&(assignment.topic.clone(), assignment.partition));
-            assignment.size_bytes = size.map_or(0, |size| size.unsigned_abs());
-        }
-
-        let topics: BTreeSet<&str> = assignments
-            .iter()
-            .map(|assignment| assignment.topic.as_str())
-            .collect();
-        let mut segment_bytes = BTreeMap::new();
-        for topics in Vec::from_iter(topics).chunks(MAX_TOPICS_PER_REQUEST) {
-            segment_bytes.extend(self.topic_limits::<u64>(topics, "segment.bytes").await?);
-        }
-
-        Ok(ClusterLoad {
-            brokers,
-            assignments,
-            segment_bytes,
-            ..ClusterLoad::default()
-        })
-    }
-
-    /// Returns all partition assignments, without their sizes. A partition being reassigned is reported with its target
-    /// replicas.
-    ///
-    /// # Errors
-    /// Fails if no broker responds.
-    pub async fn replica_assignments(&self) -> Result<Vec<ReplicaAssignment>, Error> {
-        // List reassignments before fetching the topic metadata. If a reassignment completes between the two requests,
-        // the metadata then already shows its new replicas.
-        let moves = self.reassignments().await?;
-        let moves: BTreeMap<_, _> = moves
-            .iter()
-            .map(|one| ((&one.topic, one.partition), one))
-            .collect();
-        let topics = self.list_topics().await?;
-        let assignments = topics.iter().flat_map(|topic| {
-            let assignment = |partition: &crate::metadata::PartitionMetadata| {
-                let replicas = match moves.get(&(&topic.name, partition.partition)) {
-                    Some(one) => one
-                        .replicas
-                        .iter()
-                        .copied()
-                        .filter(|node| !one.removing.contains(node))
-                        .collect(),
-                    None => partition.replicas.clone(),
-                };
-                ReplicaAssignment {
-                    topic: topic.name.clone(),
-                    partition: partition.partition,
-                    replicas,
-                    size_bytes: 0,
-                }
-            };
-            topic.partitions.iter().map(assignment).collect::<Vec<_>>()
-        });
-        Ok(assignments.collect())
-    }
+        };
+        topic.partitions.iter().map(assignment).collect::<Vec<_>>()
+    });
+    Ok(assignments.collect())
 }
 
 fn broker_from_log_dirs(rack: Option<String>, dirs: &[LogDirDescription]) -> Broker {

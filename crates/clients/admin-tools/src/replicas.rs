@@ -1,9 +1,6 @@
 //! Replica verification. Followers store the leader's batches byte for byte, so replicas can be compared by batch CRC.
 
-use super::Admin;
-use crate::client::PoolId;
-use crate::error::Error;
-use crate::metadata::{PartitionMetadata, TopicMetadata};
+use client::{Admin, Error, PartitionMetadata, PoolId, TopicMetadata};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::wire::Records;
 use record::BatchView;
@@ -41,186 +38,176 @@ pub enum ReplicaComparison {
     DivergesAt(i64),
 }
 
-impl Admin {
-    /// Compares each follower of a partition with the leader, from the log start offset to the current high watermark.
-    /// Replicas of a compacted topic may differ, because each broker compacts independently.
-    ///
-    /// # Errors
-    /// Fails if a replica cannot be read.
-    pub async fn compare_replicas(
-        &self,
-        topic: &TopicMetadata,
-        partition: &PartitionMetadata,
-    ) -> Result<Vec<(i32, ReplicaComparison)>, Error> {
-        let (start, end) = self
-            .client
-            .offset_range(
-                &topic.name,
-                partition.partition,
-                crate::Isolation::ReadUncommitted,
-            )
-            .await?;
-        let mut found = Vec::new();
-        let others = partition
-            .replicas
+/// Compares each follower of a partition with the leader, from the log start offset to the current high watermark.
+/// Replicas of a compacted topic may differ, because each broker compacts independently.
+///
+/// # Errors
+/// Fails if a replica cannot be read.
+pub async fn compare_replicas(
+    admin: &Admin,
+    topic: &TopicMetadata,
+    partition: &PartitionMetadata,
+) -> Result<Vec<(i32, ReplicaComparison)>, Error> {
+    let (start, end) = admin
+        .client()
+        .offset_range(
+            &topic.name,
+            partition.partition,
+            client::Isolation::ReadUncommitted,
+        )
+        .await?;
+    let mut found = Vec::new();
+    let others = partition
+        .replicas
+        .iter()
+        .filter(|node| **node != partition.leader);
+    for node in others {
+        found.push((
+            *node,
+            compare_replica(admin, topic, partition, *node, start..end).await?,
+        ));
+    }
+    Ok(found)
+}
+
+async fn compare_replica(
+    admin: &Admin,
+    topic: &TopicMetadata,
+    partition: &PartitionMetadata,
+    node: i32,
+    offsets: std::ops::Range<i64>,
+) -> Result<ReplicaComparison, Error> {
+    let mut next = offsets.start;
+    while next < offsets.end {
+        let ours =
+            fetch_fingerprints(admin, partition.leader, topic, partition.partition, next).await?;
+        let theirs = fetch_fingerprints(admin, node, topic, partition.partition, next).await?;
+        if theirs.is_empty() {
+            return Ok(ReplicaComparison::Behind(next));
+        }
+        let Some(last) = ours.last() else { break };
+        if let Some((mark, _)) = ours
             .iter()
-            .filter(|node| **node != partition.leader);
-        for node in others {
-            found.push((
-                *node,
-                self.compare_replica(topic, partition, *node, start..end)
-                    .await?,
-            ));
+            .zip(&theirs)
+            .find(|(ours, theirs)| ours != theirs)
+        {
+            return Ok(ReplicaComparison::DivergesAt(mark.base_offset));
         }
-        Ok(found)
+        next = 1 + last.last_offset.min(
+            theirs
+                .last()
+                .map_or(last.last_offset, |mark| mark.last_offset),
+        );
+    }
+    Ok(ReplicaComparison::Identical)
+}
+
+/// Returns the message format of the oldest record on one replica of a partition: 0 or 1 if it was written before
+/// Kafka 0.11, and 2 otherwise. Returns `None` if the replica serves no record at the log start offset.
+///
+/// # Errors
+/// Fails if the replica cannot be read.
+pub async fn oldest_message_format(
+    admin: &Admin,
+    topic: &TopicMetadata,
+    partition: i32,
+    node: i32,
+) -> Result<Option<u8>, Error> {
+    let isolation = client::Isolation::ReadUncommitted;
+    let (start, end) = admin
+        .client()
+        .offset_range(&topic.name, partition, isolation)
+        .await?;
+    if start == end {
+        return Ok(None);
     }
 
-    async fn compare_replica(
-        &self,
-        topic: &TopicMetadata,
-        partition: &PartitionMetadata,
-        node: i32,
-        offsets: std::ops::Range<i64>,
-    ) -> Result<ReplicaComparison, Error> {
-        let mut next = offsets.start;
-        while next < offsets.end {
-            let ours = self
-                .fetch_fingerprints(partition.leader, topic, partition.partition, next)
-                .await?;
-            let theirs = self
-                .fetch_fingerprints(node, topic, partition.partition, next)
-                .await?;
-            if theirs.is_empty() {
-                return Ok(ReplicaComparison::Behind(next));
+    // KIP-74: the first batch is returned whatever the limit.
+    let bytes = fetch_from_replica(admin, node, topic, partition, start, 1).await?;
+    Ok(bytes.get(MAGIC_POSITION).copied())
+}
+
+/// Returns the offsets and CRC of the next batches on one replica.
+async fn fetch_fingerprints(
+    admin: &Admin,
+    node: i32,
+    topic: &TopicMetadata,
+    partition: i32,
+    from: i64,
+) -> Result<Vec<BatchFingerprint>, Error> {
+    let bytes = fetch_from_replica(admin, node, topic, partition, from, READ_BYTES).await?;
+
+    let mut fingerprints = Vec::new();
+    let mut rest = &bytes[..];
+    while let Ok((batch, after)) = BatchView::parse(rest) {
+        fingerprints.push(BatchFingerprint {
+            base_offset: batch.header.base_offset.0,
+            last_offset: batch.header.last_offset().0,
+            crc: batch.header.crc,
+        });
+        rest = after;
+    }
+    Ok(fingerprints)
+}
+
+/// Fetches batches from one replica. Returns no bytes if the replica does not have the offset `from`.
+async fn fetch_from_replica(
+    admin: &Admin,
+    node: i32,
+    topic: &TopicMetadata,
+    partition: i32,
+    from: i64,
+    max_bytes: i32,
+) -> Result<Vec<u8>, Error> {
+    let context = format!("cannot read {}-{partition} on broker {node}", topic.name);
+    let fetch_partition = FetchPartition {
+        partition,
+        current_leader_epoch: -1,
+        fetch_offset: from,
+        partition_max_bytes: max_bytes,
+        ..FetchPartition::default()
+    };
+    let request = FetchRequest {
+        max_wait_ms: WAIT_MS,
+        min_bytes: 1,
+        max_bytes,
+        session_epoch: -1,
+        topics: vec![FetchTopic {
+            topic: Cow::Borrowed(&topic.name),
+            topic_id: topic.id,
+            partitions: vec![fetch_partition],
+            ..FetchTopic::default()
+        }],
+        ..FetchRequest::default()
+    };
+    let newest = if topic.id == Uuid::ZERO {
+        TOPIC_NAMES_MAX_VERSION
+    } else {
+        i16::MAX
+    };
+    let attempt = async || {
+        let channel = admin.client().channel(PoolId::SHARED, node).await?;
+        let version =
+            channel.negotiate_version::<FetchRequest<'_>>(FOLLOWER_FETCH_MIN_VERSION..=newest)?;
+        let frame = channel.send(&request, version).await?;
+        let response = frame.decode()?;
+        Error::check_error_code(&*context, response.error_code, None)?;
+        let data = response
+            .responses
+            .first()
+            .and_then(|topic| topic.partitions.first());
+        let data = data.ok_or_else(|| Error::empty_response(&context))?;
+        match ErrorCode::from_code(data.error_code) {
+            // A lagging follower does not have this offset yet.
+            Some(ErrorCode::OffsetOutOfRange | ErrorCode::OffsetNotAvailable) => {
+                return Ok(Vec::new());
             }
-            let Some(last) = ours.last() else { break };
-            if let Some((mark, _)) = ours
-                .iter()
-                .zip(&theirs)
-                .find(|(ours, theirs)| ours != theirs)
-            {
-                return Ok(ReplicaComparison::DivergesAt(mark.base_offset));
-            }
-            next = 1 + last.last_offset.min(
-                theirs
-                    .last()
-                    .map_or(last.last_offset, |mark| mark.last_offset),
-            );
+            _ => Error::check_error_code(&*context, data.error_code, None)?,
         }
-        Ok(ReplicaComparison::Identical)
-    }
-
-    /// Returns the message format of the oldest record on one replica of a partition: 0 or 1 if it was written before
-    /// Kafka 0.11, and 2 otherwise. Returns `None` if the replica serves no record at the log start offset.
-    ///
-    /// # Errors
-    /// Fails if the replica cannot be read.
-    pub async fn oldest_message_format(
-        &self,
-        topic: &TopicMetadata,
-        partition: i32,
-        node: i32,
-    ) -> Result<Option<u8>, Error> {
-        let isolation = crate::Isolation::ReadUncommitted;
-        let (start, end) = self
-            .client
-            .offset_range(&topic.name, partition, isolation)
-            .await?;
-        if start == end {
-            return Ok(None);
-        }
-
-        // KIP-74: the first batch is returned whatever the limit.
-        let bytes = self
-            .fetch_from_replica(node, topic, partition, start, 1)
-            .await?;
-        Ok(bytes.get(MAGIC_POSITION).copied())
-    }
-
-    /// Returns the offsets and CRC of the next batches on one replica.
-    async fn fetch_fingerprints(
-        &self,
-        node: i32,
-        topic: &TopicMetadata,
-        partition: i32,
-        from: i64,
-    ) -> Result<Vec<BatchFingerprint>, Error> {
-        let bytes = self
-            .fetch_from_replica(node, topic, partition, from, READ_BYTES)
-            .await?;
-
-        let mut fingerprints = Vec::new();
-        let mut rest = &bytes[..];
-        while let Ok((batch, after)) = BatchView::parse(rest) {
-            fingerprints.push(BatchFingerprint {
-                base_offset: batch.header.base_offset.0,
-                last_offset: batch.header.last_offset().0,
-                crc: batch.header.crc,
-            });
-            rest = after;
-        }
-        Ok(fingerprints)
-    }
-
-    /// Fetches batches from one replica. Returns no bytes if the replica does not have the offset `from`.
-    async fn fetch_from_replica(
-        &self,
-        node: i32,
-        topic: &TopicMetadata,
-        partition: i32,
-        from: i64,
-        max_bytes: i32,
-    ) -> Result<Vec<u8>, Error> {
-        let context = format!("cannot read {}-{partition} on broker {node}", topic.name);
-        let fetch_partition = FetchPartition {
-            partition,
-            current_leader_epoch: -1,
-            fetch_offset: from,
-            partition_max_bytes: max_bytes,
-            ..FetchPartition::default()
-        };
-        let request = FetchRequest {
-            max_wait_ms: WAIT_MS,
-            min_bytes: 1,
-            max_bytes,
-            session_epoch: -1,
-            topics: vec![FetchTopic {
-                topic: Cow::Borrowed(&topic.name),
-                topic_id: topic.id,
-                partitions: vec![fetch_partition],
-                ..FetchTopic::default()
-            }],
-            ..FetchRequest::default()
-        };
-        let newest = if topic.id == Uuid::ZERO {
-            TOPIC_NAMES_MAX_VERSION
-        } else {
-            i16::MAX
-        };
-        let attempt = async || {
-            let channel = self.client.channel(PoolId::SHARED, node).await?;
-            let version = channel
-                .negotiate_version::<FetchRequest<'_>>(FOLLOWER_FETCH_MIN_VERSION..=newest)?;
-            let frame = channel.send(&request, version).await?;
-            let response = frame.decode()?;
-            Error::check_error_code(&*context, response.error_code, None)?;
-            let data = response
-                .responses
-                .first()
-                .and_then(|topic| topic.partitions.first());
-            let data = data.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
-            match ErrorCode::from_code(data.error_code) {
-                // A lagging follower does not have this offset yet.
-                Some(ErrorCode::OffsetOutOfRange | ErrorCode::OffsetNotAvailable) => {
-                    return Ok(Vec::new());
-                }
-                _ => Error::check_error_code(&*context, data.error_code, None)?,
-            }
-            Ok(match &data.records {
-                Records::Bytes(bytes) => bytes.to_vec(),
-                _ => Vec::new(),
-            })
-        };
-        self.client.with_retries(&context, attempt).await
-    }
+        Ok(match &data.records {
+            Records::Bytes(bytes) => bytes.to_vec(),
+            _ => Vec::new(),
+        })
+    };
+    admin.client().with_retries(&context, attempt).await
 }

@@ -1,43 +1,35 @@
 //! Admin client for topics, configs, groups, features, log directories, producers, the metadata quorum, ACLs, quotas
 //! and delegation tokens.
 
-mod acl_roles;
 mod acls;
 mod backup;
 mod broker_status;
 mod cluster;
 mod configs;
 mod groups;
-mod health;
 mod mirrors;
-pub mod plan;
 mod reassignment;
-mod replicas;
 pub(crate) mod streams_reset;
 mod tokens;
-mod topic_limits;
 mod topics;
 mod transactions;
 mod users;
 
 use crate::client::Client;
-pub use acl_roles::{ACL_ROLES, AclRole};
 pub use acls::{AuthorizedOperations, QuotaEntity};
 pub use broker_status::BrokerStatus;
 pub use cluster::{
     ClusterDescription, ControllerEndpoint, FeatureLevel, LogDirDescription, LogDirReplica,
     ProducerDescription, QuorumDescription, QuorumReplica, SupportedApi,
 };
-pub use configs::{ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym};
+pub use configs::{ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym, ListOperation};
 pub(crate) use groups::group_by_topic;
 pub use groups::{
     CommittedOffset, DescribeGroupOptions, GroupDescription, GroupLag, GroupMember, ListedGroup,
     NextRecord, ShareOffset, TopicPartition,
 };
-pub use health::{ClusterHealth, HealthFinding, HealthProblem, HealthSeverity};
-pub use mirrors::{MirrorChange, mirror_to_json};
+pub use mirrors::MirrorChange;
 pub use reassignment::{ElectionOutcome, PartitionFailure, Reassignment};
-pub use replicas::ReplicaComparison;
 pub use tokens::DelegationToken;
 pub use topics::{CreatedTopic, NewTopic};
 pub use transactions::{HangingTransaction, ListedTransaction, TransactionDescription};

@@ -173,15 +173,16 @@ impl Client {
             .map(str::to_owned)
             .collect();
         if addresses.is_empty() {
-            return Err(Error::Invalid(
-                "a bootstrap address (HOST:PORT) is required".to_owned(),
+            return Err(Error::config(
+                "bootstrap.servers",
+                "a bootstrap address (HOST:PORT) is required",
             ));
         }
         if let Some(bad) = addresses.iter().find(|address| !is_host_and_port(address)) {
-            return Err(Error::Invalid(format!(
-                "`{}` is not HOST:PORT",
-                bad.escape_debug()
-            )));
+            return Err(Error::config(
+                "bootstrap.servers",
+                format!("`{}` is not HOST:PORT", bad.escape_debug()),
+            ));
         }
         let inner = ClientInner {
             bootstrap: addresses,
@@ -477,7 +478,7 @@ impl Client {
     /// Drops the connections of the shared pool, so that later admin requests open new ones. Call this after abandoning
     /// a request, because a broker responds in order and the abandoned request would block later requests on the same
     /// connection.
-    pub(crate) fn reset_shared_channels(&self) {
+    pub fn reset_shared_channels(&self) {
         self.inner
             .channels
             .lock()
@@ -666,11 +667,7 @@ impl Client {
             ));
         }
         let found = self.metadata().topics.get(topic).cloned();
-        found.ok_or_else(|| {
-            Error::Invalid(format!(
-                "the Metadata response does not include topic {topic}"
-            ))
-        })
+        found.ok_or_else(|| Error::empty_response(&format!("cannot describe topic {topic}")))
     }
 
     /// Returns the leader of a partition, refreshing metadata if it is unknown.
@@ -736,7 +733,10 @@ impl Client {
     /// Retries `attempt` on retriable errors until `default.api.timeout.ms` expires.
     ///
     /// The bound is not `AsyncFn`, because the compiler cannot prove that the futures of such a function are `Send`.
-    pub(crate) async fn with_retries<T, F: Future<Output = Result<T, Error>>>(
+    ///
+    /// # Errors
+    /// Returns the first error that is not retriable, or [`Error::Deadline`] with `context`.
+    pub async fn with_retries<T, F: Future<Output = Result<T, Error>>>(
         &self,
         context: &str,
         attempt: impl Fn() -> F,
@@ -774,12 +774,8 @@ fn leader_of(topic: &TopicMetadata, partition: i32) -> Result<i32, Error> {
         .partitions
         .iter()
         .find(|known| known.partition == partition);
-    let (name, count) = (&topic.name, topic.partitions.len());
-    let found = found.ok_or_else(|| {
-        Error::Invalid(format!(
-            "topic {name} has {count} partitions; partition {partition} does not exist"
-        ))
-    })?;
+    let name = &topic.name;
+    let found = found.ok_or_else(|| Error::unknown_partition(topic, partition))?;
     match found.leader {
         0.. => Ok(found.leader),
         _ => Err(Error::broker(

@@ -22,6 +22,7 @@ mod streams_membership;
 use crate::client::{Client, OwnedConnectionPool};
 use crate::error::Error;
 use crate::fetch_types::Isolation;
+use crate::metrics::{ConsumerMetrics, PartitionMetrics};
 use assigned_partition::ReadPosition;
 pub use assignor::{Assignment, Assignor, Subscription};
 use fetcher::{Fetcher, PlannedFetch, PlannedReset, PlannedValidation};
@@ -85,6 +86,8 @@ pub struct Consumer {
     /// For each broker, this consumer's registration in the long-polling fetch that the client's idle consumers share.
     /// Once a registration is dropped, the consumer sends its own fetches to that broker again.
     long_poll_registrations: BTreeMap<i32, IdleWaitRegistration>,
+    /// The totals for the application, without `partitions`.
+    totals: ConsumerMetrics,
 }
 
 impl Consumer {
@@ -97,6 +100,7 @@ impl Consumer {
             fetcher: Fetcher::new(options),
             requests: JoinSet::new(),
             long_poll_registrations: BTreeMap::new(),
+            totals: ConsumerMetrics::default(),
         }
     }
 
@@ -201,6 +205,29 @@ impl Consumer {
         })
     }
 
+    /// Returns a snapshot of the consumer's metrics.
+    #[must_use]
+    pub fn metrics(&self) -> ConsumerMetrics {
+        let mut metrics = self.totals.clone();
+
+        for assigned in self.fetcher.partitions() {
+            let (topic, partition) = assigned.key.clone();
+            let position = assigned.position;
+            let end = self.end(&topic, partition).filter(|end| *end >= 0);
+
+            // The end that a follower reports can trail the position.
+            let lag = end.map(|end| (end - position).max(0));
+            metrics.partitions.push(PartitionMetrics {
+                topic,
+                partition,
+                position,
+                lag,
+            });
+        }
+
+        metrics
+    }
+
     /// Waits for the next fetch response that contains records or advances a high watermark, and returns its records
     /// grouped by partition.
     ///
@@ -214,8 +241,8 @@ impl Consumer {
     /// leader for [`ClientOptions::api_timeout`](crate::ClientOptions::api_timeout). You can poll again after an error.
     pub async fn poll(&mut self) -> Result<Vec<PartitionRecords>, Error> {
         if self.fetcher.is_empty() {
-            return Err(Error::Invalid(
-                "the consumer has no partitions assigned".to_owned(),
+            return Err(Error::IllegalState(
+                "the consumer has no partitions assigned",
             ));
         }
         let started_at = Instant::now();
@@ -226,6 +253,7 @@ impl Consumer {
             // Records are never held across an await, so a position is always that of the records returned.
             let records = self.fetcher.take_records();
             if !records.is_empty() {
+                self.count_consumed(&records);
                 return Ok(records);
             }
 
@@ -243,9 +271,7 @@ impl Consumer {
             match joined {
                 Ok(response) => self.handle_response(response),
                 Err(error) => {
-                    return Err(Error::Invalid(format!(
-                        "internal error in a fetch task: {error}"
-                    )));
+                    return Err(Error::TaskFailed(error.to_string()));
                 }
             }
         }
@@ -265,6 +291,13 @@ impl Consumer {
             if polled.is_ok() || !self.client.is_receiving(*self.pool) {
                 return polled;
             }
+        }
+    }
+
+    fn count_consumed(&mut self, polled: &[PartitionRecords]) {
+        for records in polled {
+            self.totals.bytes_consumed += records.bytes().len() as u64;
+            self.totals.discontinuities += u64::from(records.discontinuity.is_some());
         }
     }
 
@@ -400,7 +433,11 @@ impl Consumer {
         let now = Instant::now();
 
         match response {
-            Response::Fetch(fetch, result) => self.fetcher.on_fetch_result(now, &fetch, result),
+            Response::Fetch(fetch, result) => {
+                self.totals.fetches += 1;
+                self.totals.fetches_failed += u64::from(result.is_err());
+                self.fetcher.on_fetch_result(now, &fetch, result);
+            }
             Response::SharedLongPoll(fetch) => self.fetcher.end_fetch(&fetch),
             Response::Validation(validation, result) => {
                 self.fetcher.on_validation_result(now, &validation, result)

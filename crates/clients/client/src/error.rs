@@ -1,7 +1,9 @@
 //! Client errors. Each error message is a single sentence that tells the user what went wrong in actionable terms.
 
 use crate::fetch_types::Discontinuity;
+use crate::metadata::TopicMetadata;
 use channel::ChannelError;
+use record::{BatchError, CompressError};
 use types::ErrorCode;
 
 const WRONG_ADDRESS_ADVICE: &str =
@@ -70,7 +72,62 @@ pub enum Error {
         /// What happened to the log.
         cause: Discontinuity,
     },
-    /// The request is invalid.
+    /// Fetched records use a codec that is not among the enabled Cargo features.
+    #[error(
+        "cannot read {topic}-{partition}: this program was built without the Cargo feature `{codec}`"
+    )]
+    MissingCodec {
+        /// The topic.
+        topic: String,
+        /// The partition.
+        partition: i32,
+        /// The name of the codec and of its feature.
+        codec: &'static str,
+    },
+    /// An option or a property is unsupported, or has an invalid value.
+    #[error("{name}: {reason}")]
+    Config {
+        /// The name of the Kafka property, or of the option if there is no such property.
+        name: String,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// A topic exists, but lacks the partition.
+    #[error("topic {topic} has {partition_count} partitions; partition {partition} does not exist")]
+    UnknownPartition {
+        /// The topic.
+        topic: String,
+        /// The partition that was asked for.
+        partition: i32,
+        /// The topic's number of partitions.
+        partition_count: usize,
+    },
+    /// A group consumer was asked about a partition that it does not have, possibly because of a rebalance.
+    #[error("{topic}-{partition} is not assigned to this consumer")]
+    NotAssigned {
+        /// The topic.
+        topic: String,
+        /// The partition.
+        partition: i32,
+    },
+    /// A record was not sent, because its transaction was aborted first.
+    #[error("the transaction was aborted")]
+    TransactionAborted,
+    /// The method cannot be called in this state, such as a commit without a transaction.
+    #[error("{0}")]
+    IllegalState(&'static str),
+    /// A response lacks what was requested, or another member of the group has sent something unreadable.
+    #[error("{context}: {reason}")]
+    MalformedResponse {
+        /// Description of the failed operation.
+        context: String,
+        /// What is wrong with the response.
+        reason: String,
+    },
+    /// A background task has panicked, or its runtime has shut down.
+    #[error("a background task of the client failed: {0}")]
+    TaskFailed(String),
+    /// The operation is impossible with these arguments, or in the cluster's current state.
     #[error("{0}")]
     Invalid(String),
 }
@@ -112,7 +169,10 @@ impl Error {
     }
 
     /// Returns `Ok` for code 0 and a broker error otherwise.
-    pub(crate) fn check_error_code(
+    ///
+    /// # Errors
+    /// Returns [`Error::Broker`] with `context`, which describes the operation, and the broker's `message`.
+    pub fn check_error_code(
         context: impl Into<String>,
         code: i16,
         message: Option<&str>,
@@ -122,6 +182,71 @@ impl Error {
         } else {
             Err(Error::broker(context, code, message))
         }
+    }
+
+    /// Creates the error for a response that has no entry for what was requested. `context` describes the operation.
+    #[must_use]
+    pub fn empty_response(context: &str) -> Error {
+        Error::malformed(context, "empty response")
+    }
+
+    pub(crate) fn malformed(context: impl Into<String>, reason: impl Into<String>) -> Error {
+        Error::MalformedResponse {
+            context: context.into(),
+            reason: reason.into(),
+        }
+    }
+
+    pub(crate) fn config(name: &str, reason: impl Into<String>) -> Error {
+        Error::Config {
+            name: name.to_owned(),
+            reason: reason.into(),
+        }
+    }
+
+    pub(crate) fn unknown_partition(topic: &TopicMetadata, partition: i32) -> Error {
+        Error::UnknownPartition {
+            topic: topic.name.clone(),
+            partition,
+            partition_count: topic.partitions.len(),
+        }
+    }
+
+    /// Creates the error for a fetched batch at `offset` whose records cannot be read.
+    pub(crate) fn unreadable_batch(
+        topic: &str,
+        partition: i32,
+        offset: i64,
+        error: &BatchError,
+    ) -> Error {
+        let topic = topic.to_owned();
+
+        match error {
+            BatchError::Compression(CompressError::Unavailable(codec)) => Error::MissingCodec {
+                topic,
+                partition,
+                codec,
+            },
+            _ => Error::Corrupt {
+                topic,
+                partition,
+                offset,
+                reason: error.to_string(),
+            },
+        }
+    }
+
+    /// Returns whether the client itself has rejected the call, because of its arguments or the state that it found.
+    #[must_use]
+    pub fn is_invalid_call(&self) -> bool {
+        matches!(
+            self,
+            Error::Config { .. }
+                | Error::UnknownPartition { .. }
+                | Error::NotAssigned { .. }
+                | Error::IllegalState(_)
+                | Error::Invalid(_)
+        )
     }
 
     /// Returns the error code if this error came from a broker.
@@ -178,6 +303,14 @@ impl Error {
             Error::Deadline { .. }
             | Error::Corrupt { .. }
             | Error::PositionLost { .. }
+            | Error::MissingCodec { .. }
+            | Error::Config { .. }
+            | Error::UnknownPartition { .. }
+            | Error::NotAssigned { .. }
+            | Error::TransactionAborted
+            | Error::IllegalState(_)
+            | Error::MalformedResponse { .. }
+            | Error::TaskFailed(_)
             | Error::Invalid(_) => false,
         }
     }

@@ -15,6 +15,7 @@ use crate::admin::{CommittedOffset, TopicPartition};
 use crate::client::Client;
 use crate::consumer::{Consumer, GroupMetadata, PartitionRecords, Start};
 use crate::error::Error;
+use crate::metrics::ConsumerMetrics;
 use futures_util::Stream;
 use handoff::{Change, Handoff, Partitions, SharedHandoff, wait_until};
 use offsets::{LogPosition, Positions};
@@ -368,8 +369,7 @@ impl GroupConsumer {
         handoff: &SharedHandoff,
         finished: Result<Finished, JoinError>,
     ) -> Result<Option<GroupConsumerEvent>, Error> {
-        let internal =
-            |error| Error::Invalid(format!("internal error in a group consumer: {error}"));
+        let internal = |error: JoinError| Error::TaskFailed(error.to_string());
 
         match finished.map_err(internal)? {
             Finished::Positioning(_, Ok(positions)) => Ok(Some(self.start_reading(positions))),
@@ -484,13 +484,32 @@ impl GroupConsumer {
     /// Fails if the partition is not assigned to this member, or the position cannot be resolved.
     pub async fn seek(&mut self, topic: &str, partition: i32, start: Start) -> Result<i64, Error> {
         if self.consumer.position(topic, partition).is_none() {
-            return Err(Error::Invalid(format!(
-                "{topic}-{partition} is not assigned to this consumer"
-            )));
+            return Err(Error::NotAssigned {
+                topic: topic.to_owned(),
+                partition,
+            });
         }
 
         self.unread_buffer();
         self.consumer.assign(topic, partition, start).await
+    }
+
+    /// Returns a snapshot of the consumer's metrics. Records that are fetched but not yet returned count as lag.
+    #[must_use]
+    pub fn metrics(&self) -> ConsumerMetrics {
+        let mut metrics = self.consumer.metrics();
+
+        for (topic, partition, offset) in self.buffer.first_offsets() {
+            let mut partitions = metrics.partitions.iter_mut();
+            let found = partitions.find(|one| *one.topic == *topic && one.partition == partition);
+
+            if let Some(found) = found {
+                found.lag = found.lag.map(|lag| lag + (found.position - offset));
+                found.position = offset;
+            }
+        }
+
+        metrics
     }
 
     /// Returns the member's identity, for [`Producer::commit_offsets`](crate::Producer::commit_offsets). Returns `None`

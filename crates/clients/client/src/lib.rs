@@ -12,6 +12,14 @@
 //! - [`ShareConsumer`] reads as a member of a share group and acknowledges individual records.
 //! - [`Admin`] manages topics, groups, configs, [ACLs](acl) and the cluster.
 //!
+//! Configure them with their option structs, or with Kafka's property names through [`ClientConfig`].
+//!
+//! # Cargo features
+//!
+//! - `gzip`, `lz4`, `snappy` and `zstd` (default): the compression codecs.
+//! - `tls` (default): the security protocols SSL and SASL_SSL, and OAuth token endpoints.
+//! - `kerberos`: SASL/GSSAPI. It loads MIT Kerberos' library at run time, and works only on Linux.
+//!
 //! # Examples
 //!
 //! ```no_run
@@ -34,7 +42,9 @@ mod error;
 mod fetch_types;
 mod group_consumer;
 mod metadata;
+mod metrics;
 mod producer;
+mod properties;
 #[cfg(test)]
 mod send_checks;
 mod share;
@@ -42,17 +52,15 @@ mod state_topic;
 #[cfg(test)]
 mod testing;
 
-pub use admin::plan;
 pub use admin::streams_reset::{INTERNAL_TOPIC_SUFFIXES, STORE_QUERIES_SUFFIX};
 pub use admin::{
-    ACL_ROLES, AclRole, Admin, AuthorizedOperations, BrokerStatus, ClusterDescription,
-    ClusterHealth, CommittedOffset, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym,
-    ControllerEndpoint, CreatedTopic, DelegationToken, DescribeGroupOptions, ElectionOutcome,
-    FeatureLevel, GroupDescription, GroupLag, GroupMember, HangingTransaction, HealthFinding,
-    HealthProblem, HealthSeverity, ListedGroup, ListedTransaction, LogDirDescription,
+    Admin, AuthorizedOperations, BrokerStatus, ClusterDescription, CommittedOffset, ConfigEntry,
+    ConfigResource, ConfigSource, ConfigSynonym, ControllerEndpoint, CreatedTopic, DelegationToken,
+    DescribeGroupOptions, ElectionOutcome, FeatureLevel, GroupDescription, GroupLag, GroupMember,
+    HangingTransaction, ListOperation, ListedGroup, ListedTransaction, LogDirDescription,
     LogDirReplica, MirrorChange, NewTopic, NextRecord, PartitionFailure, ProducerDescription,
-    QuorumDescription, QuorumReplica, QuotaEntity, Reassignment, ReplicaComparison, ShareOffset,
-    SupportedApi, TopicPartition, TransactionDescription, mirror_to_json,
+    QuorumDescription, QuorumReplica, QuotaEntity, Reassignment, ShareOffset, SupportedApi,
+    TopicPartition, TransactionDescription,
 };
 pub use client::{Client, ClientOptions, PoolId};
 pub use consumer::{
@@ -66,10 +74,12 @@ pub use group_consumer::{
     ConsumerRecord, GroupConsumer, GroupConsumerEvent, GroupConsumerOptions, GroupProtocol,
 };
 pub use metadata::{BrokerNode, ClusterMetadata, PartitionMetadata, TopicMetadata};
+pub use metrics::{ConsumerMetrics, PartitionMetrics, ProducerMetrics};
 pub use producer::{
     Acks, Delivery, FailurePolicy, Partitioner, Producer, ProducerOptions, ProducerRecord,
     RecordMetadata, TransactionOptions, partition_for_key,
 };
+pub use properties::ClientConfig;
 pub use share::{AcknowledgeType, ShareConsumer, ShareConsumerOptions, ShareRecords};
 pub use state_topic::{ReplayState, StateTopic, read_state, read_to_end};
 

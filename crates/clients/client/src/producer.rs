@@ -25,6 +25,7 @@ use crate::admin::{CommittedOffset, TopicPartition};
 use crate::client::Client;
 use crate::consumer::GroupMetadata;
 use crate::error::Error;
+use crate::metrics::ProducerMetrics;
 use accumulator::{Accumulator, Append};
 pub use delivery::{Delivery, RecordMetadata};
 pub use new_record::ProducerRecord;
@@ -40,9 +41,6 @@ use tokio::time::Instant;
 use transaction::TransactionManager;
 pub use transaction::TransactionOptions;
 use types::ErrorCode;
-
-/// The number of batches that a leader remembers for each producer (KIP-98).
-const MAX_IN_FLIGHT_LIMIT: usize = 5;
 
 /// A Kafka producer. Requires a Tokio runtime. Many tasks can share one.
 ///
@@ -100,19 +98,10 @@ impl Producer {
     ///
     /// Fails if the options conflict or no producer ID can be obtained.
     pub async fn new(client: Client, options: ProducerOptions) -> Result<Producer, Error> {
-        if !(1..=MAX_IN_FLIGHT_LIMIT).contains(&options.max_in_flight) {
-            return Err(Error::Invalid(format!(
-                "max in-flight requests must be between 1 and {MAX_IN_FLIGHT_LIMIT}, got {}",
-                options.max_in_flight
-            )));
-        }
+        options.check()?;
 
-        let is_idempotent = options.idempotent && options.acks == Acks::All;
+        let is_idempotent = options.is_idempotent();
         let transactions = match &options.transactional {
-            Some(_) if !is_idempotent => {
-                let reason = "transactions require acks=all and an idempotent producer";
-                return Err(Error::Invalid(reason.to_owned()));
-            }
             Some(transactional) => {
                 Some(TransactionManager::start(&client, transactional.clone()).await?)
             }
@@ -222,13 +211,11 @@ impl Producer {
     /// Requests a topic's metadata for the accumulator, and checks that the topic has `partition`.
     async fn load_topic(&self, topic: &str, partition: Option<i32>) -> Result<(), Error> {
         let client = &self.shared.client;
-        let count = client.refresh_topic(topic, true).await?.partitions.len();
+        let metadata = client.refresh_topic(topic, true).await?;
 
         let partition = partition.unwrap_or(0);
-        if !usize::try_from(partition).is_ok_and(|index| index < count) {
-            return Err(Error::Invalid(format!(
-                "topic {topic} has {count} partitions; partition {partition} does not exist"
-            )));
+        if !usize::try_from(partition).is_ok_and(|index| index < metadata.partitions.len()) {
+            return Err(Error::unknown_partition(&metadata, partition));
         }
 
         // If another user of the client has just removed the topic from the cache, the caller comes back.
@@ -337,8 +324,10 @@ impl Producer {
         let transactions = self.require_transactions()?;
         transactions.begin_ending()?;
 
-        let reason = Error::Invalid("the transaction was aborted".to_owned());
-        self.shared.accumulator.lock().stop(reason);
+        self.shared
+            .accumulator
+            .lock()
+            .stop(Error::TransactionAborted);
         self.wait_for_pending_batches().await;
 
         transactions.end(false).await?;
@@ -365,14 +354,13 @@ impl Producer {
     fn require_transactions(&self) -> Result<&TransactionManager, Error> {
         let transactions = self.shared.transactions.as_ref();
 
-        transactions
-            .ok_or_else(|| Error::Invalid("the producer has no transactional ID".to_owned()))
+        transactions.ok_or(Error::IllegalState("the producer has no transactional ID"))
     }
 
-    /// Returns the number of records acknowledged so far.
+    /// Returns a snapshot of the producer's metrics.
     #[must_use]
-    pub fn acknowledged_count(&self) -> u64 {
-        self.shared.accumulator.lock().acknowledged_count()
+    pub fn metrics(&self) -> ProducerMetrics {
+        self.shared.accumulator.lock().metrics()
     }
 }
 

@@ -69,15 +69,10 @@ fn admin(admin: &Admin) {
     is_send(admin.api_versions(any()));
     is_send(admin.broker_status(any(), any()));
     is_send(admin.build_authorizer());
-    is_send(admin.check_health());
-    is_send(admin.check_health_with_mirrors());
-    is_send(admin.check_plan_can_start(any(), any()));
     is_send(admin.cluster_authorized_operations());
     is_send(admin.cluster_backup(any()));
-    is_send(admin.cluster_load());
     is_send(admin.commit_group_offsets(any(), any()));
     is_send(admin.commit_member_offsets(any(), any()));
-    is_send(admin.compare_replicas(any(), any()));
     is_send(admin.create_acls(any()));
     is_send(admin.create_partitions(any(), any(), any()));
     is_send(admin.create_token(any(), any(), any()));
@@ -112,7 +107,6 @@ fn admin(admin: &Admin) {
     is_send(admin.list_groups_with_lag(any(), any(), any()));
     is_send(admin.list_topics());
     is_send(admin.list_transactions(any()));
-    is_send(admin.oldest_message_format(any(), any(), any()));
     is_send(admin.plan_unclean_elections(any()));
     is_send(admin.quotas());
     is_send(admin.reassign(any()));
@@ -120,7 +114,6 @@ fn admin(admin: &Admin) {
     is_send(admin.remove_controller(any()));
     is_send(admin.renew_token(any(), any()));
     is_send(admin.replace_scram_password(any(), any(), any(), any()));
-    is_send(admin.replica_assignments());
     is_send(admin.reset_streams_application(any()));
     is_send(admin.restore_metadata(any()));
     is_send(admin.scram_hashes(any()));

@@ -671,7 +671,7 @@ fn next_session_epoch(epoch: i32) -> i32 {
 fn flatten_task_result(
     fetched: Result<CompletedShareFetch, tokio::task::JoinError>,
 ) -> Result<CompletedShareFetch, Error> {
-    fetched.map_err(|error| Error::Invalid(format!("a fetch task failed: {error}")))
+    fetched.map_err(|error| Error::TaskFailed(error.to_string()))
 }
 
 async fn send_share_fetch(

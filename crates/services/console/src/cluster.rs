@@ -37,8 +37,7 @@ pub(crate) async fn get_cluster(ctx: &UserContext) -> HandlerResult {
                 .collect::<Vec<_>>(),
         )
     });
-    let problems = admin
-        .check_health_with_mirrors()
+    let problems = admin_tools::check_health_with_mirrors(admin)
         .await
         .map(|health| health_problems(&health));
     Ok(ok_json_response(&json!({
@@ -134,9 +133,9 @@ fn quorum_json(found: &QuorumDescription) -> Value {
     })
 }
 
-fn health_problems(health: &client::ClusterHealth) -> Value {
-    let findings = client::HealthFinding::group(&health.problems);
-    let finding = |one: &client::HealthFinding| {
+fn health_problems(health: &admin_tools::ClusterHealth) -> Value {
+    let findings = admin_tools::HealthFinding::group(&health.problems);
+    let finding = |one: &admin_tools::HealthFinding| {
         let (severity, reason) = (one.severity.label(), one.text());
         json!({"severity": severity, "subject": one.subject, "reason": reason, "fix": one.fix})
     };

@@ -20,7 +20,7 @@ pub(crate) async fn get_mirror(ctx: &UserContext, name: &str) -> HandlerResult {
     let mirror = ctx.admin.describe_mirrors(Some(name)).await?.pop();
     let mirror =
         mirror.ok_or_else(|| HttpError::new(404, format!("mirror {name} does not exist")))?;
-    Ok(ok_json_response(&client::mirror_to_json(&mirror)))
+    Ok(ok_json_response(&admin_tools::mirror_to_json(&mirror)))
 }
 
 /// Returns the topic configs that a mirror copies from its source, or `None` if the user cannot see the mirror.

@@ -7,10 +7,8 @@ mod history;
 use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use crate::{LATEST_TIMESTAMP, UserContext, cluster, produce};
-use client::{
-    BrokerNode, BrokerStatus, ClusterHealth, Error, HealthFinding, HealthSeverity, Isolation,
-    LogDirDescription,
-};
+use admin_tools::{ClusterHealth, HealthFinding, HealthSeverity};
+use client::{BrokerNode, BrokerStatus, Error, Isolation, LogDirDescription};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -38,7 +36,7 @@ pub(crate) async fn get_overview(ctx: &UserContext, query: &Query) -> HandlerRes
             "`since` must be between 0 and {MAX_PERIOD_MS} ms"
         )));
     }
-    let health = ctx.admin.check_health_with_mirrors().await;
+    let health = admin_tools::check_health_with_mirrors(&ctx.admin).await;
     if let Err(error) = &health
         && error.is_retriable()
     {
@@ -226,7 +224,7 @@ fn format_thousands(number: i64) -> String {
 #[cfg(test)]
 mod tests {
     use super::{format_thousands, health_notices};
-    use client::{ClusterHealth, HealthProblem, HealthSeverity};
+    use admin_tools::{ClusterHealth, HealthProblem, HealthSeverity};
 
     #[test]
     fn partitions_with_the_same_cause_share_one_notice() {

@@ -4,7 +4,7 @@ use crate::cluster::value_or_error_json;
 use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use crate::{UserContext, configs};
-use client::plan::{
+use admin_tools::plan::{
     ClusterLoad, ExecutionOptions, PlannedReassignment, Reason, Schedule, plan_balance, plan_drain,
 };
 use client::{ConfigEntry, Error, Reassignment, TopicMetadata};
@@ -193,7 +193,7 @@ fn balancer_json(entries: &[ConfigEntry]) -> Value {
 /// Returns a partition reassignment plan, and each broker's load before and after it. If the `drain` query parameter
 /// names a broker, the plan moves all replicas off that broker. Otherwise it balances the replicas evenly.
 pub(crate) async fn plan_reassignment(ctx: &UserContext, query: &Query) -> HandlerResult {
-    let cluster = ctx.admin.cluster_load().await?;
+    let cluster = admin_tools::plan::cluster_load(&ctx.admin).await?;
     let moves = match query.get_parsed::<i32>("drain")? {
         Some(broker) => {
             plan_drain(&cluster, broker).map_err(|reason| HttpError::new(422, reason))?
@@ -291,10 +291,9 @@ pub(crate) async fn execute_reassignment(ctx: &Rc<UserContext>, body: &Value) ->
         client::PartitionFailure::check(rejected)
             .map_err(|error| HttpError::new(422, error.to_string()))?;
     } else {
-        let cluster = ctx.admin.cluster_load().await?;
+        let cluster = admin_tools::plan::cluster_load(&ctx.admin).await?;
         let plan = requested_plan(&cluster, &moves)?;
-        ctx.admin
-            .check_plan_can_start(&cluster, drained)
+        admin_tools::plan::check_plan_can_start(&ctx.admin, &cluster, drained)
             .await
             .map_err(|error| match error {
                 Error::Invalid(reason) => HttpError::new(409, reason),
@@ -397,10 +396,8 @@ fn start_execution(
             failure_state = "stopped";
         };
         let report = |status: &str| set_state(&ctx, "running", status);
-        let result = ctx
-            .admin
-            .execute_plan(schedule, &options, stopped, &report)
-            .await;
+        let result =
+            admin_tools::plan::execute_plan(&ctx.admin, schedule, &options, stopped, &report).await;
         match result {
             Ok(()) => set_state(&ctx, "completed", ""),
             Err(error) => {
@@ -442,7 +439,7 @@ pub(crate) fn stop_execution(ctx: &UserContext) -> HandlerResult {
 #[cfg(test)]
 mod tests {
     use super::{ClusterLoad, requested_plan};
-    use client::plan::{Broker, ReplicaAssignment};
+    use admin_tools::plan::{Broker, ReplicaAssignment};
 
     #[test]
     fn requested_plan_has_current_replicas_and_rejects_invalid_entries() {

@@ -76,10 +76,8 @@ impl From<Error> for HttpError {
             Some(code) if code.is_retriable() => 503,
             Some(_) => 422,
             None if error.is_unsupported() => 501,
-            None => match error {
-                Error::Invalid(_) => 422,
-                _ => 503,
-            },
+            None if error.is_invalid_call() => 422,
+            None => 503,
         };
         HttpError::new(status, error.to_string())
     }

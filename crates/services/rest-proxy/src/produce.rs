@@ -184,17 +184,8 @@ impl ProduceStream<'_> {
             timestamp_ms: Some(time.seconds * 1000 + i64::from(time.nanos / 1_000_000)),
         };
         let delivery = self.proxy.producer().await?.send(self.topic, &record).await;
-        let exists = |partition| {
-            self.proxy
-                .client
-                .metadata()
-                .partition(self.topic, partition)
-                .is_some()
-        };
         let unknown = |error: client::Error| match &error {
-            client::Error::Invalid(reason) if !partition.is_none_or(exists) => {
-                ProxyError::new(40401, reason.clone())
-            }
+            client::Error::UnknownPartition { .. } => ProxyError::new(40401, error.to_string()),
             _ => ProxyError::from(error),
         };
         Ok(PendingProduce {

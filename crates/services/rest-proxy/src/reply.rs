@@ -113,7 +113,8 @@ impl From<Error> for ProxyError {
                 ),
             ) => 40301,
             (_, Some(code)) if code.is_retriable() => 50003,
-            (_, Some(_)) | (Error::Invalid(_), _) => 40002,
+            (_, Some(_)) => 40002,
+            _ if error.is_invalid_call() => 40002,
             _ => 50002,
         };
         match error {

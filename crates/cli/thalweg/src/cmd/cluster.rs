@@ -234,9 +234,10 @@ pub(crate) async fn run(command: ClusterCommand) -> Result<(), Failure> {
     let admin = Admin::new(connection.connect().await?);
     match command {
         ClusterCommand::Describe { .. } => describe::run(&admin, format).await,
-        ClusterCommand::Health { .. } => {
-            health::report(admin.check_health_with_mirrors().await?, format)
-        }
+        ClusterCommand::Health { .. } => health::report(
+            admin_tools::check_health_with_mirrors(&admin).await?,
+            format,
+        ),
         ClusterCommand::Drain {
             broker, execution, ..
         } => reassignment::balance_or_drain(&admin, Some(broker), &execution, format).await,

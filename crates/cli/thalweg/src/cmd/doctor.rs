@@ -5,6 +5,7 @@ mod machine;
 mod object_store;
 mod reachability;
 
+use admin_tools::{HealthFinding, HealthSeverity};
 use clap::Args;
 use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat};
@@ -12,7 +13,7 @@ use cli_common::output::{self, Failure, format_bytes};
 use cli_common::progress::Progress;
 use cli_common::style::Style;
 use cli_common::time::now_ms;
-use client::{Admin, Client, HealthFinding, HealthSeverity};
+use client::{Admin, Client};
 use serde_json::json;
 use std::path::PathBuf;
 use types::ErrorCode;
@@ -117,7 +118,7 @@ async fn check_cluster(client: &Client, bootstrap: &str) -> Result<Vec<Finding>,
     let is_reached = findings
         .iter()
         .all(|finding| finding.severity != FindingSeverity::Error);
-    let health = match admin.check_health_with_mirrors().await {
+    let health = match admin_tools::check_health_with_mirrors(&admin).await {
         Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
             let fix = "run the command as a user with the Describe and DescribeConfigs permissions on the cluster";
             findings.push(Finding::warning(

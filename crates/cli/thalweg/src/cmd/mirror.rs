@@ -374,7 +374,7 @@ async fn create(
             "created mirror {name}: still starting; `thalweg mirror describe {name}` shows its progress"
         ),
     };
-    output::print_result(format, client::mirror_to_json(&mirror), sentence)?;
+    output::print_result(format, admin_tools::mirror_to_json(&mirror), sentence)?;
     progress
         .problems
         .iter()

@@ -2,7 +2,7 @@
 
 use super::findings::add_progress;
 use super::{HealthProblem, HealthSeverity};
-use crate::metadata::PartitionMetadata;
+use client::PartitionMetadata;
 use protocol::replica_status::{ReplicaCondition, ReplicaStatus};
 use std::collections::{BTreeMap, BTreeSet};
 

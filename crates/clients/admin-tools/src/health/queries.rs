@@ -2,11 +2,8 @@
 //! fail the health check, which is needed most when brokers do not respond.
 
 use super::partitions::{ClusterFacts, ReplicaStatuses, out_of_sync};
-use crate::admin::Admin;
-use crate::admin::topic_limits::MAX_TOPICS_PER_REQUEST;
-use crate::error::Error;
-use crate::metadata::{BrokerNode, TopicMetadata};
-use channel::{Channel, ChannelError, ChannelOptions};
+use crate::topic_limits::{MAX_TOPICS_PER_REQUEST, topic_limits};
+use client::{Admin, BrokerNode, Channel, ChannelError, ChannelOptions, Error, TopicMetadata};
 use protocol::custom_tagged_fields::{
     FULL_LOG_DIR_TAG, REPLICA_STATUS_TAG, SLOW_LOG_DIR_TAG, STALLED_LOG_DIR_TAG,
 };
@@ -25,179 +22,177 @@ use tokio::task::JoinSet;
 /// The timeout for connecting to a broker, and for each request.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
-impl Admin {
-    /// Asks all unfenced brokers concurrently about their out-of-sync replicas, damaged replicas and disks.
-    pub(super) async fn collect_facts(
-        &self,
-        brokers: &[(BrokerNode, bool)],
-        topics: &[TopicMetadata],
-    ) -> ClusterFacts {
-        let mut requested: BTreeMap<i32, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
-        let mut affected: Vec<&str> = Vec::new();
-        for topic in topics {
-            for partition in topic
-                .partitions
-                .iter()
-                .filter(|partition| partition.leader >= 0)
-            {
-                for broker in out_of_sync(partition) {
-                    requested
-                        .entry(broker)
-                        .or_default()
-                        .entry(&topic.name)
-                        .or_default()
-                        .push(partition.partition);
-                    if affected.last() != Some(&topic.name.as_str()) {
-                        affected.push(&topic.name);
-                    }
+/// Asks all unfenced brokers concurrently about their out-of-sync replicas, damaged replicas and disks.
+pub(super) async fn collect_facts(
+    admin: &Admin,
+    brokers: &[(BrokerNode, bool)],
+    topics: &[TopicMetadata],
+) -> ClusterFacts {
+    let mut requested: BTreeMap<i32, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
+    let mut affected: Vec<&str> = Vec::new();
+    for topic in topics {
+        for partition in topic
+            .partitions
+            .iter()
+            .filter(|partition| partition.leader >= 0)
+        {
+            for broker in out_of_sync(partition) {
+                requested
+                    .entry(broker)
+                    .or_default()
+                    .entry(&topic.name)
+                    .or_default()
+                    .push(partition.partition);
+                if affected.last() != Some(&topic.name.as_str()) {
+                    affected.push(&topic.name);
                 }
             }
         }
-        let (mut facts, mut queries) = (ClusterFacts::default(), JoinSet::new());
-        for (node, _) in brokers.iter().filter(|(_, is_fenced)| !is_fenced) {
-            facts.serving.insert(node.id);
-            let partitions = requested.remove(&node.id).unwrap_or_default();
-            let id = node.id;
-            let query = query_broker(
-                node.address(),
-                self.query_options(),
-                status_request(partitions),
-            );
-            queries.spawn(async move { (id, query.await) });
-        }
-        for topics in affected.chunks(MAX_TOPICS_PER_REQUEST) {
-            // Without the config, a partition below its minimum ISR is still reported as under-replicated.
-            let query = self.topic_limits(topics, "min.insync.replicas");
-            let Ok(Ok(found)) = tokio::time::timeout(QUERY_TIMEOUT, query).await else {
-                break;
-            };
-            facts.min_isr.extend(found);
-        }
-
-        // Without the reassignments, all replicas count toward the minimum ISR, which errs on the side of an alarm.
-        let query = self.uncounted_replicas(&facts, topics);
-        if let Ok(Ok(found)) = tokio::time::timeout(QUERY_TIMEOUT, query).await {
-            facts.uncounted_replicas = found;
-        }
-
-        // Without the answer, no replica counts as complete. Kafka before 3.8 cannot give one.
-        let query = self.find_eligible_replicas(topics, &mut facts);
-        let _may_be_incomplete = tokio::time::timeout(QUERY_TIMEOUT, query).await;
-
-        for (id, report) in queries.join_all().await {
-            facts.add_report(id, report);
-        }
-        facts
+    }
+    let (mut facts, mut queries) = (ClusterFacts::default(), JoinSet::new());
+    for (node, _) in brokers.iter().filter(|(_, is_fenced)| !is_fenced) {
+        facts.serving.insert(node.id);
+        let partitions = requested.remove(&node.id).unwrap_or_default();
+        let id = node.id;
+        let query = query_broker(
+            node.address(),
+            query_options(admin),
+            status_request(partitions),
+        );
+        queries.spawn(async move { (id, query.await) });
+    }
+    for topics in affected.chunks(MAX_TOPICS_PER_REQUEST) {
+        // Without the config, a partition below its minimum ISR is still reported as under-replicated.
+        let query = topic_limits(admin, topics, "min.insync.replicas");
+        let Ok(Ok(found)) = tokio::time::timeout(QUERY_TIMEOUT, query).await else {
+            break;
+        };
+        facts.min_isr.extend(found);
     }
 
-    /// Tries to connect to each fenced broker, concurrently.
-    pub(super) async fn probe_fenced_brokers(
-        &self,
-        brokers: &[(BrokerNode, bool)],
-    ) -> Vec<(BrokerNode, Result<(), ChannelError>)> {
-        let mut probes = JoinSet::new();
-        for (node, _) in brokers.iter().filter(|(_, is_fenced)| *is_fenced) {
-            let (node, options) = (node.clone(), self.query_options());
-            probes.spawn(async move {
-                let outcome = Channel::connect(&node.address(), options).await.map(drop);
-                (node, outcome)
+    // Without the reassignments, all replicas count toward the minimum ISR, which errs on the side of an alarm.
+    let query = uncounted_replicas(admin, &facts, topics);
+    if let Ok(Ok(found)) = tokio::time::timeout(QUERY_TIMEOUT, query).await {
+        facts.uncounted_replicas = found;
+    }
+
+    // Without the answer, no replica counts as complete. Kafka before 3.8 cannot give one.
+    let query = find_eligible_replicas(admin, topics, &mut facts);
+    let _may_be_incomplete = tokio::time::timeout(QUERY_TIMEOUT, query).await;
+
+    for (id, report) in queries.join_all().await {
+        facts.add_report(id, report);
+    }
+    facts
+}
+
+/// Tries to connect to each fenced broker, concurrently.
+pub(super) async fn probe_fenced_brokers(
+    admin: &Admin,
+    brokers: &[(BrokerNode, bool)],
+) -> Vec<(BrokerNode, Result<(), ChannelError>)> {
+    let mut probes = JoinSet::new();
+    for (node, _) in brokers.iter().filter(|(_, is_fenced)| *is_fenced) {
+        let (node, options) = (node.clone(), query_options(admin));
+        probes.spawn(async move {
+            let outcome = Channel::connect(&node.address(), options).await.map(drop);
+            (node, outcome)
+        });
+    }
+    probes.join_all().await
+}
+
+fn query_options(admin: &Admin) -> ChannelOptions {
+    let options = admin.client().options().channel.clone();
+    ChannelOptions {
+        connect_timeout: QUERY_TIMEOUT,
+        request_timeout: QUERY_TIMEOUT,
+        ..options
+    }
+}
+
+/// Fills in [`ClusterFacts::eligible_replicas`].
+async fn find_eligible_replicas(
+    admin: &Admin,
+    topics: &[TopicMetadata],
+    facts: &mut ClusterFacts,
+) -> Result<(), Error> {
+    let mut request = DescribeTopicPartitionsRequest::default();
+    for topic in topics {
+        if topic
+            .partitions
+            .iter()
+            .any(|partition| partition.leader < 0)
+        {
+            request.topics.push(TopicRequest {
+                name: topic.name.clone().into(),
+                ..TopicRequest::default()
             });
         }
-        probes.join_all().await
     }
 
-    fn query_options(&self) -> ChannelOptions {
-        let options = self.client.options().channel.clone();
-        ChannelOptions {
-            connect_timeout: QUERY_TIMEOUT,
-            request_timeout: QUERY_TIMEOUT,
-            ..options
+    while !request.topics.is_empty() {
+        let channel = admin.client().any_channel().await?;
+        let frame = admin.client().send(&channel, &request).await?;
+        let response = frame.decode()?;
+
+        for topic in response.topics {
+            let name = topic.name.unwrap_or_default();
+            for partition in topic.partitions {
+                let key = (name.to_string(), partition.partition_index);
+                let eligible = partition.eligible_leader_replicas.unwrap_or_default();
+                facts.eligible_replicas.insert(key, eligible);
+            }
+        }
+
+        let Some(next) = response.next_cursor else {
+            break;
+        };
+        request.cursor = Some(Cursor {
+            topic_name: next.topic_name.into_owned().into(),
+            partition_index: next.partition_index,
+            ..Cursor::default()
+        });
+    }
+    Ok(())
+}
+
+/// Returns [`ClusterFacts::uncounted_replicas`] for the partitions that would otherwise be below their minimum ISR.
+async fn uncounted_replicas(
+    admin: &Admin,
+    facts: &ClusterFacts,
+    topics: &[TopicMetadata],
+) -> Result<BTreeMap<(String, i32), usize>, Error> {
+    let mut leaders = BTreeMap::new();
+    for topic in topics {
+        for partition in &topic.partitions {
+            if partition.leader >= 0 && facts.is_below_min_isr(&topic.name, partition) {
+                leaders.insert((topic.name.clone(), partition.partition), partition.leader);
+            }
         }
     }
 
-    /// Fills in [`ClusterFacts::eligible_replicas`].
-    async fn find_eligible_replicas(
-        &self,
-        topics: &[TopicMetadata],
-        facts: &mut ClusterFacts,
-    ) -> Result<(), Error> {
-        let mut request = DescribeTopicPartitionsRequest::default();
-        for topic in topics {
-            if topic
-                .partitions
-                .iter()
-                .any(|partition| partition.leader < 0)
-            {
-                request.topics.push(TopicRequest {
-                    name: topic.name.clone().into(),
-                    ..TopicRequest::default()
-                });
-            }
-        }
-
-        while !request.topics.is_empty() {
-            let channel = self.client.any_channel().await?;
-            let frame = self.client.send(&channel, &request).await?;
-            let response = frame.decode()?;
-
-            for topic in response.topics {
-                let name = topic.name.unwrap_or_default();
-                for partition in topic.partitions {
-                    let key = (name.to_string(), partition.partition_index);
-                    let eligible = partition.eligible_leader_replicas.unwrap_or_default();
-                    facts.eligible_replicas.insert(key, eligible);
-                }
-            }
-
-            let Some(next) = response.next_cursor else {
-                break;
-            };
-            request.cursor = Some(Cursor {
-                topic_name: next.topic_name.into_owned().into(),
-                partition_index: next.partition_index,
-                ..Cursor::default()
-            });
-        }
-        Ok(())
+    let mut uncounted = BTreeMap::new();
+    if leaders.is_empty() {
+        return Ok(uncounted);
     }
 
-    /// Returns [`ClusterFacts::uncounted_replicas`] for the partitions that would otherwise be below their minimum ISR.
-    async fn uncounted_replicas(
-        &self,
-        facts: &ClusterFacts,
-        topics: &[TopicMetadata],
-    ) -> Result<BTreeMap<(String, i32), usize>, Error> {
-        let mut leaders = BTreeMap::new();
-        for topic in topics {
-            for partition in &topic.partitions {
-                if partition.leader >= 0 && facts.is_below_min_isr(&topic.name, partition) {
-                    leaders.insert((topic.name.clone(), partition.partition), partition.leader);
-                }
-            }
-        }
+    let mut runs_thalweg: BTreeMap<i32, bool> = BTreeMap::new();
+    for reassignment in admin.reassignments().await? {
+        let key = (reassignment.topic, reassignment.partition);
+        let Some(leader) = leaders.get(&key) else {
+            continue;
+        };
 
-        let mut uncounted = BTreeMap::new();
-        if leaders.is_empty() {
-            return Ok(uncounted);
+        if !runs_thalweg.contains_key(leader) {
+            let status = admin.broker_status(*leader, 0).await?;
+            runs_thalweg.insert(*leader, status.version.is_some());
         }
-
-        let mut runs_thalweg: BTreeMap<i32, bool> = BTreeMap::new();
-        for reassignment in self.reassignments().await? {
-            let key = (reassignment.topic, reassignment.partition);
-            let Some(leader) = leaders.get(&key) else {
-                continue;
-            };
-
-            if !runs_thalweg.contains_key(leader) {
-                let status = self.broker_status(*leader, 0).await?;
-                runs_thalweg.insert(*leader, status.version.is_some());
-            }
-            if runs_thalweg[leader] {
-                uncounted.insert(key, reassignment.adding.len());
-            }
+        if runs_thalweg[leader] {
+            uncounted.insert(key, reassignment.adding.len());
         }
-        Ok(uncounted)
     }
+    Ok(uncounted)
 }
 
 impl ClusterFacts {

@@ -1,7 +1,6 @@
 use super::partitions::ClusterFacts;
 use super::{HealthFinding, HealthProblem, HealthSeverity, stale_broker_problem};
-use crate::admin::cluster::{QuorumDescription, QuorumReplica};
-use crate::metadata::PartitionMetadata;
+use client::{PartitionMetadata, QuorumDescription, QuorumReplica};
 use protocol::messages::describe_mirrors_response::{
     DescribedMirror, MirrorProgress, MirroredPartition, MirroredTopic,
 };

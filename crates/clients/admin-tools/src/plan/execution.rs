@@ -10,10 +10,8 @@
 //! handled only between requests to the cluster, so that none of them can take effect after this cleanup.
 
 use super::throttle::Throttle;
-use crate::admin::{Admin, ConfigResource, PartitionFailure};
-use crate::error::Error;
-use crate::metadata::PartitionMetadata;
 use balancer::{ClusterLoad, PlannedReassignment, ReplicaAssignment, Schedule};
+use client::{Admin, ConfigResource, Error, PartitionFailure, PartitionMetadata};
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::pin::{Pin, pin};
@@ -27,7 +25,7 @@ const MAX_METADATA_POLLS: usize = 120;
 const POLLS_PER_THROTTLE_CHECK: usize = 20;
 const DEFAULT_BATCH_SIZE: NonZeroUsize = NonZeroUsize::new(10).expect("10 is not zero");
 
-/// The options of [`Admin::execute_plan`].
+/// The options of [`execute_plan`].
 #[derive(Clone, Debug)]
 pub struct ExecutionOptions {
     /// The bytes per second that each broker may send, and receive, for new replicas. The default is 50 MiB/s. A broker
@@ -49,101 +47,99 @@ impl Default for ExecutionOptions {
     }
 }
 
-impl Admin {
-    /// Checks that a plan for `cluster`, which drains broker `drained` if that is set, can be executed now.
-    ///
-    /// # Errors
-    /// Fails if another broker is offline, if reassignments are in progress, or if automatic balancing would move
-    /// replicas back to the drained broker.
-    pub async fn check_plan_can_start(
-        &self,
-        cluster: &ClusterLoad,
-        drained: Option<i32>,
-    ) -> Result<(), Error> {
-        if let Some(broker) = offline_brokers(self)
-            .await?
-            .into_iter()
-            .find(|broker| drained != Some(*broker))
-        {
-            return Err(Error::Invalid(format!(
-                "cannot execute the plan while broker {broker} is offline: start it; if it is gone permanently, run \
-                 `thalweg cluster unregister {broker}` and `thalweg cluster drain {broker} --execute`"
-            )));
-        }
-        if !self.reassignments().await?.is_empty() {
-            return Err(Error::Invalid(
-                "cannot execute the plan while other reassignments are in progress: wait for them, or run \
-                 `thalweg cluster moves --cancel`"
-                    .to_owned(),
-            ));
-        }
-        let Some(broker) = drained.filter(|id| {
-            cluster
-                .brokers
-                .get(id)
-                .is_some_and(|known| known.is_eligible)
-        }) else {
-            return Ok(());
-        };
-        let configs = self
-            .describe_configs(&ConfigResource::Broker(Some(broker)))
-            .await?;
-        let enable = configs
-            .into_iter()
-            .find(|entry| entry.name == "thalweg.balancer.enable");
-        if enable
-            .and_then(|entry| entry.value)
-            .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
-        {
-            return Err(Error::Invalid(format!(
-                "cannot drain broker {broker}, because automatic balancing would move replicas back to it: first run \
-                 `thalweg config set --broker {broker} 'cordoned.log.dirs=*'`"
-            )));
-        }
-        Ok(())
+/// Checks that a plan for `cluster`, which drains broker `drained` if that is set, can be executed now.
+///
+/// # Errors
+/// Fails if another broker is offline, if reassignments are in progress, or if automatic balancing would move
+/// replicas back to the drained broker.
+pub async fn check_plan_can_start(
+    admin: &Admin,
+    cluster: &ClusterLoad,
+    drained: Option<i32>,
+) -> Result<(), Error> {
+    if let Some(broker) = offline_brokers(admin)
+        .await?
+        .into_iter()
+        .find(|broker| drained != Some(*broker))
+    {
+        return Err(Error::Invalid(format!(
+            "cannot execute the plan while broker {broker} is offline: start it; if it is gone permanently, run \
+             `thalweg cluster unregister {broker}` and `thalweg cluster drain {broker} --execute`"
+        )));
     }
+    if !admin.reassignments().await?.is_empty() {
+        return Err(Error::Invalid(
+            "cannot execute the plan while other reassignments are in progress: wait for them, or run \
+             `thalweg cluster moves --cancel`"
+                .to_owned(),
+        ));
+    }
+    let Some(broker) = drained.filter(|id| {
+        cluster
+            .brokers
+            .get(id)
+            .is_some_and(|known| known.is_eligible)
+    }) else {
+        return Ok(());
+    };
+    let configs = admin
+        .describe_configs(&ConfigResource::Broker(Some(broker)))
+        .await?;
+    let enable = configs
+        .into_iter()
+        .find(|entry| entry.name == "thalweg.balancer.enable");
+    if enable
+        .and_then(|entry| entry.value)
+        .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    {
+        return Err(Error::Invalid(format!(
+            "cannot drain broker {broker}, because automatic balancing would move replicas back to it: first run \
+             `thalweg config set --broker {broker} 'cordoned.log.dirs=*'`"
+        )));
+    }
+    Ok(())
+}
 
-    /// Executes a plan in throttled batches, and returns when it is complete. Calls `report` with a line of text after
-    /// each batch and whenever the execution has to wait.
-    ///
-    /// To end the execution early, let `stop` resolve. If you drop the returned future instead, the current batch
-    /// continues and the throttle configs stay set.
-    ///
-    /// # Errors
-    /// Fails if a request fails, another client changes a partition of the plan, or `stop` resolves. The current batch
-    /// is then canceled. Also fails at the end if partitions were skipped for lack of a leader or of disk space.
-    pub async fn execute_plan(
-        &self,
-        schedule: Schedule,
-        options: &ExecutionOptions,
-        stop: impl Future<Output = ()>,
-        report: &dyn Fn(&str),
-    ) -> Result<(), Error> {
-        let stop: Pin<&mut dyn Future<Output = ()>> = pin!(stop);
-        let throttle = Throttle::new(self, options.throttle_bytes_per_second, report);
-        let mut execution = Execution {
-            admin: self,
-            options,
-            stop,
-            report,
-            throttle,
-            started: Vec::new(),
-        };
-        let result = execution.run(schedule).await;
-        let canceled = execution.cancel_batch().await;
-        let topics = execution.throttle.remove_from_topics().await;
-        let brokers = execution.throttle.remove_from_brokers().await;
-        let errors = [result, canceled].into_iter().filter_map(Result::err);
-        let failures: Vec<String> = errors
-            .map(|error| error.to_string())
-            .chain(topics)
-            .chain(brokers)
-            .collect();
-        if failures.is_empty() {
-            Ok(())
-        } else {
-            Err(Error::Invalid(failures.join("; ")))
-        }
+/// Executes a plan in throttled batches, and returns when it is complete. Calls `report` with a line of text after
+/// each batch and whenever the execution has to wait.
+///
+/// To end the execution early, let `stop` resolve. If you drop the returned future instead, the current batch
+/// continues and the throttle configs stay set.
+///
+/// # Errors
+/// Fails if a request fails, another client changes a partition of the plan, or `stop` resolves. The current batch
+/// is then canceled. Also fails at the end if partitions were skipped for lack of a leader or of disk space.
+pub async fn execute_plan(
+    admin: &Admin,
+    schedule: Schedule,
+    options: &ExecutionOptions,
+    stop: impl Future<Output = ()>,
+    report: &dyn Fn(&str),
+) -> Result<(), Error> {
+    let stop: Pin<&mut dyn Future<Output = ()>> = pin!(stop);
+    let throttle = Throttle::new(admin, options.throttle_bytes_per_second, report);
+    let mut execution = Execution {
+        admin,
+        options,
+        stop,
+        report,
+        throttle,
+        started: Vec::new(),
+    };
+    let result = execution.run(schedule).await;
+    let canceled = execution.cancel_batch().await;
+    let topics = execution.throttle.remove_from_topics().await;
+    let brokers = execution.throttle.remove_from_brokers().await;
+    let errors = [result, canceled].into_iter().filter_map(Result::err);
+    let failures: Vec<String> = errors
+        .map(|error| error.to_string())
+        .chain(topics)
+        .chain(brokers)
+        .collect();
+    if failures.is_empty() {
+        Ok(())
+    } else {
+        Err(Error::Invalid(failures.join("; ")))
     }
 }
 

@@ -4,10 +4,8 @@
 //! or restores a value. An operator's settings therefore survive, and concurrent executions cannot bring back each
 //! other's throttles.
 
-use crate::admin::configs::ListOperation;
-use crate::admin::{Admin, ConfigResource};
-use crate::error::Error;
 use balancer::PlannedReassignment;
+use client::{Admin, ConfigResource, Error, ListOperation};
 use std::collections::{BTreeMap, BTreeSet};
 use types::ErrorCode;
 

@@ -498,7 +498,7 @@ impl Admin {
             .topics
             .first()
             .and_then(|topic| topic.partitions.first());
-        let result = result.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+        let result = result.ok_or_else(|| Error::empty_response(&context))?;
         Error::check_error_code(
             &*context,
             result.error_code,
@@ -546,8 +546,7 @@ impl Admin {
                 .topics
                 .first()
                 .and_then(|topic| topic.partitions.first());
-            let quorum =
-                quorum.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            let quorum = quorum.ok_or_else(|| Error::empty_response(context))?;
             Error::check_error_code(context, quorum.error_code, quorum.error_message.as_deref())?;
             Ok(QuorumDescription {
                 leader_id: quorum.leader_id,

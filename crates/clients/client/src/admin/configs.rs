@@ -18,9 +18,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 /// An operation of IncrementalAlterConfigs on a config that is a list.
-#[derive(Clone, Copy)]
-pub(super) enum ListOperation {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ListOperation {
+    /// Adds the items that the list lacks.
     Append = 2,
+    /// Removes the items.
     Subtract = 3,
 }
 
@@ -255,7 +257,7 @@ impl Admin {
         let frame = self.client.send(channel, &request).await?;
         let response = frame.decode()?;
         let result = response.results.into_iter().next();
-        let result = result.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+        let result = result.ok_or_else(|| Error::empty_response(&context))?;
         Error::check_error_code(
             &*context,
             result.error_code,
@@ -310,7 +312,10 @@ impl Admin {
 
     /// Adds or removes the comma-separated `items` in a list config of a topic. Unlike setting the whole list, this
     /// cannot undo the concurrent change of another client.
-    pub(super) async fn alter_topic_list(
+    ///
+    /// # Errors
+    /// Fails if the topic does not exist, or the config is not a list.
+    pub async fn alter_topic_list(
         &self,
         topic: &str,
         name: &str,
@@ -360,7 +365,7 @@ impl Admin {
         let result = response
             .responses
             .first()
-            .ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            .ok_or_else(|| Error::empty_response(context))?;
         Error::check_error_code(context, result.error_code, result.error_message.as_deref())
     }
 
@@ -414,7 +419,7 @@ impl Admin {
         let result = response
             .responses
             .first()
-            .ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            .ok_or_else(|| Error::empty_response(context))?;
         Error::check_error_code(context, result.error_code, result.error_message.as_deref())
     }
 

@@ -347,7 +347,7 @@ impl Admin {
             let result = response
                 .results
                 .first()
-                .ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+                .ok_or_else(|| Error::empty_response(&context))?;
             Error::check_error_code(
                 &*context,
                 result.error_code,

@@ -85,7 +85,7 @@ impl Admin {
             let result = response
                 .topics
                 .first()
-                .ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+                .ok_or_else(|| Error::empty_response(&context))?;
             Error::check_error_code(
                 &*context,
                 result.error_code,
@@ -126,7 +126,7 @@ impl Admin {
             let result = response
                 .responses
                 .first()
-                .ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+                .ok_or_else(|| Error::empty_response(&context))?;
             Error::check_error_code(
                 &*context,
                 result.error_code,
@@ -197,7 +197,7 @@ impl Admin {
             let result = response
                 .results
                 .first()
-                .ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+                .ok_or_else(|| Error::empty_response(&context))?;
             Error::check_error_code(
                 &*context,
                 result.error_code,
@@ -244,8 +244,7 @@ impl Admin {
                 .topics
                 .first()
                 .and_then(|topic| topic.partitions.first());
-            let result =
-                result.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            let result = result.ok_or_else(|| Error::empty_response(&context))?;
             Error::check_error_code(&*context, result.error_code, None)?;
             Ok(result.low_watermark)
         };

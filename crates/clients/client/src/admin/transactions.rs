@@ -134,8 +134,7 @@ impl Admin {
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
             let state = response.transaction_states.into_iter().next();
-            let state =
-                state.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            let state = state.ok_or_else(|| Error::empty_response(&context))?;
             Error::check_error_code(&*context, state.error_code, None)?;
             let of_topic =
                 |topic: &protocol::messages::describe_transactions_response::TopicData<'_>| {
@@ -354,8 +353,7 @@ impl Admin {
             let response = frame.decode()?;
             let topics = response.markers.iter().flat_map(|marker| &marker.topics);
             let result = topics.flat_map(|topic| &topic.partitions).next();
-            let result =
-                result.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            let result = result.ok_or_else(|| Error::empty_response(&context))?;
             Error::check_error_code(&*context, result.error_code, None)
         };
         self.client

@@ -230,12 +230,7 @@ impl AssignedPartition {
     }
 
     fn on_partition_removed(&mut self, now: Instant, topic: &TopicMetadata) {
-        let error = Error::Invalid(format!(
-            "topic {} has {} partitions; partition {} does not exist",
-            topic.name,
-            topic.partitions.len(),
-            self.key.1
-        ));
+        let error = Error::unknown_partition(topic, self.key.1);
 
         self.on_error(now, error);
     }

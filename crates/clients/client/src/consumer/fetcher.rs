@@ -97,7 +97,7 @@ impl Fetcher {
         self.topics.get_mut(topic)?.get_mut(&partition)
     }
 
-    fn partitions(&self) -> impl Iterator<Item = &AssignedPartition> {
+    pub(super) fn partitions(&self) -> impl Iterator<Item = &AssignedPartition> {
         self.topics.values().flat_map(BTreeMap::values)
     }
 

@@ -454,10 +454,10 @@ impl Membership {
             return Ok(Assignment::default());
         }
         let assigned = consumer_protocol::assignment(&response.assignment).map_err(|error| {
-            Error::Invalid(format!(
-                "{}: failed to decode the group leader's assignment: {error}",
-                self.error_context("join")
-            ))
+            Error::malformed(
+                self.error_context("join"),
+                format!("failed to decode the group leader's assignment: {error}"),
+            )
         })?;
         let partitions = assigned
             .assigned_partitions
@@ -502,10 +502,10 @@ impl Membership {
             let subscription =
                 consumer_protocol::subscription(&member.metadata).map_err(|error| {
                     let id = &member.member_id;
-                    Error::Invalid(format!(
-                        "{}: failed to decode the subscription of member {id}: {error}",
-                        self.error_context("join")
-                    ))
+                    Error::malformed(
+                        self.error_context("join"),
+                        format!("failed to decode the subscription of member {id}: {error}"),
+                    )
                 })?;
             let topics = subscription
                 .topics

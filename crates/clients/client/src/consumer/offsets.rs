@@ -108,8 +108,7 @@ impl Client {
                 .topics
                 .first()
                 .and_then(|topic| topic.partitions.first());
-            let result =
-                result.ok_or_else(|| Error::Invalid(format!("{context}: empty response")))?;
+            let result = result.ok_or_else(|| Error::empty_response(&context))?;
             Error::check_error_code(&*context, result.error_code, None)?;
             Ok((result.offset, result.timestamp))
         };

@@ -196,7 +196,7 @@ impl PartitionRecords {
             rest = after;
             let header = &batch.header;
             let damaged = |error: record::BatchError| {
-                corruption_error(&key, header.base_offset.0, error.to_string())
+                Error::unreadable_batch(&self.topic, self.partition, header.base_offset.0, &error)
             };
             if self.check_crcs {
                 batch.verify_crc().map_err(damaged)?;

@@ -82,6 +82,16 @@ async fn records_arrive_in_order_across_disconnects_with_every_codec() {
             (0..15).collect::<Vec<_>>()
         );
         assert_eq!(read[14].1, "zstd 4");
+
+        let metrics = consumer.metrics();
+        assert_eq!(metrics.fetches_failed, 2);
+        assert!(
+            metrics.fetches > 2 && metrics.bytes_consumed > 0,
+            "{metrics:?}"
+        );
+        assert_eq!(metrics.partitions[0].position, 15);
+        assert_eq!(metrics.partitions[0].lag, Some(0));
+
         assert_eq!(consumer.end(TOPIC, 0), Some(15));
         assert_eq!(consumer.reachable_end(TOPIC, 0, 10).await.unwrap(), 10);
         assert_eq!(consumer.reachable_end(TOPIC, 0, 20).await.unwrap(), 15);

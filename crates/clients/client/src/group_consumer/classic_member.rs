@@ -238,8 +238,12 @@ impl ClassicMember {
 }
 
 fn compile_pattern(pattern: &str) -> Result<Regex, Error> {
-    let invalid =
-        |error| Error::Invalid(format!("`{pattern}` is not a valid topic pattern: {error}"));
+    let invalid = |error| {
+        Error::config(
+            "pattern",
+            format!("`{pattern}` is not a valid topic pattern: {error}"),
+        )
+    };
 
     // Checked alone first, because the group around it could balance a stray parenthesis.
     Regex::new(pattern).map_err(invalid)?;

@@ -57,9 +57,7 @@ impl Session {
             .send_modify(|handoff| handoff.is_closing = true);
 
         let joined = (&mut self.task).await;
-        joined.map_err(|error| {
-            Error::Invalid(format!("internal error in the heartbeat task: {error}"))
-        })?
+        joined.map_err(|error| Error::TaskFailed(error.to_string()))?
     }
 }
 
@@ -77,7 +75,7 @@ impl Drop for EndOnDrop<'_> {
     fn drop(&mut self) {
         self.0.send_modify(|handoff| {
             if !handoff.has_ended() {
-                handoff.end(Some(Error::Invalid(
+                handoff.end(Some(Error::TaskFailed(
                     "the heartbeat task has stopped".to_owned(),
                 )));
             }

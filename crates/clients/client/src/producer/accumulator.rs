@@ -11,6 +11,7 @@ use super::sequence::{Identity, ProducerIdAndEpoch};
 use super::topic_queues::TopicQueues;
 use crate::error::Error;
 use crate::metadata::{MetadataCache, Refresh, TopicMetadata};
+use crate::metrics::ProducerMetrics;
 use record::{BATCH_OVERHEAD, BatchBuilder, BatchOptions, NewRecord};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -301,6 +302,7 @@ impl Accumulator {
         broker.in_flight_requests -= 1;
         if !throttle.is_zero() {
             broker.throttled_until = Some(now + throttle);
+            self.ledger.totals.throttle_time += throttle;
         }
 
         for result in results {
@@ -320,6 +322,7 @@ impl Accumulator {
 
         if let Attempt::Failed(error) | Attempt::NotSent(error) = &attempt {
             topic.needs_refresh |= error.is_retriable();
+            self.ledger.totals.failed_attempts += 1;
 
             if is_too_large(error) && sent.batch.builder.record_count() > 1 {
                 topic.batch_bytes = topic.batch_bytes.min(sent.batch.size() / 2);
@@ -357,8 +360,11 @@ impl Accumulator {
         self.ledger.stop_error.as_ref()
     }
 
-    pub(super) fn acknowledged_count(&self) -> u64 {
-        self.ledger.acknowledged_count
+    pub(super) fn metrics(&self) -> ProducerMetrics {
+        ProducerMetrics {
+            buffered_bytes: self.ledger.buffered_bytes,
+            ..self.ledger.totals
+        }
     }
 
     /// Rejects new records, and makes the next drains fail every batch that is not in flight.

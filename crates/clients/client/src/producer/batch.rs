@@ -3,6 +3,7 @@
 use super::delivery::{BatchOutcome, Resolution};
 use super::options::FailurePolicy;
 use crate::error::Error;
+use crate::metrics::ProducerMetrics;
 use record::BatchBuilder;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -78,6 +79,7 @@ impl ProducerBatch {
         ledger.add(&first);
         ledger.add(&second);
         ledger.remove(&self);
+        ledger.totals.batch_splits += 1;
 
         self.outcome.resolve(Resolution::Split {
             first_count,
@@ -95,8 +97,8 @@ pub(super) struct Ledger {
     pub(super) buffered_bytes: usize,
     /// The number of pending batches for each [`ProducerBatch::flush_number`] that has any.
     pending_by_flush: BTreeMap<u64, usize>,
-    /// The number of records that have been acknowledged.
-    pub(super) acknowledged_count: u64,
+    /// The totals for the application, without `buffered_bytes`.
+    pub(super) totals: ProducerMetrics,
     /// Whether a batch has completed since the last drain ended.
     pub(super) has_completions: bool,
     /// The first error since the last flush returned.
@@ -111,7 +113,7 @@ impl Ledger {
             on_failure,
             buffered_bytes: 0,
             pending_by_flush: BTreeMap::new(),
-            acknowledged_count: 0,
+            totals: ProducerMetrics::default(),
             has_completions: false,
             unreported_error: None,
             stop_error: None,
@@ -138,9 +140,18 @@ impl Ledger {
         self.remove(&batch);
         self.has_completions = true;
 
+        let record_count = batch.builder.record_count() as u64;
         match &base_offset {
-            Ok(_) => self.acknowledged_count += batch.builder.record_count() as u64,
-            Err(error) => self.record_failure(error),
+            Ok(_) => {
+                self.totals.records_acknowledged += record_count;
+                self.totals.batches_acknowledged += 1;
+                self.totals.bytes_acknowledged += batch.size() as u64;
+                self.totals.delivery_time += now - batch.created_at;
+            }
+            Err(error) => {
+                self.totals.records_failed += record_count;
+                self.record_failure(error);
+            }
         }
 
         batch.outcome.resolve(Resolution::Completed {

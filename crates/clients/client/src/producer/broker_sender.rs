@@ -273,8 +273,8 @@ fn to_attempt(sent: &OutgoingBatch, response: Option<&PartitionProduceResponse<'
     let context = || format!("cannot produce to {}-{}", sent.topic, sent.partition);
 
     let Some(response) = response else {
-        let message = format!("{}: the response does not include the partition", context());
-        return Attempt::Failed(Error::Invalid(message));
+        let reason = "the response does not include the partition";
+        return Attempt::Failed(Error::malformed(context(), reason));
     };
 
     match ErrorCode::from_code(response.error_code) {

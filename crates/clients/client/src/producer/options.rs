@@ -2,9 +2,13 @@
 
 use super::partitioner::Partitioner;
 use super::transaction::TransactionOptions;
-use record::Compression;
+use crate::error::Error;
+use record::{CompressError, Compression};
 use std::sync::Arc;
 use tokio::time::Duration;
+
+/// The number of batches that a leader remembers for each producer (KIP-98).
+const MAX_IN_FLIGHT_LIMIT: usize = 5;
 
 /// The acknowledgments required before a record counts as sent (`acks`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +73,39 @@ pub struct ProducerOptions {
     pub on_failure: FailurePolicy,
     /// Transaction settings. If set, every record must be sent in a transaction.
     pub transactional: Option<TransactionOptions>,
+}
+
+impl ProducerOptions {
+    pub(super) fn is_idempotent(&self) -> bool {
+        self.idempotent && self.acks == Acks::All
+    }
+
+    /// Rejects options that are out of range, contradict each other, or need a missing Cargo feature.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        if !(1..=MAX_IN_FLIGHT_LIMIT).contains(&self.max_in_flight) {
+            let reason = format!(
+                "must be between 1 and {MAX_IN_FLIGHT_LIMIT}, got {}",
+                self.max_in_flight
+            );
+            return Err(Error::config(
+                "max.in.flight.requests.per.connection",
+                reason,
+            ));
+        }
+
+        if self.transactional.is_some() && !self.is_idempotent() {
+            let reason = "transactions require acks=all and an idempotent producer";
+            return Err(Error::config("transactional.id", reason));
+        }
+
+        let codec = self.compression.codec;
+        if !codec.is_available() {
+            let reason = CompressError::Unavailable(codec.name());
+            return Err(Error::config("compression.type", reason.to_string()));
+        }
+
+        Ok(())
+    }
 }
 
 impl Default for ProducerOptions {

@@ -69,8 +69,15 @@ async fn records_are_appended_once_and_in_order_despite_faults() {
             .await
             .expect("all records should be appended");
         assert_eq!(partition_values(&broker, 0), expected_numbers(100));
-        assert_eq!(producer.acknowledged_count(), 100);
         assert!(broker.state.borrow().faults.is_empty());
+
+        let metrics = producer.metrics();
+        assert_eq!(metrics.records_acknowledged, 100);
+        assert_eq!(metrics.batches_acknowledged, 100);
+        assert_eq!(metrics.requests, 100 + metrics.failed_attempts);
+        assert!(metrics.failed_attempts >= 8, "{metrics:?}");
+        assert_eq!(metrics.records_failed, 0);
+        assert_eq!(metrics.buffered_bytes, 0);
     })
     .await;
 }

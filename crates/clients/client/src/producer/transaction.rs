@@ -135,8 +135,8 @@ impl TransactionManager {
     pub(super) fn begin(&self) -> Result<(), Error> {
         let mut state = self.state.lock();
         if state.phase != Phase::Idle {
-            return Err(Error::Invalid(
-                "a transaction is already open: commit or abort it first".to_owned(),
+            return Err(Error::IllegalState(
+                "a transaction is already open: commit or abort it first",
             ));
         }
         state.phase = Phase::Open;
@@ -156,7 +156,7 @@ impl TransactionManager {
             Phase::Ending => "the transaction is being committed or aborted",
         };
 
-        Err(Error::Invalid(reason.to_owned()))
+        Err(Error::IllegalState(reason))
     }
 
     /// Sends InitProducerId with the current ID and epoch to obtain a new epoch.
@@ -316,7 +316,7 @@ impl TransactionManager {
     pub(super) fn begin_ending(&self) -> Result<(), Error> {
         let mut state = self.state.lock();
         if state.phase == Phase::Idle {
-            return Err(Error::Invalid("no transaction is open".to_owned()));
+            return Err(Error::IllegalState("no transaction is open"));
         }
 
         state.phase = Phase::Ending;

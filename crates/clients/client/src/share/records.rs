@@ -120,12 +120,6 @@ impl ShareRecords {
     }
 
     fn corruption_error(&self, offset: i64, error: &record::BatchError) -> Error {
-        let (topic, partition) = (self.topic.to_string(), self.partition);
-        Error::Corrupt {
-            topic,
-            partition,
-            offset,
-            reason: error.to_string(),
-        }
+        Error::unreadable_batch(&self.topic, self.partition, offset, error)
     }
 }

@@ -3,11 +3,11 @@
 use crate::UserContext;
 use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
+use admin_tools::{ACL_ROLES, AclRole};
 use authorizer::{
     Acl, AclFilter, Action, Operation, PatternFilter, PatternType, Permission, Principal, Resource,
     ResourceType,
 };
-use client::{ACL_ROLES, AclRole};
 use serde_json::{Value, json};
 use std::net::{IpAddr, Ipv4Addr};
 

@@ -5,7 +5,8 @@ use crate::application::{SimProcess, retry_until_ok};
 use crate::machine::Machine;
 use crate::model::PartitionKey;
 use crate::swarm::Factor;
-use client::{Admin, ClientOptions, ConfigResource, HealthProblem, HealthSeverity, Isolation};
+use admin_tools::{HealthProblem, HealthSeverity};
+use client::{Admin, ClientOptions, ConfigResource, Isolation};
 use metadata::{MetadataImage, is_online_dir};
 use server::{PartitionView, SteppedNode};
 use std::collections::{BTreeMap, BTreeSet};
@@ -254,7 +255,9 @@ impl Simulation {
     pub(super) async fn check_health(&mut self) -> Option<Vec<HealthProblem>> {
         let complete_before = self.leaderless_with_complete_replica();
 
-        let check = async |admin: Admin| retry_until_ok(async || admin.check_health().await).await;
+        let check = async |admin: Admin| {
+            retry_until_ok(async || admin_tools::check_health(&admin).await).await
+        };
         let health = self.run_command("the health check", check).await?;
 
         let complete_after = self.leaderless_with_complete_replica();

@@ -1,7 +1,7 @@
 //! Automatic balancing, and the execution of a plan by a client.
 
 use super::nodes::{Cluster, QuorumLayout, features_at, wait_until};
-use client::plan::{ExecutionOptions, Schedule, plan_drain};
+use admin_tools::plan::{ExecutionOptions, Schedule, plan_drain};
 use client::{Admin, Client, ConfigResource, NewTopic, Producer, ProducerOptions};
 use metadata::MetadataVersion;
 use std::cell::RefCell;
@@ -212,8 +212,7 @@ async fn execution_reports_an_offline_target_and_keeps_the_throttles_of_others()
     };
     wait_until("broker 2 knows its rate", is_known).await;
 
-    let mut load = admin
-        .cluster_load()
+    let mut load = admin_tools::plan::cluster_load(&admin)
         .await
         .expect("the load should be described");
     load.brokers.remove(&1);
@@ -237,7 +236,13 @@ async fn execution_reports_an_offline_target_and_keeps_the_throttles_of_others()
         cluster.wait_ready().await;
         set(&client, &source, rate, "1000000").await;
     };
-    let execution = admin.execute_plan(schedule, &options, std::future::pending(), &report);
+    let execution = admin_tools::plan::execute_plan(
+        &admin,
+        schedule,
+        &options,
+        std::future::pending(),
+        &report,
+    );
     let (result, ()) = tokio::join!(execution, restart_target);
     result.expect("the plan should complete");
     let expected = [
@@ -279,8 +284,7 @@ async fn unregistered_broker_can_be_drained() {
     )
     .await;
 
-    let load = admin
-        .cluster_load()
+    let load = admin_tools::plan::cluster_load(&admin)
         .await
         .expect("the load should be described");
     let schedule = Schedule::new(
@@ -291,8 +295,7 @@ async fn unregistered_broker_can_be_drained() {
         drained: Some(3),
         ..ExecutionOptions::default()
     };
-    admin
-        .execute_plan(schedule, &options, std::future::pending(), &|_| ())
+    admin_tools::plan::execute_plan(&admin, schedule, &options, std::future::pending(), &|_| ())
         .await
         .expect("the plan should complete");
     wait_until("broker 3 has no replicas", async || {
@@ -326,8 +329,7 @@ async fn execution_does_not_override_a_cluster_wide_throttle_rate() {
     })
     .await;
 
-    let load = admin
-        .cluster_load()
+    let load = admin_tools::plan::cluster_load(&admin)
         .await
         .expect("the load should be described");
     let schedule = Schedule::new(
@@ -336,8 +338,7 @@ async fn execution_does_not_override_a_cluster_wide_throttle_rate() {
     );
     let (options, lines) = (ExecutionOptions::default(), RefCell::new(String::new()));
     let report = |line: &str| lines.borrow_mut().push_str(line);
-    admin
-        .execute_plan(schedule, &options, std::future::pending(), &report)
+    admin_tools::plan::execute_plan(&admin, schedule, &options, std::future::pending(), &report)
         .await
         .expect("the plan should complete");
     let lines = lines.take();

@@ -3,16 +3,14 @@
 use super::nodes::{Cluster, wait_until};
 use super::peer_interception::{FetchDropFilter, start_intercepted};
 use crate::cluster::{connect_client, produce, set_config};
-use client::{
-    Admin, ConfigResource, HealthProblem, NewTopic, Producer, ProducerOptions, ProducerRecord,
-};
+use admin_tools::HealthProblem;
+use client::{Admin, ConfigResource, NewTopic, Producer, ProducerOptions, ProducerRecord};
 
 /// Waits until a health check reports a problem of `subject` whose reason ends with `reason`.
 pub(super) async fn await_problem(admin: &Admin, subject: &str, reason: &str) -> HealthProblem {
     let mut found = None;
     wait_until(reason, async || {
-        let problems = admin
-            .check_health()
+        let problems = admin_tools::check_health(admin)
             .await
             .map(|health| health.problems)
             .unwrap_or_default();
@@ -101,8 +99,7 @@ async fn health_reports_the_followers_own_view() {
     network.set_drop_filter(FetchDropFilter::Nothing);
     set_config(&client, &leader, rate, None).await.unwrap();
     wait_until("a healthy cluster", async || {
-        admin
-            .check_health()
+        admin_tools::check_health(&admin)
             .await
             .is_ok_and(|health| health.problems.is_empty())
     })

@@ -33,8 +33,7 @@ async fn planning_uses_target_replicas_of_ongoing_reassignment() {
             .is_ok_and(|t| t.partitions[0].replicas.len() == 3)
     };
     wait_until("the reassignment has started", has_started).await;
-    let replica_assignments = admin
-        .replica_assignments()
+    let replica_assignments = admin_tools::plan::replica_assignments(&admin)
         .await
         .expect("the replica assignments should be listed");
     assert_eq!(

@@ -7,7 +7,8 @@ use super::tiered_storage::{
     offset_for_timestamp, produce_range, tiered_storage_configs,
 };
 use crate::cluster::{connect_client, consume_values};
-use client::{Admin, ConfigResource, HealthSeverity};
+use admin_tools::HealthSeverity;
+use client::{Admin, ConfigResource};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use test_util::TempDir;
@@ -62,7 +63,7 @@ fn restore_objects(objects: &[(PathBuf, Vec<u8>)]) {
 
 async fn await_healthy(admin: &Admin) {
     wait_until("the cluster is healthy", async || {
-        let health = admin.check_health().await;
+        let health = admin_tools::check_health(admin).await;
         health.is_ok_and(|health| health.problems.is_empty())
     })
     .await;
@@ -107,7 +108,10 @@ async fn missing_remote_segment_is_reported_until_it_is_restored() {
     };
     tokio::join!(consumer, operator);
 
-    assert_eq!(admin.check_health().await.unwrap().problems, []);
+    assert_eq!(
+        admin_tools::check_health(&admin,).await.unwrap().problems,
+        []
+    );
 }
 
 /// The store may be the wrong one, so the leader must not give up the records.

@@ -1,10 +1,10 @@
 //! Operations and roles. A role is only a shorthand for a set of operations per resource type. The cluster stores plain
 //! ACLs, so all tools see the same permissions.
 
+use admin_tools::{ACL_ROLES, AclRole};
 use authorizer::{Operation, ResourceType};
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
-use client::{ACL_ROLES, AclRole};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -121,8 +121,8 @@ pub(super) fn print_roles(format: OutputFormat) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::{PermissionArg, format_operations};
+    use admin_tools::ACL_ROLES;
     use authorizer::{Operation, ResourceType};
-    use client::ACL_ROLES;
 
     #[test]
     fn roles_contain_only_valid_operations() {

@@ -3,11 +3,11 @@
 //! Sections that the cluster does not support, or that the user is not authorized to see, are omitted.
 
 use super::{FEATURE_HEADINGS, feature_row, feature_to_json, inspect};
+use admin_tools::{ClusterHealth, HealthProblem};
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
 use client::{
-    Admin, BrokerNode, ClusterDescription, ClusterHealth, FeatureLevel, HealthProblem,
-    QuorumDescription, QuorumReplica,
+    Admin, BrokerNode, ClusterDescription, FeatureLevel, QuorumDescription, QuorumReplica,
 };
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ use types::ErrorCode;
 const MAX_LISTED_PARTITIONS: usize = 50;
 
 pub(super) async fn run(admin: &Admin, format: OutputFormat) -> Result<(), Failure> {
-    let health = ok_if_available(admin.check_health().await)?;
+    let health = ok_if_available(admin_tools::check_health(admin).await)?;
     let described = ClusterOverview {
         cluster: admin.describe_cluster().await?,
         features: admin.features().await?,

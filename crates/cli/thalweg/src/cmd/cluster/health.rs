@@ -1,9 +1,10 @@
 //! `thalweg cluster health`: reports cluster problems and their causes, the most serious first.
 
+use admin_tools::{ClusterHealth, HealthFinding, HealthProblem, HealthSeverity};
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure, format_count, sanitize_for_terminal};
 use cli_common::style::Style;
-use client::{Admin, ClusterHealth, HealthFinding, HealthProblem, HealthSeverity};
+use client::Admin;
 use serde_json::{Value, json};
 use tokio::time::{Duration, Instant, sleep};
 
@@ -19,7 +20,7 @@ pub(super) async fn await_healthy(connection: &ConnectionArgs) -> Result<Cluster
     let admin = Admin::new(connection.connect_by(deadline).await?);
 
     loop {
-        let result = admin.check_health_with_mirrors().await;
+        let result = admin_tools::check_health_with_mirrors(&admin).await;
         let may_improve = match &result {
             Ok(health) => !health.problems.is_empty(),
             Err(error) => error.is_retriable(),

@@ -2,16 +2,16 @@
 //! only if `--execute` is given.
 
 use crate::names;
+use admin_tools::plan::{
+    DISK_CEILING_PERCENT, ExecutionOptions, PlannedReassignment, Reason, ReplicaAssignment,
+    Schedule, plan_balance, plan_drain,
+};
 use clap::Args;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
 use cli_common::progress::Progress;
 use cli_common::signals::ShutdownSignals;
 use cli_common::units::parse_size;
-use client::plan::{
-    DISK_CEILING_PERCENT, ExecutionOptions, PlannedReassignment, Reason, ReplicaAssignment,
-    Schedule, plan_balance, plan_drain,
-};
 use client::{Admin, PartitionFailure};
 use serde_json::json;
 use std::io::Write;
@@ -47,7 +47,7 @@ pub(super) async fn balance_or_drain(
     args: &ExecutionArgs,
     format: OutputFormat,
 ) -> Result<(), Failure> {
-    let cluster = admin.cluster_load().await?;
+    let cluster = admin_tools::plan::cluster_load(admin).await?;
     // Allow draining an unregistered broker if it still has replicas, because a broker can be unregistered before its
     // replicas are moved.
     let has_replicas = |node: &i32| {
@@ -60,7 +60,7 @@ pub(super) async fn balance_or_drain(
         names::check_brokers_exist(&admin.describe_cluster().await?, &[node])?;
     }
     if args.execute {
-        admin.check_plan_can_start(&cluster, drained).await?;
+        admin_tools::plan::check_plan_can_start(admin, &cluster, drained).await?;
     }
 
     let has_racks = cluster.brokers.values().any(|broker| broker.rack.is_some());
@@ -108,14 +108,14 @@ pub(super) async fn balance_or_drain(
         progress.set(moves.iter().filter(is_done).count() as u64);
         progress.suspend(|| print_status(text));
     };
-    Ok(admin
-        .execute_plan(
-            Schedule::new(&cluster, moves.clone()),
-            &options,
-            signals.next(),
-            &report,
-        )
-        .await?)
+    Ok(admin_tools::plan::execute_plan(
+        admin,
+        Schedule::new(&cluster, moves.clone()),
+        &options,
+        signals.next(),
+        &report,
+    )
+    .await?)
 }
 
 /// Prints a line to standard error. A failure is ignored, because a closed terminal must not prevent the cleanup.
@@ -136,7 +136,7 @@ pub(super) async fn move_partitions(
     execute: bool,
     format: OutputFormat,
 ) -> Result<(), Failure> {
-    let assignments = admin.replica_assignments().await?;
+    let assignments = admin_tools::plan::replica_assignments(admin).await?;
     names::check_brokers_exist(&admin.describe_cluster().await?, to)?;
     let moves = plan_assignment(&assignments, topic, partition, to)?;
     print_plan(&moves, format)?;

@@ -9,12 +9,13 @@
 //! a broker by listing its directories, and leave any other value, such as an operator's `*`, alone.
 
 use super::RETRY_INTERVAL;
+use admin_tools::HealthFinding;
+use admin_tools::plan::{ClusterLoad, ExecutionOptions, Schedule, plan_drain};
 use clap::Args;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{Failure, print_line};
 use cli_common::signals::ShutdownSignals;
-use client::plan::{ClusterLoad, ExecutionOptions, Schedule, plan_drain};
-use client::{Admin, ConfigResource, HealthFinding, ScramHash};
+use client::{Admin, ConfigResource, ScramHash};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -172,7 +173,7 @@ async fn retry<T>(
 }
 
 async fn check_health(admin: &Admin) -> Result<(), Failure> {
-    let Some(worst) = HealthFinding::group(&admin.check_health().await?.problems)
+    let Some(worst) = HealthFinding::group(&admin_tools::check_health(admin).await?.problems)
         .into_iter()
         .next()
     else {
@@ -216,7 +217,7 @@ async fn running_brokers(admin: &Admin) -> Result<BTreeSet<i32>, Failure> {
 
 /// Returns the cluster's load, in which only the brokers that stay can take replicas.
 async fn load_for_drain(admin: &Admin, brokers: i32) -> Result<ClusterLoad, Failure> {
-    let mut cluster = admin.cluster_load().await?;
+    let mut cluster = admin_tools::plan::cluster_load(admin).await?;
     cluster
         .brokers
         .range_mut(brokers..)
@@ -251,7 +252,7 @@ async fn cordon_and_move(
         }
     }
     let are_cordoned = async || {
-        let cluster = admin.cluster_load().await?;
+        let cluster = admin_tools::plan::cluster_load(admin).await?;
         match cluster
             .brokers
             .range(args.size.brokers..)
@@ -270,7 +271,7 @@ async fn cordon_and_move(
         if moves.is_empty() {
             continue;
         }
-        admin.check_plan_can_start(&cluster, Some(broker)).await?;
+        admin_tools::plan::check_plan_can_start(admin, &cluster, Some(broker)).await?;
         print_line(format_args!(
             "moving {} replicas off broker {broker}",
             moves.len()
@@ -281,14 +282,14 @@ async fn cordon_and_move(
             ..Default::default()
         };
         let report = |text: &str| eprintln!("{text}");
-        admin
-            .execute_plan(
-                Schedule::new(&cluster, moves),
-                &options,
-                signals.next(),
-                &report,
-            )
-            .await?;
+        admin_tools::plan::execute_plan(
+            admin,
+            Schedule::new(&cluster, moves),
+            &options,
+            signals.next(),
+            &report,
+        )
+        .await?;
     }
     retry(SETTLE_TIMEOUT, async || {
         check_drained(admin, args.size.brokers).await
@@ -303,8 +304,7 @@ async fn check_drained(admin: &Admin, brokers: i32) -> Result<(), Failure> {
         .await?
         .into_iter()
         .map(|one| (one.topic, one.partition, one.replicas));
-    let assigned = admin
-        .replica_assignments()
+    let assigned = admin_tools::plan::replica_assignments(admin)
         .await?
         .into_iter()
         .map(|one| (one.topic, one.partition, one.replicas));

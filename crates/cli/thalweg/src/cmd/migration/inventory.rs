@@ -1,7 +1,8 @@
 //! Inventory for a migration: which implementation each node runs, and the topic settings that matter when a node
 //! restarts.
 
-use client::{Admin, ConfigEntry, ConfigResource, Error, HealthProblem, QuorumDescription};
+use admin_tools::HealthProblem;
+use client::{Admin, ConfigEntry, ConfigResource, Error, QuorumDescription};
 use protocol::ApiKey;
 use protocol::mirror::MirrorState;
 use std::collections::BTreeMap;
@@ -135,7 +136,7 @@ impl ClusterInventory {
             });
         }
         let (problems, reassignment_count) = (
-            admin.check_health().await?.problems,
+            admin_tools::check_health(admin).await?.problems,
             admin.reassignments().await?.len(),
         );
         let mut mirrors = match admin.describe_mirrors(None).await {

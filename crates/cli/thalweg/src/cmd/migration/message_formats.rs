@@ -44,7 +44,9 @@ async fn check_topic(
                 continue;
             }
 
-            if let Some(version @ 0..2) = admin.oldest_message_format(topic, index, node).await? {
+            if let Some(version @ 0..2) =
+                admin_tools::oldest_message_format(admin, topic, index, node).await?
+            {
                 let failure = PreflightFailure {
                     subject: format!("node {node}"),
                     reason: format!(

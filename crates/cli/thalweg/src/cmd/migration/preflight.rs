@@ -33,7 +33,7 @@ pub(super) fn run_checks(
     target: NodeImplementation,
     with_pauses: bool,
 ) -> Vec<PreflightFailure> {
-    let faults = client::HealthFinding::group(&inventory.problems)
+    let faults = admin_tools::HealthFinding::group(&inventory.problems)
         .into_iter()
         .map(|finding| PreflightFailure::new(&*finding.subject, finding.text(), &*finding.fix));
     let mut found: Vec<PreflightFailure> = faults.collect();
@@ -162,7 +162,7 @@ mod tests {
     use crate::cmd::migration::inventory::{
         ClusterInventory, NodeImplementation, NodeInfo, TopicReplication,
     };
-    use client::{HealthProblem, HealthSeverity};
+    use admin_tools::{HealthProblem, HealthSeverity};
 
     fn node_info(id: i32) -> NodeInfo {
         let listeners = "PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093";

@@ -4,12 +4,13 @@ use super::report::{
     NO_COORDINATOR, find_mirror, format_offset, print_field, print_partition_messages, print_times,
     wait_for_progress,
 };
+use admin_tools::mirror_to_json;
 use clap::ValueEnum;
 use cli_common::confirm::ConfirmArgs;
 use cli_common::options::{ConnectionArgs, OutputFormat};
 use cli_common::output::{self, Failure, format_count, format_thousands};
 use cli_common::signals::ShutdownSignals;
-use client::{Admin, MirrorChange, mirror_to_json};
+use client::{Admin, MirrorChange};
 use protocol::messages::describe_mirrors_response::{
     DescribedMirror, MirrorProgress, MirroredPartition,
 };

@@ -1,12 +1,13 @@
 //! Shows the state of mirrors.
 
+use admin_tools::mirror_to_json;
 use cli_common::options::OutputFormat;
 use cli_common::output::{
     self, Failure, format_count, format_ranges, format_thousands, sanitize_for_terminal,
 };
 use cli_common::time::format_millis;
 use cli_common::units::{annotate_config_value, format_duration};
-use client::{Admin, mirror_to_json};
+use client::Admin;
 use protocol::messages::describe_mirrors_response::{
     DescribedMirror, MirrorProgress, MirroredPartition, MirroredTopic,
 };

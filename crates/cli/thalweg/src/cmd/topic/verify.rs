@@ -2,10 +2,11 @@
 //! then exits.
 
 use super::resolve_topics;
+use admin_tools::ReplicaComparison;
 use cli_common::options::OutputFormat;
 use cli_common::output::{self, Failure};
 use cli_common::progress::Progress;
-use client::{Admin, ConfigResource, ReplicaComparison, TopicMetadata};
+use client::{Admin, ConfigResource, TopicMetadata};
 use serde_json::json;
 
 pub(super) async fn run(
@@ -36,7 +37,8 @@ pub(super) async fn run(
                     topic.name, partition.partition
                 )));
             }
-            for (node, comparison) in admin.compare_replicas(topic, partition).await? {
+            for (node, comparison) in admin_tools::compare_replicas(admin, topic, partition).await?
+            {
                 compared += 1;
                 different += u32::from(matches!(comparison, ReplicaComparison::DivergesAt(_)));
                 progress.suspend(|| {

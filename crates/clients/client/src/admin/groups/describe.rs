@@ -166,7 +166,7 @@ impl DescribeGroupQuery<'_> {
     fn single_group<G>(&self, mut groups: Vec<G>) -> Result<G, Error> {
         groups
             .pop()
-            .ok_or_else(|| Error::Invalid(format!("{}: empty response", self.error_context)))
+            .ok_or_else(|| Error::empty_response(self.error_context))
     }
 
     /// Checks the error code that the describe API of one group type returned. Returns `true` if the group is of that

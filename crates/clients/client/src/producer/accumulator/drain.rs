@@ -193,6 +193,7 @@ impl Accumulator {
             return;
         }
         broker.in_flight_requests += 1;
+        self.ledger.totals.requests += 1;
 
         keep_oldest_that_fit(&mut candidates, self.options.request_bytes_max);
 

@@ -1,0 +1,17 @@
+//! The operator tools that the command line and the console share. Each takes an [`Admin`](client::Admin) client, and
+//! combines several of its requests.
+
+mod acl_roles;
+mod health;
+mod mirror_json;
+pub mod plan;
+mod replicas;
+mod topic_limits;
+
+pub use acl_roles::{ACL_ROLES, AclRole};
+pub use health::{
+    ClusterHealth, HealthFinding, HealthProblem, HealthSeverity, check_health,
+    check_health_with_mirrors,
+};
+pub use mirror_json::mirror_to_json;
+pub use replicas::{ReplicaComparison, compare_replicas, oldest_message_format};
