@@ -37,6 +37,10 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
         );
     }
 
+    if let Some((&"client", options)) = args.split_first() {
+        return compare_clients(root, options);
+    }
+
     let python = external_tools::python_with_clients()?.display().to_string();
     let configured_node = std::env::var(NODE_VARIABLE).ok();
     let measures = !has_option(&["--page", "--list", "--help", "-h"]);
@@ -76,6 +80,44 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     let node =
         configured_node.unwrap_or_else(|| target_dir().join("dist/thalweg").display().to_string());
     process::run_with_env(root, &command, &[(NODE_VARIABLE, node.as_str())])
+}
+
+/// Builds and runs the comparison of the Rust client with rust-rdkafka, which is a workspace of its own.
+fn compare_clients(root: &Path, options: &[&str]) -> Result<(), String> {
+    let configured_node = std::env::var(NODE_VARIABLE).ok();
+    if configured_node.is_none() && !options.contains(&"--binary") {
+        process::run(
+            root,
+            &[&["cargo", "build"][..], &builds::SHIPPED_BUILD_OPTIONS].concat(),
+        )?;
+    }
+    let node =
+        configured_node.unwrap_or_else(|| target_dir().join("dist/thalweg").display().to_string());
+
+    // The client is measured with the dependency versions that the workspace tests.
+    std::fs::copy(
+        root.join("Cargo.lock"),
+        root.join("bench/client/Cargo.lock"),
+    )
+    .map_err(|error| format!("failed to copy Cargo.lock: {error}"))?;
+
+    let target = format!(
+        "--target-dir={}",
+        target_dir().join("bench-client").display()
+    );
+    let run = [
+        "cargo",
+        "run",
+        "--release",
+        "--manifest-path=bench/client/Cargo.toml",
+        &target,
+        "--",
+    ];
+    process::run_with_env(
+        root,
+        &[&run[..], options].concat(),
+        &[(NODE_VARIABLE, node.as_str())],
+    )
 }
 
 /// Runs the performance regression check, which compares the number of CPU instructions per request with the recorded

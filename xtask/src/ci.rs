@@ -43,12 +43,13 @@ fn run_checks(steps: &StepRunner<'_>) -> Result<(), String> {
 fn run_static_checks(steps: &StepRunner<'_>) -> Result<(), String> {
     steps.run("format", &["cargo", "fmt", "--all", "--check"])?;
     steps.run(
-        "format of fuzz_targets",
+        "format of other workspaces",
         &[
             "rustfmt",
             "--check",
             "--edition",
             "2024",
+            "bench/client/src/main.rs",
             "fuzz/fuzz_targets/guided.rs",
         ],
     )?;

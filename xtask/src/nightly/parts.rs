@@ -255,6 +255,7 @@ pub(super) static PARTS: [Part; 26] = [
                 "cargo xtask bench sql --quick --binary \"$THALWEG_CONFORMANCE_BINARY\"".into(),
                 "cargo xtask bench startup --rounds 1".into(),
                 "cargo xtask bench mirror --rounds 1".into(),
+                "cargo xtask bench client --rounds 1".into(),
                 "cargo xtask measurements".into(),
             ]
         },
@@ -279,6 +280,27 @@ pub(super) static PARTS: [Part; 26] = [
                  cargo doc --workspace --no-deps --lib --document-private-items"
                     .into(),
             ]
+        },
+    },
+    Part {
+        name: "client-features",
+        description: "that the Rust client compiles with each Cargo feature alone, and for Windows",
+        build: Build::Own,
+        schedule: Schedule::Once,
+        commands: |_| {
+            let clippy = "cargo clippy --package thalweg-client --no-default-features";
+            let mut commands = Vec::new();
+
+            for feature in ["", "gzip", "kerberos", "lz4", "snappy", "tls", "zstd"] {
+                commands.push(format!("{clippy} --features '{feature}' -- -D warnings"));
+            }
+
+            commands.extend([
+                "rustup target add x86_64-pc-windows-gnu".into(),
+                "apt-get update && apt-get install --yes gcc-mingw-w64-x86-64-win32".into(),
+                "cargo check --package thalweg-client --target x86_64-pc-windows-gnu".into(),
+            ]);
+            commands
         },
     },
     Part {

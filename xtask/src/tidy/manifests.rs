@@ -11,9 +11,13 @@ pub(super) fn check(file: &SourceFile) -> Vec<Finding> {
     if file.path == "Cargo.toml" {
         return check_root_manifest(file);
     }
-    let is_separate_workspace = ["fuzz/fuzz_targets/", "tests/conformance/peers/"]
-        .iter()
-        .any(|dir| file.path.starts_with(dir));
+    let is_separate_workspace = [
+        "bench/client/",
+        "fuzz/fuzz_targets/",
+        "tests/conformance/peers/",
+    ]
+    .iter()
+    .any(|dir| file.path.starts_with(dir));
     // This crate names indirect dependencies, all for the same reason.
     let is_feature_list = file.path == "crates/common/dependency-features/Cargo.toml";
     let ours = file.path.ends_with("/Cargo.toml") && !is_separate_workspace && !is_feature_list;
