@@ -49,8 +49,12 @@ pub(super) struct ConsumerMember {
 
 impl ConsumerMember {
     pub(super) fn new(client: Client, options: Arc<GroupConsumerOptions>) -> ConsumerMember {
-        // A member ID only needs to be unique, and the operating system seeds `RandomState`.
-        let seed = RandomState::new().hash_one(());
+        let seed = match options.member_id_seed {
+            // The pool number gives each membership of the consumer another ID.
+            Some(seed) => seed ^ (u64::from(client.new_pool().number()) << 32),
+            // A member ID only needs to be unique, and the operating system seeds `RandomState`.
+            None => RandomState::new().hash_one(()),
+        };
 
         ConsumerMember {
             client,

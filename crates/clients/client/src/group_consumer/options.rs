@@ -40,6 +40,9 @@ pub struct GroupConsumerOptions {
     pub session_timeout: Duration,
     /// `max.poll.interval.ms`: the longest time between polls. After it, the member leaves and loses its partitions.
     pub max_poll_interval: Duration,
+    /// Makes the member IDs of KIP-848 repeatable, for simulations. Each consumer of a group needs its own seed. If
+    /// `None`, the operating system provides one.
+    pub member_id_seed: Option<u64>,
     /// Fetch options.
     pub consumer: ConsumerOptions,
 }
@@ -56,6 +59,7 @@ impl Default for GroupConsumerOptions {
             auto_commit_interval: None,
             session_timeout: Duration::from_secs(45),
             max_poll_interval: Duration::from_secs(300),
+            member_id_seed: None,
             consumer: ConsumerOptions::default(),
         }
     }
