@@ -395,6 +395,15 @@ impl AssignedPartition {
         }
         self.position = next_offset;
 
+        // No earlier record has a later epoch than this leader, so the end of its epoch reveals a truncation too.
+        let follows_committed_record = (1..=ends.high_watermark).contains(&next_offset);
+        if self.position_epoch.is_none() && last_epoch.is_none() && follows_committed_record {
+            self.set_position_epoch(ReadEpoch {
+                epoch: self.route.leader_epoch,
+                since_offset: next_offset,
+            });
+        }
+
         if self.route.topic_id != Uuid::ZERO {
             self.position_topic_id = Some(self.route.topic_id);
         }

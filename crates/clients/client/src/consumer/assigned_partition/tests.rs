@@ -166,6 +166,19 @@ fn rewinding_does_not_hide_a_truncation() {
 }
 
 #[test]
+fn truncation_is_noticed_before_the_first_record() {
+    let mut reader = Reader::at_offset_20(OffsetResetPolicy::Earliest);
+    reader.partition.seek(20);
+    reader.partition.on_fetched(20, None, ENDS);
+
+    reader.refresh(Uuid(1), 2, 4);
+    assert_eq!(reader.step(), "validate epoch 3 at 2");
+
+    reader.answer(2, 15);
+    assert_eq!(reader.step(), "fetch 15 from 2");
+}
+
+#[test]
 fn recreated_topic_is_read_from_its_start_or_fails() {
     let recreated = Some(Discontinuity::TopicRecreated { position: 20 });
 
