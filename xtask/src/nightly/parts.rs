@@ -39,7 +39,7 @@ pub(super) struct Round {
 }
 
 /// The kinds of simulation, each with its number of seeds in a round.
-const SIMULATIONS: [(&str, u64); 16] = [
+const SIMULATIONS: [(&str, u64); 17] = [
     ("--nodes 1", 100),
     ("--nodes 3", 12),
     ("--nodes 4", 2),
@@ -55,6 +55,7 @@ const SIMULATIONS: [(&str, u64); 16] = [
     ("--streams --steps 20000", 4),
     ("--streams --steps 20000 --nodes 3", 2),
     ("--mirror", 4),
+    ("--real-clients", 12),
     ("--swarm", 24),
 ];
 

@@ -1,8 +1,8 @@
 //! Checks that the simulator detects a deliberately injected bug.
 
 use crate::negative_controls::{
-    InjectedBug, MIRROR_INJECTED_BUGS, STREAMS_INJECTED_BUGS, SWARM_INJECTED_BUGS,
-    TIERED_STORAGE_INJECTED_BUGS,
+    InjectedBug, MIRROR_INJECTED_BUGS, REAL_CLIENTS_INJECTED_BUGS, STREAMS_INJECTED_BUGS,
+    SWARM_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS,
 };
 use crate::options::{Degradation, Options};
 use crate::swarm::Factors;
@@ -28,6 +28,9 @@ pub fn find_detecting_seed(
                 Options::for_streams_app(seed, steps, 1)
             }
             _ if MIRROR_INJECTED_BUGS.contains(&control) => Options::for_mirror(seed, steps),
+            _ if REAL_CLIENTS_INJECTED_BUGS.contains(&control) => {
+                Options::for_real_clients(seed, steps)
+            }
             _ if factors != Factors::default() => Options::for_factors(seed, steps, factors),
             1 => Options::new(seed, steps),
             nodes => Options::for_cluster(seed, steps, nodes),

@@ -25,8 +25,9 @@ mod world;
 pub use bug_detection::find_detecting_seed;
 pub use model::{ALL_SCENARIOS, EventCounts, RiskyScenario, ScenarioCounts};
 pub use negative_controls::{
-    CLUSTER_INJECTED_BUGS, InjectedBug, MIRROR_INJECTED_BUGS, SINGLE_NODE_INJECTED_BUGS,
-    STREAMS_INJECTED_BUGS, SWARM_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS,
+    CLUSTER_INJECTED_BUGS, InjectedBug, MIRROR_INJECTED_BUGS, REAL_CLIENTS_INJECTED_BUGS,
+    SINGLE_NODE_INJECTED_BUGS, STREAMS_INJECTED_BUGS, SWARM_INJECTED_BUGS,
+    TIERED_STORAGE_INJECTED_BUGS,
 };
 pub use options::{Degradation, Degradations, EnabledFaults, Options};
 pub use shrink::shrink;

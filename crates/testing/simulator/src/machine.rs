@@ -126,6 +126,9 @@ impl Machine {
             properties.set("auto.create.topics.enable", "false");
             properties.set("thalweg.unclean.recovery.timeout.ms", "200");
         }
+        if options.real_clients {
+            set_real_clients_properties(&mut properties);
+        }
         if options.has_balancer() {
             properties.set("thalweg.balancer.enable", "true");
             properties.set("thalweg.balancer.interval.ms", "100");
@@ -555,6 +558,21 @@ fn set_streams_properties(
     }
 }
 
+/// Sets short timeouts for consumer groups, and keeps the producer from creating its deleted topic.
+fn set_real_clients_properties(properties: &mut Properties) {
+    for (name, value) in [
+        ("auto.create.topics.enable", "false"),
+        ("group.min.session.timeout.ms", "1000"),
+        ("group.consumer.assignment.interval.ms", "200"),
+        ("group.consumer.min.heartbeat.interval.ms", "200"),
+        ("group.consumer.heartbeat.interval.ms", "200"),
+        ("group.consumer.min.session.timeout.ms", "2000"),
+        ("group.consumer.session.timeout.ms", "2000"),
+    ] {
+        properties.set(name, value);
+    }
+}
+
 /// Sets the node's roles and listeners and, in a cluster, the controller addresses. Clusters use short timeouts, so
 /// that elections occur in every run.
 fn set_roles_and_listeners(properties: &mut Properties, at: usize, options: &Options) {
@@ -619,8 +637,9 @@ fn set_roles_and_listeners(properties: &mut Properties, at: usize, options: &Opt
     if options.seed % 2 == 1 {
         // A follower pipelines its fetches after a response of this size. One batch per fetch is too slow to catch up
         // within the deadline that follows a degradation.
-        let has_deadline =
-            options.faults.degradations.iter().next().is_some() || options.swarm.is_some();
+        let has_deadline = options.faults.degradations.iter().next().is_some()
+            || options.swarm.is_some()
+            || options.real_clients;
         properties.set(
             "replica.fetch.max.bytes",
             if has_deadline { "2000" } else { "200" },

@@ -6,14 +6,15 @@ use std::process::ExitCode;
 use std::time::Instant;
 use thalweg_simulator::{
     CLUSTER_INJECTED_BUGS, Degradation, Factor, Factors, InjectedBug, MIRROR_INJECTED_BUGS,
-    Options, PairCoverage, SINGLE_NODE_INJECTED_BUGS, STREAMS_INJECTED_BUGS, SWARM_INJECTED_BUGS,
-    TIERED_STORAGE_INJECTED_BUGS, find_detecting_seed, run, shrink,
+    Options, PairCoverage, REAL_CLIENTS_INJECTED_BUGS, SINGLE_NODE_INJECTED_BUGS,
+    STREAMS_INJECTED_BUGS, SWARM_INJECTED_BUGS, TIERED_STORAGE_INJECTED_BUGS, find_detecting_seed,
+    run, shrink,
 };
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "usage: sim [--seed N] [--first N] [--seeds K] [--steps M] [--swarm [--factors A,B] | --mirror | --roles | [--nodes N] [--tiered-storage | --streams]] [--all] [--disk-errors] [--slow-links] [--slow-disks] [--full-disks] [--corrupt-replicas] [--long-absences] [--no-shrink] [--log] [--logs PARTITION] [--controls [--control NAME]]";
+const USAGE: &str = "usage: sim [--seed N] [--first N] [--seeds K] [--steps M] [--swarm [--factors A,B] | --mirror | --real-clients | --roles | [--nodes N] [--tiered-storage | --streams]] [--all] [--disk-errors] [--slow-links] [--slow-disks] [--full-disks] [--corrupt-replicas] [--long-absences] [--no-shrink] [--log] [--logs PARTITION] [--controls [--control NAME]]";
 
 struct Args {
     first_seed: u64,
@@ -35,6 +36,8 @@ struct Args {
     streams: bool,
     /// Run two clusters with a mirror.
     mirror: bool,
+    /// Run the real producer and consumers against a topic that keeps changing.
+    real_clients: bool,
     /// Let each seed draw its features, faults and operator actions.
     swarm: bool,
     /// If set, every swarm run has these factors, regardless of the seed.
@@ -51,6 +54,9 @@ impl Args {
     fn step_count(&self) -> u64 {
         if self.mirror {
             return self.steps.unwrap_or(Options::DEFAULT_MIRROR_STEPS);
+        }
+        if self.real_clients {
+            return self.steps.unwrap_or(Options::DEFAULT_REAL_CLIENTS_STEPS);
         }
         let cluster_steps =
             Options::DEFAULT_CLUSTER_STEPS * Options::step_factor(self.nodes as usize);
@@ -82,6 +88,7 @@ fn parse_args() -> Result<Args, String> {
         tiered_storage: false,
         streams: false,
         mirror: false,
+        real_clients: false,
         swarm: false,
         factors: None,
         control: None,
@@ -109,6 +116,7 @@ fn parse_args() -> Result<Args, String> {
             "--tiered-storage" => args.tiered_storage = true,
             "--streams" => args.streams = true,
             "--mirror" => args.mirror = true,
+            "--real-clients" => args.real_clients = true,
             "--swarm" => args.swarm = true,
             "--factors" => {
                 args.factors = Some(parse_factors(
@@ -139,6 +147,12 @@ fn parse_args() -> Result<Args, String> {
         || args.mirror
         || args.disk_errors
         || !args.degradations.is_empty();
+    if args.real_clients && (selects_runs || args.swarm) {
+        return Err(
+            "--real-clients has its own cluster and faults; remove the switches that select others"
+                .to_owned(),
+        );
+    }
     if args.swarm && selects_runs {
         return Err(
             "--swarm draws its own clusters and faults; use --factors to choose them".to_owned(),
@@ -231,6 +245,7 @@ fn run_seeds(args: &Args) -> Result<(), String> {
                 None => Options::for_swarm(seed, args.step_count()),
             },
             _ if args.mirror => Options::for_mirror(seed, args.step_count()),
+            _ if args.real_clients => Options::for_real_clients(seed, args.step_count()),
             _ if args.split_roles => Options::with_split_roles(seed, args.step_count()),
             nodes if args.tiered_storage => {
                 Options::for_tiered_storage(seed, args.step_count(), nodes as usize)
@@ -319,6 +334,7 @@ fn run_negative_controls(args: &Args) -> Result<(), String> {
         _ if args.tiered_storage => &TIERED_STORAGE_INJECTED_BUGS,
         _ if args.streams => &STREAMS_INJECTED_BUGS,
         _ if args.mirror => &MIRROR_INJECTED_BUGS,
+        _ if args.real_clients => &REAL_CLIENTS_INJECTED_BUGS,
         1 => &SINGLE_NODE_INJECTED_BUGS,
         _ => &CLUSTER_INJECTED_BUGS,
     };

@@ -209,9 +209,9 @@ pub struct EventCounts {
     pub corruptions_in_outages: u64,
     /// Damaged replicas that were intact and in sync again.
     pub repaired_replicas: u64,
-    /// Episodes after which the node had to be back in sync within a time limit.
+    /// Times that a node or the real clients had to recover within a time limit.
     pub checked_recoveries: u64,
-    /// Outages that lasted long enough for the health check to have to report them.
+    /// Outages that the health check had to report, or that records without a key had to avoid.
     pub checked_outages: u64,
     /// Batches that a mirror had copied at its cutover.
     pub mirrored_batches: u64,
@@ -251,6 +251,14 @@ pub struct EventCounts {
     pub failbacks: u64,
     /// Partitions that a failback truncated.
     pub failback_truncations: u64,
+    /// Records of the real producer that were acknowledged.
+    pub acked_records: u64,
+    /// Records of the real producer that failed.
+    pub failed_records: u64,
+    /// Truncations that the real consumer reported.
+    pub reported_truncations: u64,
+    /// Times that the real consumer reported that a partition's topic was created again.
+    pub reported_recreations: u64,
     /// Coverage of scenarios that have caused data loss in other systems. Only counted in a cluster.
     pub scenario_counts: ScenarioCounts,
 }
@@ -273,7 +281,7 @@ impl EventCounts {
         self.power_losses + self.recovery_power_losses + self.kills + self.clean_stops
     }
 
-    fn counters_mut(&mut self) -> [&mut u64; 72] {
+    fn counters_mut(&mut self) -> [&mut u64; 76] {
         /// Builds an array of the given fields. Destructures `EventCounts`, so that compilation fails if a field is
         /// left out.
         macro_rules! all {
@@ -294,6 +302,7 @@ impl EventCounts {
             overtaken_partitions unclean_truncations promotions failovers exact_failovers
             failovers_without_recovery_point rollbacks cutover_commits cutover_aborts cutover_leader_changes
             cutover_coordinator_changes producer_id_collisions failbacks failback_truncations
+            acked_records failed_records reported_truncations reported_recreations
         }
     }
 }

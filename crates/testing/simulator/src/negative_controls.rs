@@ -14,6 +14,7 @@ use crate::swarm::Factor;
 use network::PeerRequest;
 use protocol::ApiKey;
 use protocol::messages::fetch_request::FetchRequest;
+use protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderEpochRequest;
 use protocol::wire::{Decode, Reader};
 use remote_storage::StoreFaults;
 use server::DisabledSafetyChecks;
@@ -91,6 +92,14 @@ pub enum InjectedBug {
     OffsetsCommittedSeparately,
     /// A mirror fails over without rolling back to its recovery point.
     FailoverKeepsAll,
+    /// The real producer retries batches without a producer ID.
+    ProducerNotIdempotent,
+    /// The real producer requests the partition count only after an error.
+    PartitionCountKept,
+    /// Records without a key go to each partition in turn, even if it has no leader.
+    OfflinePartitionChosen,
+    /// The real consumers ask a new leader only where its log ends, not where it diverges from what they have read.
+    DivergenceIgnored,
 }
 
 /// The negative controls (injected bugs) that a single-node run can detect.
@@ -135,6 +144,14 @@ pub const STREAMS_INJECTED_BUGS: [InjectedBug; 1] = [InjectedBug::OffsetsCommitt
 
 /// The negative controls (injected bugs) that only a run with a mirror can detect.
 pub const MIRROR_INJECTED_BUGS: [InjectedBug; 1] = [InjectedBug::FailoverKeepsAll];
+
+/// The negative controls (injected bugs) that only a run with the real clients can detect.
+pub const REAL_CLIENTS_INJECTED_BUGS: [InjectedBug; 4] = [
+    InjectedBug::ProducerNotIdempotent,
+    InjectedBug::PartitionCountKept,
+    InjectedBug::OfflinePartitionChosen,
+    InjectedBug::DivergenceIgnored,
+];
 
 /// The negative controls (injected bugs) that only a swarm run can detect, each with the factor that exposes it.
 pub const SWARM_INJECTED_BUGS: [(InjectedBug, Factor); 5] = [
@@ -189,6 +206,27 @@ impl InjectedBug {
         }
         PeerRequest::new(&fetch, request.version, request.timeout)
             .expect("the modified Fetch request should encode")
+    }
+
+    /// Returns a client's request with this injected bug applied. `DivergenceIgnored` asks for the end of the leader's
+    /// own epoch; other bugs leave the request unchanged.
+    pub(crate) fn tamper_with_epoch_query(self, request: PeerRequest) -> PeerRequest {
+        if (self, request.key) != (InjectedBug::DivergenceIgnored, ApiKey::OffsetForLeaderEpoch) {
+            return request;
+        }
+
+        let mut reader = Reader::new(&request.body);
+        let mut query = OffsetForLeaderEpochRequest::decode(&mut reader, request.version)
+            .expect("the OffsetForLeaderEpoch request should decode");
+
+        for topic in &mut query.topics {
+            for partition in &mut topic.partitions {
+                partition.leader_epoch = partition.current_leader_epoch;
+            }
+        }
+
+        PeerRequest::new(&query, request.version, request.timeout)
+            .expect("the modified OffsetForLeaderEpoch request should encode")
     }
 
     /// Returns how this injected bug makes the disk fake syncs, if at all.

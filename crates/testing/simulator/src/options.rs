@@ -181,6 +181,8 @@ pub struct Options {
     pub streams: bool,
     /// Whether the nodes form two clusters, of which one mirrors the other.
     pub mirror: bool,
+    /// Whether the real producer and consumers run against a topic that keeps changing.
+    pub real_clients: bool,
     /// The features, faults and operator actions of a swarm run. `None` in all other runs.
     pub swarm: Option<Factors>,
     /// The bug to inject, if any, to check that the simulator detects it.
@@ -197,6 +199,8 @@ impl Options {
     pub const DEFAULT_CLUSTER_STEPS: u64 = 20_000;
     /// The default for the most steps for which a mirror runs before its cutover.
     pub const DEFAULT_MIRROR_STEPS: u64 = 150_000;
+    /// The default for the most steps with faults that follow each change of the real clients' topic.
+    pub const DEFAULT_REAL_CLIENTS_STEPS: u64 = 8_000;
 
     /// Returns the options for a single-node run.
     #[must_use]
@@ -214,6 +218,7 @@ impl Options {
             tiered_storage: false,
             streams: false,
             mirror: false,
+            real_clients: false,
             swarm: None,
             control: None,
             logs: None,
@@ -315,6 +320,19 @@ impl Options {
         Options {
             mirror: true,
             nodes: 2 * MIRROR_CLUSTER_NODES,
+            clients: 0,
+            ..options
+        }
+    }
+
+    /// Returns the options for a run of the real clients against three nodes, which has no disk errors.
+    #[must_use]
+    pub fn for_real_clients(seed: u64, steps: u64) -> Options {
+        let mut options = Options::for_cluster(seed, steps, 3).with_degradations([]);
+        options.faults.disk_errors = false;
+
+        Options {
+            real_clients: true,
             clients: 0,
             ..options
         }
@@ -439,7 +457,7 @@ impl Options {
             return self.seed % 4 >= 2;
         }
 
-        self.nodes > 1 && self.seed % 3 == 2 && !self.mirror
+        self.nodes > 1 && self.seed % 3 == 2 && !self.mirror && !self.real_clients
     }
 
     /// Returns whether producers may use older Produce versions, which identify topics by name. True for all
@@ -515,6 +533,8 @@ pub(crate) enum RngSubsystem {
     Mirror,
     /// The factors of a swarm run, and the order of its episodes.
     Swarm,
+    /// The topic changes, applications and faults of a run with the real clients.
+    RealClients,
 }
 
 /// Returns the random generator of a subsystem.

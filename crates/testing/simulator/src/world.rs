@@ -10,6 +10,7 @@ mod mirror;
 mod observations;
 mod operator;
 mod phases;
+mod real_clients;
 mod restored_metadata;
 mod share_group;
 mod swarm;
@@ -94,6 +95,7 @@ struct Simulation {
     store: Option<FaultyMemStore>,
     application: Option<SimStreamsApplication>,
     mirror: mirror::MirrorRun,
+    real_clients: real_clients::RealClientsRun,
     model: ExpectedStateModel,
     observations: NodeObservations,
     trace: Trace,
@@ -263,6 +265,7 @@ impl Simulation {
                 .streams
                 .then(|| SimStreamsApplication::new(options, &peer_network)),
             mirror: mirror::MirrorRun::new(options),
+            real_clients: real_clients::RealClientsRun::new(options),
             machines,
             peer_network,
             store,
@@ -290,6 +293,10 @@ impl Simulation {
         (0..self.machines.len()).for_each(|at| self.start_node(at));
         if self.options.mirror {
             let result = self.run_mirror().await;
+            return self.model.record_if_violation(result);
+        }
+        if self.options.real_clients {
+            let result = self.run_real_clients().await;
             return self.model.record_if_violation(result);
         }
         self.create_static_topics().await;
@@ -371,6 +378,10 @@ impl Simulation {
             self.step_with_mirror(possible).await;
             return Activity::Active;
         }
+        if self.options.real_clients {
+            self.step_with_real_clients(possible).await;
+            return Activity::Active;
+        }
 
         let affected = if self.is_fault_due() {
             self.inject_random_fault().await;
@@ -410,11 +421,12 @@ impl Simulation {
         } else {
             40
         };
+        let has_deadlines = self.options.swarm.is_some() || self.options.real_clients;
         let millis = match self.time.below(kinds) {
             // A sample of a mirror's source takes tens of round trips, which must fit between two faults.
             _ if self.options.mirror => 1 + self.time.below(4),
-            // The deadlines of a swarm run do not allow for the failovers that a jump causes.
-            0 if self.options.swarm.is_some() && !self.may_inject_faults() => 1,
+            // The deadlines of these runs do not allow for the failovers that a jump causes.
+            0 if has_deadlines && !self.may_inject_faults() => 1,
             0 => 100 + self.time.below(2_000),
             1..=6 => 10 + self.time.below(100),
             _ => 1 + self.time.below(10),
@@ -507,7 +519,7 @@ impl Simulation {
         let views = self.observations.changed_among(partition_views);
         if !self.is_cluster() {
             self.model.check_node_state(&views);
-        } else if self.options.mirror {
+        } else if self.options.mirror || self.options.real_clients {
             // The other checks assume one cluster, whose committed records are never truncated.
             for view in &views {
                 self.model.check_offset_order(view);

@@ -37,6 +37,9 @@ const STREAMS_STEPS: u64 = 20_000;
 /// failback has records to remove.
 const MIRROR_SEEDS: [u64; 6] = [0, 1, 2, 4, 5, 9];
 const MIRROR_STEPS: u64 = 80_000;
+/// The number of runs with the real clients. Together they use every group protocol.
+const REAL_CLIENTS_SEED_COUNT: u64 = 4;
+const REAL_CLIENTS_STEPS: u64 = Options::DEFAULT_REAL_CLIENTS_STEPS;
 /// The length of a swarm run, without its warm-up and its episodes.
 const SWARM_STEPS: u64 = 6_000;
 
@@ -440,6 +443,59 @@ fn simulator_detects_partial_transaction_after_failover_that_keeps_all_records()
             .filter_map(detect)
             .any(|violation| violation.contains("visible in part"))
     );
+}
+
+#[test]
+fn real_clients_continue_on_a_topic_that_keeps_changing() {
+    let mut seen = EventCounts::default();
+
+    for seed in 0..REAL_CLIENTS_SEED_COUNT {
+        let options = Options::for_real_clients(seed, REAL_CLIENTS_STEPS);
+        let outcome = run(&options);
+        assert_eq!(
+            outcome.violation, None,
+            "replay: cargo xtask sim --real-clients --seed {seed}"
+        );
+
+        if seed == 0 {
+            assert_eq!(
+                outcome.hash,
+                run(&options).hash,
+                "the run is not deterministic"
+            );
+        }
+        seen.add(&outcome.counts);
+    }
+
+    assert!(
+        seen.acked_records > 2_000 && seen.failed_records > 0 && seen.checked_outages > 0,
+        "{seen:?}"
+    );
+    assert!(
+        seen.reported_truncations > 0 && seen.reported_recreations > 0 && seen.power_losses > 0,
+        "{seen:?}"
+    );
+}
+
+#[test]
+fn simulator_detects_each_injected_bug_of_the_real_clients() {
+    for (control, symptom) in [
+        (InjectedBug::ProducerNotIdempotent, "is duplicated"),
+        (
+            InjectedBug::PartitionCountKept,
+            "do not reach their partitions",
+        ),
+        (InjectedBug::OfflinePartitionChosen, "without a key"),
+        (InjectedBug::DivergenceIgnored, "has not read record"),
+    ] {
+        let caught = find_detecting_seed(control, 0..MAX_SEEDS_TO_DETECT_BUG, REAL_CLIENTS_STEPS);
+        let violation = caught.and_then(|(_, outcome)| outcome.violation);
+
+        assert!(
+            violation.as_ref().is_some_and(|one| one.contains(symptom)),
+            "{control:?}: {violation:?}"
+        );
+    }
 }
 
 /// Runs a swarm seed with the `required` factors, which must all take effect, and the `optional` ones.

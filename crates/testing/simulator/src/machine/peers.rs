@@ -625,6 +625,9 @@ impl SimNetwork {
         if let Some(control) = self.control.filter(|_| is_replication_channel(channel)) {
             request = control.tamper_with_fetch(request);
         }
+        if let Some(control) = self.control.filter(|_| channel >= FIRST_APP_CHANNEL_ID) {
+            request = control.tamper_with_epoch_query(request);
+        }
         let to_machine = Machine::index_for_port(port);
         let machine = &mut machines[to_machine];
         let key = (from_machine, channel, port);

@@ -38,7 +38,7 @@ pub(super) enum Action {
     Disconnect(usize),
     Start(usize),
     StopNode(usize),
-    /// Polls the processes of the streams application, or the clients of a run with a mirror.
+    /// Polls the processes that use the real client library.
     Application,
 }
 
@@ -146,7 +146,7 @@ impl Simulation {
                 actions.push((2, Action::Start(at)));
             }
         }
-        if self.application.is_some() || self.options.mirror {
+        if self.application.is_some() || self.options.mirror || self.options.real_clients {
             actions.push((20, Action::Application));
         }
 
@@ -309,6 +309,7 @@ impl Simulation {
             Action::Start(node_index) => self.start_node(node_index),
             Action::StopNode(node_index) => self.poll_shutdown(node_index),
             Action::Application if self.options.mirror => self.poll_mirror_clients().await,
+            Action::Application if self.options.real_clients => self.poll_real_clients().await,
             Action::Application => {
                 if let Some(application) = &mut self.application {
                     let found = application

@@ -114,7 +114,7 @@ impl Simulation {
             self.peer_network.send_false_exit_notification(at);
     }
 
-    fn delay_fetch_responses(&mut self) {
+    pub(super) fn delay_fetch_responses(&mut self) {
         let at = self.scheduler_rng.below(self.machines.len() as u64) as usize;
         let [before, after] =
             [500, 2_000].map(|millis| self.scheduler_rng.below(millis).cast_signed());
