@@ -23,11 +23,11 @@ pub use cluster::{
     ProducerDescription, QuorumDescription, QuorumReplica, SupportedApi,
 };
 pub use configs::{ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym, ListOperation};
-pub(crate) use groups::group_by_topic;
 pub use groups::{
     CommittedOffset, DescribeGroupOptions, GroupDescription, GroupLag, GroupMember, ListedGroup,
     NextRecord, ShareOffset, TopicPartition,
 };
+pub(crate) use groups::{OffsetToCommit, group_by_topic};
 pub use mirrors::MirrorChange;
 pub use reassignment::{ElectionOutcome, PartitionFailure, Reassignment};
 pub use tokens::DelegationToken;

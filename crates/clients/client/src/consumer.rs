@@ -23,7 +23,7 @@ use crate::client::{Client, OwnedConnectionPool};
 use crate::error::Error;
 use crate::fetch_types::Isolation;
 use crate::metrics::{ConsumerMetrics, PartitionMetrics};
-use assigned_partition::ReadPosition;
+pub(crate) use assigned_partition::ReadPosition;
 pub use assignor::{Assignment, Assignor, Subscription};
 use fetcher::{Fetcher, PlannedFetch, PlannedReset, PlannedValidation};
 use idle_wait::IdleWaitRegistration;
@@ -31,7 +31,6 @@ pub use membership::{GroupMetadata, Membership, MembershipOptions};
 pub(crate) use offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP};
 pub use options::{ConsumerOptions, OffsetResetPolicy, Start};
 pub use records::PartitionRecords;
-use records::ReadEpoch;
 use requests::{EpochEnds, FetchFrame, FetchTarget, request_epoch_ends, send_fetch};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -129,21 +128,12 @@ impl Consumer {
         Ok(position)
     }
 
-    /// Assigns a partition at a committed offset. `leader_epoch` is that of the record before it, or -1.
-    pub(crate) fn assign_at(
-        &mut self,
-        topic: &str,
-        partition: i32,
-        offset: i64,
-        leader_epoch: i32,
-    ) {
-        self.fetcher.assign(topic, partition, offset);
+    /// Assigns a partition at a position whose log is known, so that even the first fetch notices a change of it.
+    pub(crate) fn assign_at(&mut self, topic: &str, partition: i32, position: ReadPosition) {
+        self.fetcher.assign(topic, partition, position.offset);
 
         if let Some(assigned) = self.fetcher.partition_mut(topic, partition) {
-            assigned.set_position_epoch(ReadEpoch {
-                epoch: leader_epoch,
-                since_offset: offset,
-            });
+            assigned.set_log(position);
         }
     }
 

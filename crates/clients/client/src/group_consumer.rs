@@ -11,9 +11,9 @@ mod options;
 mod records;
 mod session;
 
-use crate::admin::{CommittedOffset, TopicPartition};
+use crate::admin::TopicPartition;
 use crate::client::Client;
-use crate::consumer::{Consumer, GroupMetadata, PartitionRecords, Start};
+use crate::consumer::{Consumer, GroupMetadata, PartitionRecords, ReadPosition, Start};
 use crate::error::Error;
 use crate::metrics::ConsumerMetrics;
 use futures_util::Stream;
@@ -397,8 +397,13 @@ impl GroupConsumer {
         let mut offsets = BTreeMap::new();
 
         for (key, position) in positions {
-            self.consumer
-                .assign_at(&key.0, key.1, position.offset, position.leader_epoch);
+            let start = ReadPosition {
+                offset: position.offset,
+                leader_epoch: position.leader_epoch,
+                topic_id: Some(position.topic_id).filter(|id| *id != Uuid::ZERO),
+            };
+            self.consumer.assign_at(&key.0, key.1, start);
+
             self.first_topic_ids
                 .entry(key.0.clone())
                 .or_insert(position.topic_id);
@@ -531,7 +536,7 @@ impl GroupConsumer {
     /// # Errors
     ///
     /// Fails if the coordinator rejects the commit. If [`Error::is_assignment_lost`] holds, the group is rebalancing or
-    /// has removed the member, and the records may be read again.
+    /// has removed the member, and the records may be read again. UNKNOWN_TOPIC_ID means that a topic was deleted.
     pub async fn commit(&self, offsets: &BTreeMap<TopicPartition, i64>) -> Result<(), Error> {
         let Some(session) = &self.session else {
             let code = ErrorCode::UnknownMemberId.code();
@@ -542,7 +547,7 @@ impl GroupConsumer {
             ));
         };
 
-        let mut committed = BTreeMap::new();
+        let mut positions = Positions::new();
         for (key, &offset) in offsets {
             // The epoch lets the next reader notice a truncation (KIP-320).
             let read = self.consumer.read_position(&key.0, key.1);
@@ -550,17 +555,16 @@ impl GroupConsumer {
                 .filter(|read| read.offset >= offset)
                 .map_or(-1, |read| read.leader_epoch);
 
-            committed.insert(
-                key.clone(),
-                CommittedOffset {
-                    offset,
-                    leader_epoch,
-                    metadata: String::new(),
-                },
-            );
+            let topic_id = read.and_then(|read| read.topic_id).unwrap_or(Uuid::ZERO);
+            let position = LogPosition {
+                offset,
+                leader_epoch,
+                topic_id,
+            };
+            positions.insert(key.clone(), position);
         }
 
-        offsets::commit(&self.client, &session.handoff, &committed).await
+        offsets::commit(&self.client, &session.handoff, &positions).await
     }
 
     /// Makes a last automatic commit, and leaves the group so that other members need not wait for the session timeout.

@@ -32,7 +32,7 @@ use protocol::wire::UnknownTags;
 pub use share::ShareOffset;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use types::ErrorCode;
+use types::{ErrorCode, Uuid};
 
 /// The first ListGroups version that can filter by group state (KIP-518). Filtering by group type (KIP-848) needs
 /// `TYPE_FILTER_MIN_VERSION`.
@@ -75,6 +75,14 @@ pub struct CommittedOffset {
     pub leader_epoch: i32,
     /// Metadata supplied with the commit.
     pub metadata: String,
+}
+
+/// An offset, and the log that it belongs to.
+pub(crate) struct OffsetToCommit<'a> {
+    pub(crate) key: &'a TopicPartition,
+    /// The topic's ID, or zero if it is unknown.
+    pub(crate) topic_id: Uuid,
+    pub(crate) committed: CommittedOffset,
 }
 
 /// Returns the first error among `(topic, partition, error code)` entries.
@@ -247,46 +255,56 @@ impl Admin {
         member: &GroupMetadata,
         offsets: &BTreeMap<TopicPartition, CommittedOffset>,
     ) -> Result<(), Error> {
-        let group = &*member.group;
-        let context = format!("cannot commit offsets of group {group}");
-        let partition =
-            |(partition, committed): (i32, &CommittedOffset)| OffsetCommitRequestPartition {
-                partition_index: partition,
-                committed_offset: committed.offset,
-                committed_leader_epoch: committed.leader_epoch,
-                committed_metadata: Some(Cow::Owned(committed.metadata.clone())),
-                ..OffsetCommitRequestPartition::default()
-            };
-        let topics = group_by_topic(offsets)
-            .into_iter()
-            .map(|(topic, partitions)| OffsetCommitRequestTopic {
-                name: Cow::Borrowed(topic),
-                partitions: partitions.into_iter().map(partition).collect(),
-                ..OffsetCommitRequestTopic::default()
-            });
-        let request = OffsetCommitRequest {
-            group_id: Cow::Borrowed(group),
-            generation_id_or_member_epoch: member.generation,
-            member_id: Cow::Borrowed(&member.member),
-            group_instance_id: member.instance.as_deref().map(Cow::Borrowed),
-            topics: topics.collect(),
-            ..OffsetCommitRequest::default()
+        let by_name = |(key, committed)| OffsetToCommit {
+            key,
+            topic_id: Uuid::ZERO,
+            committed: CommittedOffset::clone(committed),
         };
-        let attempt = async || {
-            let (channel, _) = self.connect_to_coordinator(group).await?;
-            let version = channel
-                .negotiate_version::<OffsetCommitRequest<'_>>(2..=TOPIC_NAMES_MAX_VERSION)?;
-            let frame = channel.send(&request, version).await?;
-            let response = frame.decode()?;
-            check_partition_errors(
-                &context,
-                response.topics.iter().flat_map(|topic| {
-                    let partitions = topic.partitions.iter();
-                    partitions.map(|one| (&*topic.name, one.partition_index, one.error_code))
-                }),
-            )
-        };
+        let offsets = Vec::from_iter(offsets.iter().map(by_name));
+
+        let context = format!("cannot commit offsets of group {}", member.group);
+        let attempt = || self.try_commit_offsets(member, &offsets);
         self.client.with_retries(&context, attempt).await
+    }
+
+    /// Sends one OffsetCommit request for `offsets`, which must be sorted by topic.
+    ///
+    /// If all topic IDs are known and the coordinator supports them, an offset of a deleted topic fails with
+    /// UNKNOWN_TOPIC_ID. Otherwise, it applies to whichever topic has the name when the request arrives.
+    pub(crate) async fn try_commit_offsets(
+        &self,
+        member: &GroupMetadata,
+        offsets: &[OffsetToCommit<'_>],
+    ) -> Result<(), Error> {
+        let (channel, _) = self.connect_to_coordinator(&member.group).await?;
+
+        let has_topic_ids = offsets.iter().all(|one| one.topic_id != Uuid::ZERO);
+        let newest = if has_topic_ids {
+            i16::MAX
+        } else {
+            TOPIC_NAMES_MAX_VERSION
+        };
+        let version = channel.negotiate_version::<OffsetCommitRequest<'_>>(2..=newest)?;
+
+        let request = offset_commit_request(member, offsets);
+        let frame = channel.send(&request, version).await?;
+
+        let context = format!("cannot commit offsets of group {}", member.group);
+        for topic in &frame.decode()?.topics {
+            // A response has either the name or the ID.
+            let has_id =
+                |one: &&OffsetToCommit<'_>| has_topic_ids && one.topic_id == topic.topic_id;
+            let name = offsets
+                .iter()
+                .find(has_id)
+                .map_or(&*topic.name, |one| &one.key.0);
+
+            let partitions = topic.partitions.iter();
+            let codes = partitions.map(|one| (name, one.partition_index, one.error_code));
+            check_partition_errors(&context, codes)?;
+        }
+
+        Ok(())
     }
 
     /// Deletes a group's offsets for these partitions.
@@ -355,6 +373,38 @@ impl Admin {
             )
         };
         self.client.with_retries(&context, attempt).await
+    }
+}
+
+fn offset_commit_request<'a>(
+    member: &'a GroupMetadata,
+    offsets: &'a [OffsetToCommit<'_>],
+) -> OffsetCommitRequest<'a> {
+    let to_partition = |one: &'a OffsetToCommit<'_>| OffsetCommitRequestPartition {
+        partition_index: one.key.1,
+        committed_offset: one.committed.offset,
+        committed_leader_epoch: one.committed.leader_epoch,
+        committed_metadata: Some(Cow::Borrowed(&one.committed.metadata)),
+        ..OffsetCommitRequestPartition::default()
+    };
+
+    let mut topics = Vec::new();
+    for same_topic in offsets.chunk_by(|a, b| a.key.0 == b.key.0 && a.topic_id == b.topic_id) {
+        topics.push(OffsetCommitRequestTopic {
+            name: Cow::Borrowed(&same_topic[0].key.0),
+            topic_id: same_topic[0].topic_id,
+            partitions: same_topic.iter().map(to_partition).collect(),
+            ..OffsetCommitRequestTopic::default()
+        });
+    }
+
+    OffsetCommitRequest {
+        group_id: Cow::Borrowed(&member.group),
+        generation_id_or_member_epoch: member.generation,
+        member_id: Cow::Borrowed(&member.member),
+        group_instance_id: member.instance.as_deref().map(Cow::Borrowed),
+        topics,
+        ..OffsetCommitRequest::default()
     }
 }
 

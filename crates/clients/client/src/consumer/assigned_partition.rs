@@ -369,7 +369,16 @@ impl AssignedPartition {
         self.validated_leader_epoch = self.route.leader_epoch;
     }
 
-    pub(super) fn set_position_epoch(&mut self, read: ReadEpoch) {
+    /// Takes what is known of the log of a position that has just been assigned.
+    pub(super) fn set_log(&mut self, position: ReadPosition) {
+        self.position_topic_id = position.topic_id;
+        self.set_position_epoch(ReadEpoch {
+            epoch: position.leader_epoch,
+            since_offset: position.offset,
+        });
+    }
+
+    fn set_position_epoch(&mut self, read: ReadEpoch) {
         self.position_epoch = (read.epoch >= 0).then_some(read);
     }
 

@@ -2,12 +2,14 @@
 
 use super::handoff::{Handoff, Partitions, SharedHandoff, wait_until};
 use super::options::GroupConsumerOptions;
-use crate::admin::{Admin, CommittedOffset, TopicPartition};
+use crate::admin::{Admin, CommittedOffset, OffsetToCommit, TopicPartition};
 use crate::client::Client;
 use crate::consumer::Start;
 use crate::error::Error;
 use std::collections::BTreeMap;
 use types::{ErrorCode, Uuid};
+
+const COMMIT_CONTEXT: &str = "cannot commit offsets";
 
 /// An offset, and the log that it belongs to.
 #[derive(Clone, Copy, Debug)]
@@ -86,31 +88,58 @@ pub(super) async fn find_start_positions(
 pub(super) async fn commit_positions(
     client: &Client,
     handoff: &SharedHandoff,
-    mut positions: Positions,
+    positions: Positions,
 ) -> Result<(), Error> {
     if positions.is_empty() {
         return Ok(());
     }
 
-    let topic_ids = current_topic_ids(client, positions.keys().collect()).await?;
-    positions.retain(|(topic, _), position| topic_ids.get(topic) == Some(&position.topic_id));
+    // A topic can be deleted between two attempts, and older coordinators know it only by its name.
+    let attempt = async || {
+        let topic_ids = current_topic_ids(client, positions.keys().collect()).await?;
 
-    let offsets = positions
-        .into_iter()
-        .map(|(key, position)| (key, position.into()));
-    commit(client, handoff, &offsets.collect()).await
+        let mut current = positions.clone();
+        current.retain(|(topic, _), position| topic_ids.get(topic) == Some(&position.topic_id));
+
+        try_commit(client, handoff, &current).await
+    };
+
+    client.with_retries(COMMIT_CONTEXT, attempt).await
 }
 
-/// Commits offsets as the member of `handoff`.
+/// Commits the application's positions. Fails if the coordinator reports that one belongs to a deleted topic.
 pub(super) async fn commit(
     client: &Client,
     handoff: &SharedHandoff,
-    offsets: &BTreeMap<TopicPartition, CommittedOffset>,
+    positions: &Positions,
 ) -> Result<(), Error> {
-    if offsets.is_empty() {
+    let attempt = || try_commit(client, handoff, positions);
+    let is_deleted = |error: &Error| error.code() == Some(ErrorCode::UnknownTopicId);
+
+    client
+        .with_retries_unless(COMMIT_CONTEXT, attempt, is_deleted)
+        .await
+}
+
+/// Commits as the member of `handoff`. Tries again only if that member's identity changes.
+async fn try_commit(
+    client: &Client,
+    handoff: &SharedHandoff,
+    positions: &Positions,
+) -> Result<(), Error> {
+    if positions.is_empty() {
         return Ok(());
     }
     let admin = Admin::new(client.clone());
+
+    let mut offsets = Vec::new();
+    for (key, position) in positions {
+        offsets.push(OffsetToCommit {
+            key,
+            topic_id: position.topic_id,
+            committed: CommittedOffset::from(*position),
+        });
+    }
 
     loop {
         let member = handoff.borrow().member.clone();
@@ -126,7 +155,7 @@ pub(super) async fn commit(
             ));
         }
 
-        let error = match admin.commit_member_offsets(&member, offsets).await {
+        let error = match admin.try_commit_offsets(&member, &offsets).await {
             Err(error) if error.is_assignment_lost() => error,
             result => return result,
         };
