@@ -26,7 +26,9 @@ use protocol::messages::offset_commit_request::{
 use protocol::messages::offset_delete_request::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
-use protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
+use protocol::messages::offset_fetch_request::{
+    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+};
 use protocol::messages::offset_fetch_response::{OffsetFetchResponse, OffsetFetchResponseTopics};
 use protocol::wire::UnknownTags;
 pub use share::ShareOffset;
@@ -203,34 +205,59 @@ impl Admin {
         isolation: Isolation,
     ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, Error> {
         let context = format!("cannot fetch the offsets of group {group}");
-        let attempt = async || {
-            let (channel, _) = self.connect_to_coordinator(group).await?;
-            let version =
-                channel.negotiate_version::<OffsetFetchRequest<'_>>(2..=TOPIC_NAMES_MAX_VERSION)?;
-            // Versions before 7 do not support `require_stable`.
-            let require_stable =
-                isolation == Isolation::ReadCommitted && version >= REQUIRE_STABLE_MIN_VERSION;
-            let mut request = OffsetFetchRequest {
-                require_stable,
-                ..OffsetFetchRequest::default()
-            };
-            if version >= MULTI_GROUP_MIN_VERSION {
-                let all = OffsetFetchRequestGroup {
-                    topics: None,
-                    ..OffsetFetchRequestGroup::default()
-                };
-                request.groups.push(OffsetFetchRequestGroup {
-                    group_id: Cow::Borrowed(group),
-                    ..all
-                });
-            } else {
-                request.group_id = Cow::Borrowed(group);
-                request.topics = None;
-            }
-            let frame = channel.send(&request, version).await?;
-            extract_committed_offsets(&context, frame.decode()?)
-        };
+        let attempt = || self.try_group_offsets(group, isolation, None);
         self.client.with_retries(&context, attempt).await
+    }
+
+    /// Sends one OffsetFetch request, for all of a group's offsets or at least those of `topics`.
+    ///
+    /// A coordinator that took over during a topic's deletion can still have that topic's offsets. It omits them only
+    /// if the request has the ID of the current topic, so each of `topics` must have both a name and an ID.
+    pub(crate) async fn try_group_offsets(
+        &self,
+        group: &str,
+        isolation: Isolation,
+        topics: Option<&[OffsetFetchRequestTopics<'_>]>,
+    ) -> Result<BTreeMap<TopicPartition, CommittedOffset>, Error> {
+        let (channel, _) = self.connect_to_coordinator(group).await?;
+
+        let newest = match topics {
+            Some(_) => i16::MAX,
+            None => TOPIC_NAMES_MAX_VERSION,
+        };
+        let version = channel.negotiate_version::<OffsetFetchRequest<'_>>(2..=newest)?;
+
+        let mut request = OffsetFetchRequest {
+            // Versions before 7 do not support `require_stable`.
+            require_stable: isolation == Isolation::ReadCommitted
+                && version >= REQUIRE_STABLE_MIN_VERSION,
+            ..OffsetFetchRequest::default()
+        };
+        if version >= MULTI_GROUP_MIN_VERSION {
+            request.groups.push(OffsetFetchRequestGroup {
+                group_id: Cow::Borrowed(group),
+                topics: topics.map(<[_]>::to_vec),
+                ..OffsetFetchRequestGroup::default()
+            });
+        } else {
+            request.group_id = Cow::Borrowed(group);
+            request.topics = None;
+        }
+
+        let frame = channel.send(&request, version).await?;
+        let mut response = frame.decode()?;
+
+        // A response with topic IDs has no names.
+        for topic in response.groups.iter_mut().flat_map(|one| &mut one.topics) {
+            let mut requested = topics.into_iter().flatten();
+
+            if let Some(found) = requested.find(|one| one.topic_id == topic.topic_id) {
+                topic.name = Cow::Owned(found.name.to_string());
+            }
+        }
+
+        let context = format!("cannot fetch the offsets of group {group}");
+        extract_committed_offsets(&context, response)
     }
 
     /// Commits offsets for a group that has no members, creating the group if it does not exist.

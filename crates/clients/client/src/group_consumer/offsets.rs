@@ -6,6 +6,8 @@ use crate::admin::{Admin, CommittedOffset, OffsetToCommit, TopicPartition};
 use crate::client::Client;
 use crate::consumer::Start;
 use crate::error::Error;
+use protocol::messages::offset_fetch_request::OffsetFetchRequestTopics;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::{ErrorCode, Uuid};
 
@@ -31,28 +33,29 @@ impl From<LogPosition> for CommittedOffset {
 }
 
 pub(super) type Positions = BTreeMap<TopicPartition, LogPosition>;
+type TopicIds = BTreeMap<String, Uuid>;
 
 /// Returns the start position of each partition. `read_topics` has the first ID that each topic was read with.
 pub(super) async fn find_start_positions(
     client: &Client,
     options: &GroupConsumerOptions,
     partitions: &Partitions,
-    read_topics: &BTreeMap<String, Uuid>,
+    read_topics: &TopicIds,
 ) -> Result<Positions, Error> {
     if partitions.is_empty() {
         return Ok(Positions::new());
     }
 
-    let topic_ids = current_topic_ids(client, partitions.iter().collect()).await?;
     let isolation = options.consumer.isolation;
-    let committed = Admin::new(client.clone())
-        .group_offsets(&options.group, isolation)
+    let attempt = || try_fetch_offsets(client, options, partitions);
+    let (topic_ids, committed) = client
+        .with_retries("cannot fetch the committed offsets", attempt)
         .await?;
 
     let mut positions = Positions::new();
     for key in partitions {
         let (topic, partition) = key;
-        let topic_id = topic_ids.get(topic).copied().unwrap_or(Uuid::ZERO);
+        let topic_id = topic_ids[topic];
 
         // Deleting a topic deletes its offsets. All records of its successor are new, even for `Start::Latest`.
         let is_recreated = read_topics.get(topic).is_some_and(|read| *read != topic_id);
@@ -82,6 +85,45 @@ pub(super) async fn find_start_positions(
     }
 
     Ok(positions)
+}
+
+/// Returns the ID of each topic of `partitions`, and the committed offsets that belong to the topics with these IDs.
+async fn try_fetch_offsets(
+    client: &Client,
+    options: &GroupConsumerOptions,
+    partitions: &Partitions,
+) -> Result<(TopicIds, BTreeMap<TopicPartition, CommittedOffset>), Error> {
+    let partitions = Vec::from_iter(partitions);
+    let topic_ids = current_topic_ids(client, partitions.clone()).await?;
+
+    let mut topics = Vec::new();
+    for same_topic in partitions.chunk_by(|a, b| a.0 == b.0) {
+        let name = &same_topic[0].0;
+
+        let Some(&topic_id) = topic_ids.get(name) else {
+            let code = ErrorCode::UnknownTopicOrPartition.code();
+            return Err(Error::broker(
+                format!("cannot describe topic {name}"),
+                code,
+                None,
+            ));
+        };
+
+        topics.push(OffsetFetchRequestTopics {
+            name: Cow::Borrowed(name),
+            topic_id,
+            partition_indexes: same_topic.iter().map(|key| key.1).collect(),
+            ..OffsetFetchRequestTopics::default()
+        });
+    }
+
+    let has_ids = topics.iter().all(|topic| topic.topic_id != Uuid::ZERO);
+    let topics = has_ids.then_some(&topics[..]);
+
+    let committed = Admin::new(client.clone())
+        .try_group_offsets(&options.group, options.consumer.isolation, topics)
+        .await?;
+    Ok((topic_ids, committed))
 }
 
 /// Commits the positions whose topics still exist. A position in a deleted topic would skip records of its successor.
@@ -184,7 +226,7 @@ async fn try_commit(
 async fn current_topic_ids(
     client: &Client,
     partitions: Vec<&TopicPartition>,
-) -> Result<BTreeMap<String, Uuid>, Error> {
+) -> Result<TopicIds, Error> {
     let mut names = Vec::from_iter(partitions.iter().map(|(topic, _)| topic.as_str()));
     names.dedup();
 

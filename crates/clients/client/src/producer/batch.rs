@@ -62,13 +62,13 @@ impl ProducerBatch {
         self.builder.uncompressed_size()
     }
 
-    /// Replaces a sent batch by two halves with the same sequence numbers.
+    /// Replaces a batch by two halves, which keep its sequence numbers if it has any.
     pub(super) fn split(self, ledger: &mut Ledger) -> [ProducerBatch; 2] {
         let [first, second] = self.builder.split();
         let first_count = first.record_count();
 
         let to_batch = |builder, position| ProducerBatch {
-            stage: Stage::Sent,
+            stage: self.stage,
             // If the whole batch is in the log, the leader does not recognize a half as its duplicate.
             must_keep_sequence: self.must_keep_sequence || self.may_be_appended,
             ..ProducerBatch::new(builder, self.created_at, self.flush_number, position)

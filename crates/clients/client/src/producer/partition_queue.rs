@@ -197,6 +197,24 @@ impl PartitionQueue {
         }
     }
 
+    /// Splits the next batch until it fits into `bytes_max`, unless it has been sent. A topic's limit can drop while
+    /// batches wait, and each that the leader had to reject would cost three round trips without pipelining.
+    pub(super) fn shrink_next_batch(&mut self, bytes_max: usize, ledger: &mut Ledger) {
+        while let Some(index) = self.next_index() {
+            let next = &self.batches[index];
+
+            let is_splittable = next.stage == Stage::Unsent && next.builder.record_count() > 1;
+            if !is_splittable || next.size() <= bytes_max {
+                return;
+            }
+
+            let next = self.batches.remove(index).expect("the index is in range");
+            for half in next.split(ledger) {
+                self.requeue(half);
+            }
+        }
+    }
+
     /// Removes the next batch for sending, and gives it sequence numbers if it has none.
     pub(super) fn take(&mut self, identity: Identity) -> ProducerBatch {
         let batch = self

@@ -305,6 +305,11 @@ async fn position_in_a_deleted_topic_is_not_committed_for_its_successor() {
 
     admin.delete_topic("t").await.unwrap();
     create_topic_with_values(&client, 10..15).await;
+
+    let offsets = [(("t".to_owned(), 0), 1)].into();
+    let error = member.commit(&offsets).await.unwrap_err();
+    assert_eq!(error.code(), Some(client::ErrorCode::UnknownTopicId));
+
     member.leave().await.unwrap();
 
     assert_eq!(committed_offset(&client, &options.group).await, None);

@@ -95,6 +95,8 @@ impl Accumulator {
                     start_new_epoch(now, queue, &mut self.identity, &mut self.ledger, context());
                 }
 
+                queue.shrink_next_batch(topic.batch_bytes, &mut self.ledger);
+
                 let sendable_at = queue.sendable_at(now, window, self.identity);
                 let lacks_only_leader =
                     queue.leader().is_none() && sendable_at.is_some_and(|at| at <= now);

@@ -27,6 +27,7 @@ struct Leader {
     /// The number of batches at the start of the log that are no longer recognized as duplicates.
     forgotten_count: usize,
     batch_bytes_max: Option<usize>,
+    too_large_count: usize,
 }
 
 impl Leader {
@@ -34,6 +35,7 @@ impl Leader {
         let batch = decode(bytes);
 
         if self.batch_bytes_max.is_some_and(|max| bytes.len() > max) {
+            self.too_large_count += 1;
             return Err(ErrorCode::MessageTooLarge);
         }
         if batch.values.contains(&INVALID_VALUE) {
@@ -385,6 +387,18 @@ fn large_batch_is_split_and_later_batches_are_smaller() {
     assert!(deliveries.iter().map(offset).eq((0..200).map(Ok)));
     assert_eq!(cluster.leaders[0].values(), Vec::from_iter(0..200));
     assert!(cluster.accumulator.topics[TOPIC].batch_bytes <= 500);
+}
+
+#[test]
+fn waiting_batches_are_split_before_the_leader_has_to_reject_them() {
+    let mut cluster = Cluster::new(1, 400, ProducerEpoch(0));
+    cluster.leaders[0].batch_bytes_max = Some(300);
+
+    let deliveries = Vec::from_iter((0..200).map(|value| cluster.send(value)));
+    cluster.finish();
+
+    assert!(deliveries.iter().map(offset).eq((0..200).map(Ok)));
+    assert_eq!(cluster.leaders[0].too_large_count, 1);
 }
 
 #[test]
