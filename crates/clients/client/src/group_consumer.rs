@@ -461,6 +461,11 @@ impl GroupConsumer {
         }
     }
 
+    /// Returns the partitions that this member reads, in order. They change only during a poll.
+    pub fn assignment(&self) -> impl Iterator<Item = &TopicPartition> {
+        self.assigned.keys()
+    }
+
     /// Returns no more records of a partition until it is resumed or assigned again. It stays assigned to this member.
     pub fn pause(&mut self, topic: &str, partition: i32) {
         self.unread_buffer();

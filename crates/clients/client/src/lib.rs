@@ -80,7 +80,7 @@ pub use producer::{
     RecordMetadata, TransactionOptions, partition_for_key,
 };
 pub use properties::ClientConfig;
-pub use share::{AcknowledgeType, ShareConsumer, ShareConsumerOptions, ShareRecords};
+pub use share::{AcknowledgeType, AcquireMode, ShareConsumer, ShareConsumerOptions, ShareRecords};
 pub use state_topic::{ReplayState, StateTopic, read_state, read_to_end};
 
 // Re-export the types from other crates that appear in this crate's API, so that users need to depend only on this

@@ -32,6 +32,16 @@ const FINAL_EPOCH: i32 = -1;
 const RECORD_LIMIT_MIN_VERSION: i16 = 2;
 const RECORD_LIMIT: i8 = 1;
 
+/// How strictly a broker applies [`ShareConsumerOptions::max_records`] (`share.acquire.mode`, KIP-1206).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum AcquireMode {
+    /// A fetch acquires no more records than that. A broker before Kafka 4.2 acquires whole batches anyway.
+    #[default]
+    RecordLimit,
+    /// A fetch acquires whole batches, and so can exceed the limit.
+    BatchOptimized,
+}
+
 /// The outcome that a share consumer reports when it acknowledges records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AcknowledgeType {
@@ -64,6 +74,8 @@ pub struct ShareConsumerOptions {
     pub max_wait: Duration,
     /// `max.poll.records`.
     pub max_records: i32,
+    /// `share.acquire.mode`.
+    pub acquire_mode: AcquireMode,
     /// Maximum decompressed size of a batch in bytes. Larger batches cause an error.
     pub max_decompressed_bytes: usize,
 }
@@ -75,6 +87,7 @@ impl Default for ShareConsumerOptions {
             topics: Vec::new(),
             max_wait: Duration::from_millis(500),
             max_records: 500,
+            acquire_mode: AcquireMode::RecordLimit,
             max_decompressed_bytes: 256 * 1024 * 1024,
         }
     }
@@ -562,8 +575,9 @@ impl ShareConsumer {
         ) = (true, None, partitions.clone());
         session.epoch = next_session_epoch(session.epoch);
         let (client, pool, wait) = (self.client.clone(), *self.pool, self.options.max_wait);
+        let mode = self.options.acquire_mode;
         self.in_flight_fetches.spawn(async move {
-            let response = send_share_fetch(&client, pool, node, request, wait).await;
+            let response = send_share_fetch(&client, pool, node, request, wait, mode).await;
             CompletedShareFetch {
                 node,
                 partitions,
@@ -680,10 +694,11 @@ async fn send_share_fetch(
     node: i32,
     mut request: ShareFetchRequest<'static>,
     wait: Duration,
+    mode: AcquireMode,
 ) -> Result<ResponseFrame<ShareFetchRequest<'static>>, Error> {
     let channel = client.channel(pool, node).await?;
     let version = channel.negotiate_version::<ShareFetchRequest<'_>>(1..=i16::MAX)?;
-    if version >= RECORD_LIMIT_MIN_VERSION {
+    if mode == AcquireMode::RecordLimit && version >= RECORD_LIMIT_MIN_VERSION {
         request.share_acquire_mode = RECORD_LIMIT;
     }
     let timeout = client.options().channel.request_timeout + wait;
