@@ -20,8 +20,14 @@ pub(crate) const NODE_VARIABLE: &str = "THALWEG_CONFORMANCE_BINARY";
 pub(crate) const SIMULATION_TESTS: &str = "--test=simulation";
 pub(crate) const FUZZ_TESTS: &str = "--test=inputs";
 
-/// The programs that drive a node. The conformance harness runs the test executable `differential`.
-const HARNESSES: [&str; 4] = ["conformance", "crash", "bench", "differential"];
+/// The programs that drive a node. The conformance harness runs `client-driver` and the test executable `differential`.
+const HARNESSES: [&str; 5] = [
+    "conformance",
+    "crash",
+    "bench",
+    "client-driver",
+    "differential",
+];
 const NODE_EXECUTABLES: [&str; 2] = ["thalweg", "thalweg-sql"];
 
 /// A part of the test build.
@@ -45,6 +51,7 @@ impl Targets {
                     "--bin=conformance",
                     "--bin=crash",
                     "--bin=bench",
+                    "--bin=client-driver",
                     "--test=differential",
                 ];
                 if std::env::var_os(NODE_VARIABLE).is_none() {

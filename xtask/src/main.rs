@@ -36,7 +36,8 @@ const USAGE: &str = "\
 usage: cargo xtask TASK [ARGUMENT..]
 
   every commit:     test, ci, tidy, libraries
-  long checks:      nightly, sim, fuzz, crash, soak, upgrade, mirroring, engines, object-stores, containers, kubernetes
+  long checks:      nightly, sim, fuzz, crash, soak, upgrade, mirroring, rust-client, engines, object-stores,
+                    containers, kubernetes
   comparisons:      diff, migration, kafka-tests, sql-diff, bench, measurements
   other checks:     advisories, workflows
   generated files:  codegen, book, console-libraries
@@ -105,6 +106,7 @@ fn run(root: &Path, task: &str, args: &[String]) -> Result<(), String> {
         "soak" => run_harness("crash", &["--soak"]),
         "upgrade" => upgrade::run(root, &words),
         "mirroring" => run_harness("conformance", &["--mirroring"]),
+        "rust-client" => run_harness("conformance", &["--rust-client"]),
         "engines" => run_harness("conformance", &["--engines"]),
         "object-stores" => run_harness("conformance", &["--object-stores"]),
         "containers" => containers::run(root, args),

@@ -508,7 +508,17 @@ pub fn thalweg_binary() -> Result<PathBuf, TestError> {
     if let Some(path) = std::env::var_os("THALWEG_CONFORMANCE_BINARY") {
         return Ok(PathBuf::from(path));
     }
-    let path = crate::harness::target_dir().join("testing/thalweg");
+
+    test_build_executable("thalweg")
+}
+
+/// Returns the program that drives the Rust client.
+pub fn client_driver() -> Result<PathBuf, TestError> {
+    test_build_executable("client-driver")
+}
+
+fn test_build_executable(name: &str) -> Result<PathBuf, TestError> {
+    let path = crate::harness::target_dir().join("testing").join(name);
     if path.exists() {
         return Ok(path);
     }

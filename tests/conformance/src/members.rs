@@ -33,6 +33,8 @@ enum MemberLauncher {
     },
     /// @platformatic/kafka.
     Node(PathBuf),
+    /// `thalweg-client`.
+    Rust,
 }
 
 /// A client library and the configuration of its members.
@@ -60,6 +62,11 @@ const JAVA_COOPERATIVE_OPTIONS: &[&str] = &[
 ];
 const JAVA_CONSUMER: &[&str] = &["group.protocol=consumer", "fetch.max.wait.ms=50"];
 const CONFLUENT_OPTIONS: &[&str] = &["heartbeat.interval.ms=200", "session.timeout.ms=6000"];
+const CONFLUENT_COOPERATIVE_OPTIONS: &[&str] = &[
+    "heartbeat.interval.ms=200",
+    "session.timeout.ms=6000",
+    "partition.assignment.strategy=cooperative-sticky",
+];
 const CONFLUENT_KIP848_OPTIONS: &[&str] = &["group.protocol=consumer"];
 const KAFKA_PYTHON_OPTIONS: &[&str] = &["heartbeat_interval_ms=200", "session_timeout_ms=6000"];
 const NODE_JS_OPTIONS: &[&str] = &["heartbeatInterval=200", "sessionTimeout=6000"];
@@ -79,12 +86,86 @@ pub(crate) fn java_variant(name: &'static str) -> ClientVariant {
     }
 }
 
+/// How the members of a group agree on their partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GroupProtocol {
+    /// The classic protocol with the `range` assignor.
+    Eager,
+    /// The classic protocol with the `cooperative-sticky` assignor (KIP-429).
+    Cooperative,
+    /// The consumer protocol (KIP-848).
+    Consumer,
+}
+
+impl GroupProtocol {
+    /// Returns the protocols that a broker supports.
+    pub(crate) fn supported(serves_consumer_protocol: bool) -> Vec<GroupProtocol> {
+        let mut protocols = vec![GroupProtocol::Eager, GroupProtocol::Cooperative];
+
+        protocols.extend(serves_consumer_protocol.then_some(GroupProtocol::Consumer));
+        protocols
+    }
+
+    /// Returns the option with which the Rust client's driver selects this protocol.
+    pub(crate) fn rust_option(self) -> &'static str {
+        rust_variant(self).options[0]
+    }
+
+    /// Returns the Rust client, the Java client and librdkafka with this protocol.
+    pub(crate) fn interoperating_clients(self) -> Result<[ClientVariant; 3], TestError> {
+        let java = java_variant(match self {
+            GroupProtocol::Eager => "java-range",
+            GroupProtocol::Cooperative => "java-cooperative",
+            GroupProtocol::Consumer => "java-consumer",
+        });
+        let librdkafka = librdkafka_variant(external_tools::python_with_clients()?, self);
+
+        Ok([rust_variant(self), java, librdkafka])
+    }
+}
+
+/// Returns the Rust client with a protocol.
+pub(crate) fn rust_variant(protocol: GroupProtocol) -> ClientVariant {
+    let (name, options): (_, &[&str]) = match protocol {
+        GroupProtocol::Eager => ("rust-range", &["assignor=range"]),
+        GroupProtocol::Cooperative => ("rust-cooperative", &["assignor=cooperative"]),
+        GroupProtocol::Consumer => ("rust-consumer", &["protocol=consumer"]),
+    };
+
+    ClientVariant {
+        name,
+        launcher: MemberLauncher::Rust,
+        options,
+        commits_only_owned_partitions: true,
+    }
+}
+
+fn librdkafka_variant(interpreter: PathBuf, protocol: GroupProtocol) -> ClientVariant {
+    let (name, options) = match protocol {
+        GroupProtocol::Eager => ("confluent-kafka", CONFLUENT_OPTIONS),
+        GroupProtocol::Cooperative => ("confluent-cooperative", CONFLUENT_COOPERATIVE_OPTIONS),
+        GroupProtocol::Consumer => ("confluent-consumer", CONFLUENT_KIP848_OPTIONS),
+    };
+
+    ClientVariant {
+        name,
+        launcher: MemberLauncher::Python {
+            interpreter,
+            client: "confluent",
+        },
+        options,
+        commits_only_owned_partitions: true,
+    }
+}
+
 /// Returns all available clients. KIP-848 clients are included only if the broker supports that protocol.
 pub(crate) fn client_variants(
     context: &ScenarioContext<'_>,
     serves_consumer_protocol: bool,
 ) -> Result<Vec<ClientVariant>, TestError> {
-    let mut all = Vec::new();
+    let protocols = GroupProtocol::supported(serves_consumer_protocol);
+    let mut all = Vec::from_iter(protocols.into_iter().map(rust_variant));
+
     if context
         .tool_or_skip("java", external_tools::kafka_jars())?
         .is_some()
@@ -95,24 +176,19 @@ pub(crate) fn client_variants(
     if let Some(interpreter) =
         context.tool_or_skip("python", external_tools::python_with_clients())?
     {
-        let python = |name, client, options| {
-            let launcher = MemberLauncher::Python {
-                interpreter: interpreter.clone(),
-                client,
-            };
-            ClientVariant {
-                name,
-                launcher,
-                options,
-                commits_only_owned_partitions: true,
-            }
-        };
-        all.push(python("confluent-kafka", "confluent", CONFLUENT_OPTIONS));
-        all.extend(
-            serves_consumer_protocol
-                .then(|| python("confluent-consumer", "confluent", CONFLUENT_KIP848_OPTIONS)),
-        );
-        all.push(python("kafka-python", "pure", KAFKA_PYTHON_OPTIONS));
+        let librdkafka = |protocol| librdkafka_variant(interpreter.clone(), protocol);
+        all.push(librdkafka(GroupProtocol::Eager));
+        all.extend(serves_consumer_protocol.then(|| librdkafka(GroupProtocol::Consumer)));
+
+        all.push(ClientVariant {
+            name: "kafka-python",
+            launcher: MemberLauncher::Python {
+                interpreter,
+                client: "pure",
+            },
+            options: KAFKA_PYTHON_OPTIONS,
+            commits_only_owned_partitions: true,
+        });
     }
     if let Some(script) =
         context.tool_or_skip("node", external_tools::nodejs_client_script("member.mjs"))?
@@ -178,6 +254,11 @@ impl Member {
             MemberLauncher::Node(script) => {
                 let mut command = Command::new("node");
                 command.arg(script);
+                command
+            }
+            MemberLauncher::Rust => {
+                let mut command = Command::new(external_tools::client_driver()?);
+                command.arg("member");
                 command
             }
         };

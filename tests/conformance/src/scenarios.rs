@@ -46,6 +46,7 @@ mod postgres_comparison;
 mod record_commands;
 mod record_formats;
 mod rolling_migration;
+mod rust_client;
 mod salvage;
 mod schema_benchmarks;
 mod schema_races;
@@ -64,6 +65,7 @@ use conformance::error::TestError;
 use conformance::harness::ScenarioContext;
 use conformance::object_store::S3Server;
 use mirroring::KafkaRelease::{V3_9, V4_4};
+use rust_client::log_changes;
 
 /// A scenario, which fails at its first unmet expectation.
 pub(crate) type Scenario = fn(&ScenarioContext<'_>) -> Result<(), TestError>;
@@ -126,6 +128,26 @@ const SINGLE_NODE_MIRROR_SCENARIO: (&str, Scenario) =
     ("mirror_of_one_kafka_node_is_promoted", |context| {
         mirroring::promotion(context, V4_4, 1)
     });
+
+/// The scenarios of `cargo xtask rust-client`. They are not among [`ALL_SCENARIOS`], because they start many brokers.
+#[rustfmt::skip]
+pub(crate) const RUST_CLIENT_SCENARIOS: &[(&str, Scenario)] = &[
+    ("table_passes_on_kafka_3_9", |context| rust_client::table_passes(context, V3_9)),
+    ("table_passes_on_kafka_4_4", |context| rust_client::table_passes(context, V4_4)),
+    ("groups_are_shared_on_kafka_3_9", |context| rust_client::groups_are_shared(context, Some(V3_9))),
+    ("groups_are_shared_on_kafka_4_4", |context| rust_client::groups_are_shared(context, Some(V4_4))),
+    ("groups_are_shared_on_thalweg", |context| rust_client::groups_are_shared(context, None)),
+    ("survives_recreated_topic_on_kafka_3_9", |context| log_changes::recreated_topic(context, Some(V3_9))),
+    ("survives_recreated_topic_on_kafka_4_4", |context| log_changes::recreated_topic(context, Some(V4_4))),
+    ("survives_recreated_topic_on_thalweg", |context| log_changes::recreated_topic(context, None)),
+    ("survives_unclean_election_on_kafka_4_4", |context| log_changes::unclean_election(context, Some(V4_4))),
+    ("survives_unclean_election_on_thalweg", |context| log_changes::unclean_election(context, None)),
+    ("survives_unrelated_kafka_cluster", |context| log_changes::unrelated_cluster(context, None, Some(V4_4))),
+    ("survives_unrelated_thalweg_cluster", |context| log_changes::unrelated_cluster(context, Some(V4_4), None)),
+    ("survives_mirror_promotion", log_changes::mirror_promotion),
+    ("survives_mirror_failover", log_changes::mirror_failover),
+    ("survives_cluster_restore", log_changes::cluster_restore),
+];
 
 /// All scenarios by name, in execution order.
 #[rustfmt::skip]

@@ -23,7 +23,15 @@ const MAX_BUFFERED_LINES: usize = 1_024;
 
 /// The client libraries that run the test cases in `tests/conformance/table`. A test case uses these names to mark a
 /// library as unsupported.
-pub const CLIENT_LIBRARIES: &[&str] = &["java", "librdkafka", "go", "node", "kafka-python", "kcat"];
+pub const CLIENT_LIBRARIES: &[&str] = &[
+    "java",
+    "librdkafka",
+    "rust",
+    "go",
+    "node",
+    "kafka-python",
+    "kcat",
+];
 /// Additional client libraries. Each only runs the test cases that name it in an `also` line.
 pub const EXTRA_CLIENT_LIBRARIES: &[&str] = &["sarama", "kafkajs"];
 
@@ -154,6 +162,11 @@ fn peer_command(family: &str) -> Result<Command, TestError> {
             Ok(command)
         }
         "librdkafka" => python("confluent"),
+        "rust" => {
+            let mut command = Command::new(external_tools::client_driver()?);
+            command.arg("table");
+            Ok(command)
+        }
         "kafka-python" => python("pure"),
         "kcat" => {
             external_tools::kcat_binary()?;

@@ -59,7 +59,7 @@ const SIMULATIONS: [(&str, u64); 17] = [
     ("--swarm", 24),
 ];
 
-pub(super) static PARTS: [Part; 26] = [
+pub(super) static PARTS: [Part; 28] = [
     Part {
         name: "simulator",
         description: "every kind of simulation",
@@ -195,6 +195,13 @@ pub(super) static PARTS: [Part; 26] = [
         build: Build::Shipped,
         schedule: Schedule::Once,
         commands: |_| vec!["cargo xtask mirroring".into()],
+    },
+    Part {
+        name: "rust-client",
+        description: "the Rust client on Kafka 3.9 and 4.4, and while its log or cluster is replaced",
+        build: Build::Shipped,
+        schedule: Schedule::Once,
+        commands: |_| vec!["cargo xtask rust-client".into()],
     },
     Part {
         name: "object-stores",

@@ -7,6 +7,7 @@ use conformance::external_tools;
 use conformance::harness::ScenarioContext;
 use conformance::node::{BrokerKind, LaunchConfig};
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, run};
+use conformance::table_peer::TablePeer;
 use std::path::Path;
 use std::process::Command;
 
@@ -15,6 +16,9 @@ const RECORD_COUNT: usize = 5_000;
 /// The number of records written to each partition. The consumer group reads none of them, so its lag on each partition
 /// equals this number.
 const LAG_PER_PARTITION: usize = 100;
+
+/// Reads the topic as a consumer in the given rack, and returns the number of records.
+type ReadInRack<'a> = &'a dyn Fn(&str) -> Result<usize, TestError>;
 
 /// A consumer with `client.rack` fetches from the replica in its rack, even if that is a follower (KIP-392).
 pub(super) fn fetches_from_same_rack_replica(
@@ -72,38 +76,49 @@ pub(super) fn fetches_from_same_rack_replica(
             })
             .collect()
     };
-    for at in 0..NODE_COUNT {
-        let before = sent()?;
+    let read_with_kcat = |rack: &str| {
         let mut command = Command::new(&kcat);
-        command.args([
-            "-b",
-            &cli.address,
-            "-t",
-            "rides",
-            "-C",
-            "-e",
-            "-q",
-            "-o",
-            "beginning",
-        ]);
-        command.args(["-X", &format!("client.rack=rack{at}")]);
-        let read = run(&mut command, CLIENT_DEADLINE)?
+        command.args(["-b", &cli.address, "-t", "rides"]);
+        command.args(["-C", "-e", "-q", "-o", "beginning"]);
+        command.args(["-X", &format!("client.rack={rack}")]);
+
+        Ok(run(&mut command, CLIENT_DEADLINE)?
             .stdout_text()
             .lines()
-            .count();
-        ensure(read == RECORD_COUNT, || {
-            format!("received {read} of {RECORD_COUNT} records")
-        })?;
-        let grew: Vec<bool> = sent()?
-            .iter()
-            .zip(&before)
-            .map(|(now, before)| now > before)
-            .collect();
-        let expected: Vec<bool> = (0..NODE_COUNT).map(|other| other == at).collect();
-        ensure(grew == expected, || {
-            format!("a consumer in rack{at} was served by {grew:?}")
-        })?;
+            .count())
+    };
+    let read_with_rust = |rack: &str| {
+        let option = format!("rack={rack}");
+        let mut driver = TablePeer::start("rust", &cli.address, &[&option], &context.dir)?;
+
+        Ok(driver
+            .run_command(&format!("read rides 0 0 {RECORD_COUNT}"))?
+            .len())
+    };
+    let clients: [(&str, ReadInRack<'_>); 2] =
+        [("kcat", &read_with_kcat), ("rust", &read_with_rust)];
+
+    for (client, read) in clients {
+        for at in 0..NODE_COUNT {
+            let before = sent()?;
+
+            let count = read(&format!("rack{at}"))?;
+            ensure(count == RECORD_COUNT, || {
+                format!("{client} received {count} of {RECORD_COUNT} records")
+            })?;
+
+            let grew: Vec<bool> = sent()?
+                .iter()
+                .zip(&before)
+                .map(|(now, before)| now > before)
+                .collect();
+            let expected: Vec<bool> = (0..NODE_COUNT).map(|other| other == at).collect();
+            ensure(grew == expected, || {
+                format!("{client} in rack{at} was served by {grew:?}")
+            })?;
+        }
     }
+
     std::fs::write(&lines, "a ride\n".repeat(LAG_PER_PARTITION)).context(lines.display())?;
     check_lag_reported_once(&cli, &lines, &watched)?;
     running.into_iter().try_for_each(ChildProcess::kill)

@@ -1,15 +1,15 @@
 //! Consumer group scenarios: members that join, leave and crash under load, broker crashes, and the state that a group
 //! retains.
 
+use super::table::{CONSUMER_GROUP_HEARTBEAT, served_api_keys};
 use crate::members::{
-    ClientVariant, Member, PartitionEndOffsets, check_group, client_variants, has_committed_to_end,
-    java_variant, partitions_read,
+    ClientVariant, GroupProtocol, Member, PartitionEndOffsets, check_group, client_variants,
+    has_committed_to_end, java_variant, partitions_read, rust_variant,
 };
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::harness::ScenarioContext;
 use conformance::node::{BrokerKind, LaunchConfig, Node};
 use conformance::process::now;
-use conformance::wire;
 
 const TOPIC: &str = "load";
 const PARTITION_COUNT: usize = 6;
@@ -17,16 +17,18 @@ const PARTITION_COUNT: usize = 6;
 const RECORDS_PER_SECOND: &str = "1000";
 /// The number of times that the node is killed: before, during and after a rebalance.
 const KILL_COUNT: usize = 3;
-/// The API key of ConsumerGroupHeartbeat (KIP-848).
-const CONSUMER_GROUP_HEARTBEAT: i16 = 68;
 
 /// Returns a broker configuration in which groups form quickly, and in which KIP-848 members have the same short
 /// session timeout as classic members.
 pub(super) fn fast_rebalance_config(
     context: &ScenarioContext<'_>,
 ) -> Result<LaunchConfig, TestError> {
-    let plan = context.launch_config()?;
-    Ok([
+    Ok(with_fast_rebalances(context.launch_config()?))
+}
+
+/// Adds the configs of [`fast_rebalance_config`].
+pub(super) fn with_fast_rebalances(plan: LaunchConfig) -> LaunchConfig {
+    [
         ("group.initial.rebalance.delay.ms", "100"),
         ("offsets.topic.num.partitions", "5"),
         ("group.consumer.min.session.timeout.ms", "6000"),
@@ -35,27 +37,26 @@ pub(super) fn fast_rebalance_config(
         ("group.consumer.heartbeat.interval.ms", "200"),
     ]
     .into_iter()
-    .fold(plan, |plan, (key, value)| plan.with_config(key, value)))
+    .fold(plan, |plan, (key, value)| plan.with_config(key, value))
 }
 
 /// Returns whether the broker supports KIP-848.
-pub(super) fn supports_consumer_protocol(node: &Node) -> Result<bool, TestError> {
-    let versions = wire::api_versions(&mut wire::connect(&node.address)?)?;
-    Ok(versions.iter().any(|row| row.0 == CONSUMER_GROUP_HEARTBEAT))
+pub(super) fn supports_consumer_protocol(address: &str) -> Result<bool, TestError> {
+    Ok(served_api_keys(address)?.contains(&CONSUMER_GROUP_HEARTBEAT))
 }
 
-fn start_load(context: &ScenarioContext<'_>, node: &Node) -> Result<(), TestError> {
+fn start_load(context: &ScenarioContext<'_>, address: &str) -> Result<(), TestError> {
     context.with_shared_jvm(|java| {
         java.run_java_client_command(&[
             "create",
-            &node.address,
+            address,
             TOPIC,
             &PARTITION_COUNT.to_string(),
             "1",
         ])?;
         java.run_java_client_command(&[
             "load-start",
-            &node.address,
+            address,
             TOPIC,
             &PARTITION_COUNT.to_string(),
             RECORDS_PER_SECOND,
@@ -65,7 +66,10 @@ fn start_load(context: &ScenarioContext<'_>, node: &Node) -> Result<(), TestErro
 }
 
 /// Stops the load and returns each partition's end offset.
-fn end_load(context: &ScenarioContext<'_>, node: &Node) -> Result<PartitionEndOffsets, TestError> {
+fn end_load(
+    context: &ScenarioContext<'_>,
+    address: &str,
+) -> Result<PartitionEndOffsets, TestError> {
     let output = context.with_shared_jvm(|java| {
         let stopped = java.run_java_client_command(&["load-stop"])?;
         ensure(stopped.trim_end().ends_with("failed 0"), || {
@@ -75,7 +79,7 @@ fn end_load(context: &ScenarioContext<'_>, node: &Node) -> Result<PartitionEndOf
             "GetOffsetShell",
             &[
                 "--bootstrap-server",
-                &node.address,
+                address,
                 "--topic",
                 TOPIC,
                 "--time",
@@ -99,23 +103,44 @@ fn end_load(context: &ScenarioContext<'_>, node: &Node) -> Result<PartitionEndOf
 
 /// A group with its current and former members.
 struct Group {
-    variant: ClientVariant,
+    name: String,
+    /// The clients that the members use in turn.
+    clients: Vec<ClientVariant>,
     members: Vec<Member>,
 }
 
 impl Group {
-    fn new(variant: ClientVariant) -> Group {
+    fn new(client: ClientVariant) -> Group {
+        Group::mixed(vec![client])
+    }
+
+    fn mixed(clients: Vec<ClientVariant>) -> Group {
+        let names = Vec::from_iter(clients.iter().map(|client| client.name));
+
         Group {
-            variant,
+            name: names.join("."),
+            clients,
             members: Vec::new(),
         }
     }
 
-    fn join(&mut self, context: &ScenarioContext<'_>, node: &Node) -> Result<(), TestError> {
+    fn join(&mut self, context: &ScenarioContext<'_>, address: &str) -> Result<(), TestError> {
+        let client = self.clients[self.members.len() % self.clients.len()].clone();
+
+        self.join_with(context, address, &client)
+    }
+
+    fn join_with(
+        &mut self,
+        context: &ScenarioContext<'_>,
+        address: &str,
+        client: &ClientVariant,
+    ) -> Result<(), TestError> {
         let number = u32::try_from(self.members.len()).unwrap_or(0) + 1;
-        let at = (node.address.as_str(), self.variant.name, TOPIC);
+        let at = (address, self.name.as_str(), TOPIC);
+
         self.members
-            .push(Member::start(context, &self.variant, at, number, &[])?);
+            .push(Member::start(context, client, at, number, &[])?);
         Ok(())
     }
 
@@ -140,29 +165,65 @@ impl Group {
     ) -> Result<(u64, PartitionEndOffsets), TestError> {
         let lines: Vec<(String, Vec<String>)> = (1..)
             .zip(&self.members)
-            .map(|(number, member)| (format!("{}-{number}", self.variant.name), member.lines()))
+            .map(|(number, member)| (format!("{}-{number}", self.name), member.lines()))
             .collect();
-        let result = check_group(
-            self.variant.name,
-            &lines,
-            ends,
-            self.variant.commits_only_owned_partitions,
-        )?;
+        let commits_only_owned_partitions = self
+            .clients
+            .iter()
+            .all(|client| client.commits_only_owned_partitions);
+        let result = check_group(&self.name, &lines, ends, commits_only_owned_partitions)?;
         Ok((result.reread_count, result.committed))
     }
 }
 
-/// For each client library, three members join a group one after another; then one member leaves and another crashes.
-/// Each group must still read all records.
+/// Runs [`join_leave_and_crash`] with a group for each client library. In two more groups, the Rust client assigns
+/// partitions to Java and librdkafka with a classic protocol.
 pub(super) fn members_join_and_leave(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let node = fast_rebalance_config(context)?.start(context)?;
-    let flavours = client_variants(context, supports_consumer_protocol(&node)?)?;
+    let flavours = client_variants(context, supports_consumer_protocol(&node.address)?)?;
     let mut groups: Vec<Group> = flavours.into_iter().map(Group::new).collect();
-    start_load(context, &node)?;
+
+    for protocol in [GroupProtocol::Eager, GroupProtocol::Cooperative] {
+        let clients = context.tool_or_skip("mixed", protocol.interoperating_clients())?;
+        groups.extend(clients.map(|clients| Group::mixed(clients.into())));
+    }
+
+    join_leave_and_crash(context, &node.address, groups)?;
+    node.stop()
+}
+
+/// Runs [`join_leave_and_crash`] with groups that the Rust client shares with Java and librdkafka. With each protocol,
+/// each client is the first member of one group, and so the leader of a classic one.
+pub(super) fn mix_clients_in_every_order(
+    context: &ScenarioContext<'_>,
+    address: &str,
+) -> Result<(), TestError> {
+    let mut groups = Vec::new();
+
+    for protocol in GroupProtocol::supported(supports_consumer_protocol(address)?) {
+        let mut clients = protocol.interoperating_clients()?;
+
+        for _ in 0..clients.len() {
+            groups.push(Group::mixed(clients.to_vec()));
+            clients.rotate_left(1);
+        }
+    }
+
+    join_leave_and_crash(context, address, groups)
+}
+
+/// Three members join each group one after another; then one member leaves and another crashes. Each group must still
+/// read all records.
+fn join_leave_and_crash(
+    context: &ScenarioContext<'_>,
+    address: &str,
+    mut groups: Vec<Group>,
+) -> Result<(), TestError> {
+    start_load(context, address)?;
     for (index, partitions) in [(0, PARTITION_COUNT), (1, 1), (2, 1)] {
         groups
             .iter_mut()
-            .try_for_each(|group| group.join(context, &node))?;
+            .try_for_each(|group| group.join(context, address))?;
         groups
             .iter()
             .try_for_each(|group| group.await_reads(context, index, 0, partitions))?;
@@ -181,7 +242,7 @@ pub(super) fn members_join_and_leave(context: &ScenarioContext<'_>) -> Result<()
         group.await_reads(context, 2, mark, PARTITION_COUNT)?;
     }
     let elapsed = now() - left_at;
-    let ends = end_load(context, &node)?;
+    let ends = end_load(context, address)?;
     for group in &groups {
         group.members[2].wait_until(context, "a commit of the end offsets", |lines| {
             has_committed_to_end(lines, &ends).then_some(())
@@ -194,33 +255,30 @@ pub(super) fn members_join_and_leave(context: &ScenarioContext<'_>) -> Result<()
         ensure(committed == ends, || {
             format!(
                 "{}: committed {committed:?}, end offsets {ends:?}",
-                group.variant.name
+                group.name
             )
         })?;
-        context.report_measurement(&format!(
-            "{}: {total} records, {again} reread",
-            group.variant.name
-        ));
+        context.report_measurement(&format!("{}: {total} records, {again} reread", group.name));
     }
     context.report_measurement(&format!(
         "the last member took over all partitions {} ms after another member crashed",
         elapsed.as_millis()
     ));
-    node.stop()
+    Ok(())
 }
 
 /// Kills the node while members join and commit. Groups must continue, and committed offsets must never go backward.
 pub(super) fn groups_survive_broker_crash(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let plan = fast_rebalance_config(context)?;
     let mut node = plan.start(context)?;
-    let flavours = client_variants(context, supports_consumer_protocol(&node)?)?;
+    let flavours = client_variants(context, supports_consumer_protocol(&node.address)?)?;
     let mut groups: Vec<Group> = flavours.into_iter().map(Group::new).collect();
-    start_load(context, &node)?;
+    start_load(context, &node.address)?;
     let kill_count = context.repetitions(KILL_COUNT);
     for round in 0..kill_count {
         groups
             .iter_mut()
-            .try_for_each(|group| group.join(context, &node))?;
+            .try_for_each(|group| group.join(context, &node.address))?;
         // Vary the number of acknowledgements to wait for, so that the kill occurs before, during or after the
         // rebalance that the new member triggered.
         context.with_shared_jvm(|java| {
@@ -237,13 +295,13 @@ pub(super) fn groups_survive_broker_crash(context: &ScenarioContext<'_>) -> Resu
             group.await_reads(context, round, mark, 1)?;
         }
     }
-    let ends = end_load(context, &node)?;
+    let ends = end_load(context, &node.address)?;
     for group in &groups {
         let leaving = group.members.iter().rev().skip(1);
         leaving
             .into_iter()
             .try_for_each(|member| member.leave(context))?;
-        let (last, group_id) = (&group.members[kill_count - 1], group.variant.name);
+        let (last, group_id) = (&group.members[kill_count - 1], group.name.as_str());
         let committed = || committed_offsets(context, &node.address, group_id);
         let until = now() + conformance::process::CLIENT_DEADLINE;
         while committed()? != ends {
@@ -279,25 +337,29 @@ pub(super) fn clients_share(context: &ScenarioContext<'_>) -> Result<(), TestErr
             "confluent-kafka is not available".to_owned(),
         ));
     };
-    start_load(context, &node)?;
+    start_load(context, &node.address)?;
     let mut group = Group::new(java_variant("java-range"));
-    group.join(context, &node)?;
+    group.join(context, &node.address)?;
     group.await_reads(context, 0, 0, PARTITION_COUNT)?;
     for (index, joins) in [(1, java_variant("java-consumer")), (2, confluent)] {
         let mark = group.members[0].line_count(context)?;
-        let at = (node.address.as_str(), group.variant.name, TOPIC);
-        group.members.push(Member::start(
-            context,
-            &joins,
-            at,
-            u32::try_from(index).unwrap_or(0) + 1,
-            &[],
-        )?);
+        group.join_with(context, &node.address, &joins)?;
         group.await_reads(context, index, 0, 2)?;
         group.await_reads(context, 0, mark, 2)?;
     }
+
+    for protocol in [GroupProtocol::Consumer, GroupProtocol::Eager] {
+        group.join_with(context, &node.address, &rust_variant(protocol))?;
+    }
+    for index in 3..group.members.len() {
+        group.await_reads(context, index, 0, 1)?;
+    }
+    for member in &group.members[3..] {
+        member.leave(context).context("a Rust member leaves")?;
+    }
+
     let listed = groups_of_type(context, &node.address, "consumer")?;
-    ensure(listed.contains(group.variant.name), || {
+    ensure(listed.contains(&group.name), || {
         format!("the group is not listed as a consumer group: {listed}")
     })?;
     let mark = group.members[2].line_count(context)?;
@@ -311,10 +373,10 @@ pub(super) fn clients_share(context: &ScenarioContext<'_>) -> Result<(), TestErr
         .context("the last KIP-848 member leaves")?;
     group.await_reads(context, 0, mark, PARTITION_COUNT)?;
     let listed = groups_of_type(context, &node.address, "classic")?;
-    ensure(listed.contains(group.variant.name), || {
+    ensure(listed.contains(&group.name), || {
         format!("the group is not listed as a classic group: {listed}")
     })?;
-    let ends = end_load(context, &node)?;
+    let ends = end_load(context, &node.address)?;
     group.members[0].wait_until(context, "a commit of the end offsets", |lines| {
         has_committed_to_end(lines, &ends).then_some(())
     })?;
@@ -353,10 +415,10 @@ pub(super) fn brokers_change(context: &ScenarioContext<'_>) -> Result<(), TestEr
         BrokerKind::Thalweg
     };
     let mut node = first.start(context)?;
-    start_load(context, &node)?;
+    start_load(context, &node.address)?;
     let mut group = Group::new(java_variant("java-consumer"));
     for (index, partitions) in [(0, PARTITION_COUNT), (1, 1)] {
-        group.join(context, &node)?;
+        group.join(context, &node.address)?;
         group.await_reads(context, index, 0, partitions)?;
     }
     for kind in [other, first.kind] {
@@ -379,7 +441,7 @@ pub(super) fn brokers_change(context: &ScenarioContext<'_>) -> Result<(), TestEr
             })?;
         }
     }
-    let ends = end_load(context, &node)?;
+    let ends = end_load(context, &node.address)?;
     for member in &group.members {
         let of_its = |lines: &[String]| {
             let has: Vec<u32> = lines_of_kind(lines, "assigned")
@@ -439,7 +501,7 @@ pub(super) fn members_rejoin(context: &ScenarioContext<'_>) -> Result<(), TestEr
     })?;
     check_static_member(context, &node)?;
     check_cooperative_member(context, &node)?;
-    for flavour in client_variants(context, supports_consumer_protocol(&node)?)? {
+    for flavour in client_variants(context, supports_consumer_protocol(&node.address)?)? {
         // Seek to the timestamp of record 600. Record `i` has timestamp `1700000000000 + 10 * i` and is at offset
         // `i / 6` of partition `i % 6`.
         let group = format!("{}-seeks", flavour.name);

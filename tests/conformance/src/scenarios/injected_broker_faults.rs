@@ -245,7 +245,7 @@ pub(super) fn detects_lost_commit(context: &ScenarioContext<'_>) -> Result<(), T
 /// excluded because it does not verify CRCs.
 pub(super) fn detects_wrong_crc(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     let broken = ProxiedNode::start(context, ProxyFault::WrongCrc)?;
-    let families = ["java", "librdkafka", "go", "kafka-python"];
+    let families = ["java", "librdkafka", "rust", "go", "kafka-python"];
     broken.expect_scenario_row_fails(
         context,
         "from_an_offset",

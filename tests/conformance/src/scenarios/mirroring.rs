@@ -1,9 +1,9 @@
 //! Mirroring from real Apache Kafka clusters: promotion and failover under load.
 
 mod applications;
-mod cluster;
+pub(super) mod cluster;
 pub(super) mod kafka_2_1;
-mod mirror;
+pub(super) mod mirror;
 pub(super) mod rollback;
 pub(super) mod security;
 

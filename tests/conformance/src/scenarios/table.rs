@@ -13,6 +13,9 @@ use conformance::table_peer::{CLIENT_LIBRARIES, EXTRA_CLIENT_LIBRARIES, TablePee
 use conformance::wire;
 use std::path::PathBuf;
 
+/// The API key of ConsumerGroupHeartbeat (KIP-848).
+pub(super) const CONSUMER_GROUP_HEARTBEAT: i16 = 68;
+
 /// The result of running one test case with one client.
 pub(crate) enum ScenarioRowOutcome {
     /// The output matched the expectation.
@@ -96,7 +99,7 @@ fn run_on_cluster(context: &ScenarioContext<'_>, nodes: usize) -> Result<(), Tes
     running.into_iter().try_for_each(ChildProcess::kill)
 }
 
-fn check_outcomes(
+pub(super) fn check_outcomes(
     context: &ScenarioContext<'_>,
     outcomes: &ScenarioRowOutcomes,
 ) -> Result<(), TestError> {
@@ -155,15 +158,25 @@ pub(crate) fn collect_outcomes(
     address: &str,
     site: &TargetNodes,
 ) -> Result<ScenarioRowOutcomes, TestError> {
+    let libraries = [CLIENT_LIBRARIES, EXTRA_CLIENT_LIBRARIES].concat();
+
+    collect_outcomes_of(context, &libraries, kind, address, site)
+}
+
+/// Like [`collect_outcomes`], with only some of the clients.
+pub(super) fn collect_outcomes_of(
+    context: &ScenarioContext<'_>,
+    libraries: &[&'static str],
+    kind: BrokerKind,
+    address: &str,
+    site: &TargetNodes,
+) -> Result<ScenarioRowOutcomes, TestError> {
     let rows = load_rows()?;
-    let served: Vec<i16> = wire::api_versions(&mut wire::connect(address)?)?
-        .iter()
-        .map(|(key, _, _)| *key)
-        .collect();
+    let served = served_api_keys(address)?;
     let dir = context.path(&format!("{kind:?}"));
     std::fs::create_dir_all(&dir).context(dir.display())?;
     let mut peers = Vec::new();
-    for family in CLIENT_LIBRARIES.iter().chain(EXTRA_CLIENT_LIBRARIES) {
+    for family in libraries {
         peers.extend(context.tool_or_skip(family, TablePeer::start(family, address, &[], &dir))?);
     }
     ensure(!peers.is_empty(), || "no client is available".to_owned())?;
@@ -190,6 +203,16 @@ pub(crate) fn collect_outcomes(
             .collect()
     })?);
     Ok(outcomes)
+}
+
+/// Returns the keys of the APIs that a broker supports.
+pub(super) fn served_api_keys(address: &str) -> Result<Vec<i16>, TestError> {
+    let mut apis = wire::api_versions(&mut wire::connect(address)?)?;
+
+    // Kafka 3.9 lists its preview of KIP-848 even though that is disabled.
+    apis.retain(|api| *api != (CONSUMER_GROUP_HEARTBEAT, 0, 0));
+
+    Ok(apis.into_iter().map(|(key, _, _)| key).collect())
 }
 
 /// Runs `work` for each test client on its own thread.

@@ -40,11 +40,11 @@ impl KafkaRelease {
     }
 }
 
-pub(super) struct Cluster<'a> {
+pub(in crate::scenarios) struct Cluster<'a> {
     pub(super) context: &'a ScenarioContext<'a>,
-    pub(super) cli: Cli,
-    pub(super) configs: Vec<LaunchConfig>,
-    pub(super) processes: Vec<ChildProcess>,
+    pub(in crate::scenarios) cli: Cli,
+    pub(in crate::scenarios) configs: Vec<LaunchConfig>,
+    pub(in crate::scenarios) processes: Vec<ChildProcess>,
     /// The Kafka release that the nodes run, or `None` for Thalweg.
     pub(super) release: Option<KafkaRelease>,
 }
@@ -71,7 +71,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Formats and starts a cluster of Kafka's `release`, or else of Thalweg.
-    pub(super) fn start(
+    pub(in crate::scenarios) fn start(
         context: &'a ScenarioContext<'a>,
         release: Option<KafkaRelease>,
         size: usize,
@@ -138,7 +138,10 @@ impl<'a> Cluster<'a> {
     }
 
     /// Stops the nodes that are running, and starts Kafka's `release` or else Thalweg on their directories.
-    pub(super) fn restart_as(&mut self, release: Option<KafkaRelease>) -> Result<(), TestError> {
+    pub(in crate::scenarios) fn restart_as(
+        &mut self,
+        release: Option<KafkaRelease>,
+    ) -> Result<(), TestError> {
         self.stop()?;
         self.release = release;
         self.processes = self
@@ -149,6 +152,20 @@ impl<'a> Cluster<'a> {
         self.await_ready()
     }
 
+    /// Restarts the only node on the client port of `other`, which must have stopped.
+    pub(in crate::scenarios) fn take_address_of(
+        &mut self,
+        other: &Cluster<'_>,
+    ) -> Result<(), TestError> {
+        assert_eq!(self.configs.len(), 1, "the cluster should have one node");
+
+        self.configs[0].port = other.configs[0].port;
+        self.configs[0].write_config()?;
+        self.cli.address = self.configs[0].address();
+
+        self.restart_as(self.release)
+    }
+
     pub(super) fn kill_and_restart(&mut self, index: usize) -> Result<(), TestError> {
         self.processes.remove(index).kill()?;
         self.processes
@@ -156,7 +173,7 @@ impl<'a> Cluster<'a> {
         self.await_ready()
     }
 
-    pub(super) fn stop(&mut self) -> Result<(), TestError> {
+    pub(in crate::scenarios) fn stop(&mut self) -> Result<(), TestError> {
         self.processes
             .iter()
             .try_for_each(ChildProcess::send_sigterm)?;
@@ -165,14 +182,17 @@ impl<'a> Cluster<'a> {
             .try_for_each(|process| process.await_exit(CLIENT_DEADLINE))
     }
 
-    pub(super) fn kill(&mut self) -> Result<(), TestError> {
+    pub(in crate::scenarios) fn kill(&mut self) -> Result<(), TestError> {
         self.processes
             .iter()
             .try_for_each(ChildProcess::send_sigkill)?;
         self.processes.drain(..).try_for_each(ChildProcess::kill)
     }
 
-    fn launch(&self, config: &LaunchConfig) -> Result<ChildProcess, TestError> {
+    pub(in crate::scenarios) fn launch(
+        &self,
+        config: &LaunchConfig,
+    ) -> Result<ChildProcess, TestError> {
         let Some(release) = self.release else {
             return config.launch(self.context);
         };
@@ -337,7 +357,9 @@ impl<'a> Cluster<'a> {
 }
 
 /// Repeats `attempt` until it succeeds. At the deadline, returns its last error.
-pub(super) fn retry<T>(mut attempt: impl FnMut() -> Result<T, TestError>) -> Result<T, TestError> {
+pub(in crate::scenarios) fn retry<T>(
+    mut attempt: impl FnMut() -> Result<T, TestError>,
+) -> Result<T, TestError> {
     let mut last_error = None;
     let result = poll_until(CLIENT_DEADLINE, String::new, || match attempt() {
         Err(error @ TestError::Failed(_)) => {

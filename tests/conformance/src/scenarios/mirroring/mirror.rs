@@ -11,14 +11,17 @@ use std::time::Duration;
 const AGE_SAMPLES: usize = 200;
 const AGE_SAMPLE_INTERVAL: Duration = Duration::from_millis(130);
 
-pub(super) struct Mirror {
+pub(in crate::scenarios) struct Mirror {
     cli: Cli,
     /// Everything that the commands have printed.
     pub(super) transcript: RefCell<String>,
 }
 
 impl Mirror {
-    pub(super) fn create(destination: &Cluster<'_>, options: &[&str]) -> Result<Mirror, TestError> {
+    pub(in crate::scenarios) fn create(
+        destination: &Cluster<'_>,
+        options: &[&str],
+    ) -> Result<Mirror, TestError> {
         let cli = Cli {
             binary: destination.cli.binary.clone(),
             address: destination.cli.address.clone(),
@@ -31,7 +34,11 @@ impl Mirror {
         Ok(mirror)
     }
 
-    pub(super) fn run(&self, command: &str, options: &[&str]) -> Result<String, TestError> {
+    pub(in crate::scenarios) fn run(
+        &self,
+        command: &str,
+        options: &[&str],
+    ) -> Result<String, TestError> {
         let output = run(
             self.cli
                 .build_command(&["mirror", command, "legacy"])
@@ -92,7 +99,7 @@ impl Mirror {
     }
 
     /// Waits for a recovery point that is later than this call.
-    pub(super) fn await_new_recovery_point(&self) -> Result<(), TestError> {
+    pub(in crate::scenarios) fn await_new_recovery_point(&self) -> Result<(), TestError> {
         let start = self.await_progress("the coordinator", |progress| progress["time"].as_i64())?;
         self.await_progress("a recovery point", |progress| {
             (progress["recovery_point_time"].as_i64()? > start).then_some(())
