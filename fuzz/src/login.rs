@@ -9,7 +9,7 @@ use auth::{
 };
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use http_server::{Request, Response};
+use http_server::{Request, Response, normalize_path, route_by};
 use pgwire::{Handshake, HandshakeStep};
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
@@ -184,13 +184,12 @@ pub fn fuzz_postgres_startup(data: &[u8]) {
 
 /// Fuzzes all HTTP request processing that happens before authentication.
 pub fn fuzz_http(data: &[u8]) {
-    let handler = async |mut request: Request| {
-        let (path, query, accept) = (&request.path, &request.query, request.accept_header());
+    let handler = |request: Request| async move {
         let head = schema_formats::rest::Request {
-            method: &request.method,
-            path,
-            query,
-            accept,
+            method: request.method().as_str(),
+            path: request.path(),
+            query: request.query(),
+            accept: request.accept_header(),
             ..Default::default()
         };
         drop((
@@ -204,6 +203,7 @@ pub fn fuzz_http(data: &[u8]) {
             (Ok(_), Ok(_)) => Response::text(401, "unknown user"),
         }
     };
+    let router = route_by(normalize_path, axum::Router::new().fallback(handler));
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build()
@@ -211,7 +211,7 @@ pub fn fuzz_http(data: &[u8]) {
     // The client stays connected until it has read the responses; an early end of input would cancel its requests.
     let input =
         tokio::io::AsyncReadExt::chain(Cursor::new(data.to_vec()), Cursor::new(b"\0\r\n\r\n"));
-    let served = http_server::serve_connection(tokio::io::join(input, tokio::io::sink()), handler);
+    let served = http_server::serve_connection(tokio::io::join(input, tokio::io::sink()), router);
     with_heap_limit(
         data.len(),
         HEAP_ALLOWANCE_PER_INPUT_BYTE * data.len(),

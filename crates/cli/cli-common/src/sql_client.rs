@@ -21,7 +21,7 @@ use std::sync::Arc;
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// Looks up a client config, such as `ssl.truststore.location`.
-pub type ConfigLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
+pub type ConfigLookup<'a> = &'a (dyn Fn(&str) -> Option<String> + Sync);
 
 /// The address of a SQL server, and the identity with which statements are sent to it.
 pub struct SqlServer {

@@ -7,7 +7,7 @@ use crate::{
     Admin, Client, ConfigResource, Consumer, ConsumerOptions, Error, Isolation, NewTopic,
     OffsetResetPolicy, PartitionRecords, Start,
 };
-use std::cell::RefCell;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
@@ -51,7 +51,7 @@ pub struct StateTopic {
     name: &'static str,
     /// The offset after the last applied record, or -1 until the topic has been read to the end once.
     position: watch::Sender<i64>,
-    recent_offsets: RefCell<BTreeSet<i64>>,
+    recent_offsets: Mutex<BTreeSet<i64>>,
 }
 
 impl StateTopic {
@@ -62,7 +62,7 @@ impl StateTopic {
             client,
             name,
             position: watch::Sender::new(-1),
-            recent_offsets: RefCell::default(),
+            recent_offsets: Mutex::default(),
         }
     }
 
@@ -83,7 +83,7 @@ impl StateTopic {
     /// remembered, so older records yield `false`.
     #[must_use]
     pub fn has(&self, offset: i64) -> bool {
-        self.recent_offsets.borrow().contains(&offset)
+        self.recent_offsets.lock().contains(&offset)
     }
 
     /// Returns the topic's last stable offset.
@@ -168,7 +168,7 @@ impl StateTopic {
             for records in consumer.poll().await? {
                 let mut committed = state.apply(&records)?;
                 position = position.max(records.next_offset());
-                let mut recent = self.recent_offsets.borrow_mut();
+                let mut recent = self.recent_offsets.lock();
                 recent.append(&mut committed);
                 while recent.len() > MAX_RECENT_OFFSETS {
                     recent.pop_first();
@@ -240,7 +240,7 @@ impl StateTopic {
 pub async fn read_state(
     client: &Client,
     topic: &str,
-    take: &mut dyn FnMut(&PartitionRecords) -> Result<(), Error>,
+    take: &mut impl FnMut(&PartitionRecords) -> Result<(), Error>,
 ) -> Result<(), Error> {
     match client.refresh_topic(topic, false).await {
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => return Ok(()),
@@ -258,7 +258,7 @@ pub async fn read_to_end(
     client: &Client,
     (topic, partition): (&str, i32),
     isolation: Isolation,
-    take: &mut dyn FnMut(&PartitionRecords) -> Result<(), Error>,
+    take: &mut impl FnMut(&PartitionRecords) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let mut consumer = Consumer::new(
         client.clone(),

@@ -12,6 +12,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -68,7 +69,7 @@ struct ConnectionState {
     /// The number of requests or sessions in progress on this connection. Each holds a [`BusyGuard`].
     requests: Cell<usize>,
     /// Whether the server is waiting for the request body of an unauthenticated client.
-    is_awaiting_body: Cell<bool>,
+    is_awaiting_body: Arc<AtomicBool>,
     /// The time at which the connection will be closed if it is still idle.
     idle_deadline: Cell<Instant>,
     /// The time since which writes to the socket have been blocked, or `None` if they are not blocked.
@@ -92,7 +93,7 @@ impl Connection {
             address,
             listener,
             requests: Cell::new(0),
-            is_awaiting_body: Cell::new(false),
+            is_awaiting_body: Arc::default(),
             idle_deadline: Cell::new(Instant::now() + FIRST_REQUEST_TIMEOUT),
             write_blocked_since: Cell::new(None),
         }))
@@ -124,10 +125,10 @@ impl Connection {
         Ok(BusyGuard(self.clone()))
     }
 
-    /// Sets whether the server is waiting for the request body of an unauthenticated client. During that wait, the
-    /// connection counts as idle even though it has a request in progress.
-    pub(crate) fn set_awaiting_body(&self, is_paused: bool) {
-        self.0.is_awaiting_body.set(is_paused);
+    /// Returns the flag that a request sets while it waits for the body of an unauthenticated client. During that wait,
+    /// the connection counts as idle even though it has a request in progress.
+    pub(crate) fn awaiting_body_flag(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.0.is_awaiting_body)
     }
 
     /// Records whether the latest write to the socket was blocked.
@@ -146,7 +147,7 @@ impl Connection {
     }
 
     fn is_busy(&self) -> bool {
-        self.0.requests.get() > 0 && !self.0.is_awaiting_body.get()
+        self.0.requests.get() > 0 && !self.0.is_awaiting_body.load(Ordering::Relaxed)
     }
 
     fn has_timed_out(&self, now: Instant) -> bool {

@@ -7,15 +7,15 @@
 //! Every listener limits the number of connections, how long it waits for a client, and the memory used for request and
 //! response bodies. See [`ListenerLimits`].
 //!
-//! The server uses `hyper` directly. `axum` is unsuitable because it requires `Send` handlers, while services keep
-//! their Kafka clients on one thread. A router such as `matchit` is unnecessary because services route requests by
-//! matching slice patterns against the decoded path.
+//! A service is an [`axum::Router`], which [`serve`] runs on the calling thread. Its handlers read request bodies
+//! through the [`Request`] extractor, which enforces the limits. axum's own body extractors see an empty body.
 
 mod body;
 mod connections;
 mod limit_error;
 mod listener;
 mod memory;
+mod path;
 mod request;
 mod response;
 mod server;
@@ -27,8 +27,9 @@ pub use connections::{BusyGuard, Connection, ListenerLimits};
 pub use limit_error::LimitError;
 pub use listener::{ListenError, Listener, ListenerOptions};
 pub use memory::MemoryBudget;
+pub use path::{normalize_path, route_by};
 pub use request::Request;
-pub use response::{EVENT_STREAM_CONTENT_TYPE, Response, ResponseWithHeaders};
+pub use response::{EVENT_STREAM_CONTENT_TYPE, Response};
 pub use server::{FORWARDED_FOR_HEADER, serve, serve_connection};
 pub use service::RunningService;
 pub use stream::ConnectionStream;

@@ -5,16 +5,20 @@ use crate::limit_error::LimitError;
 use crate::memory::{MemoryBudget, MemoryOwner, MemoryReservation, estimate_parsed_size};
 use crate::response::Response;
 use auth::{Credentials, Secret};
+use axum::extract::FromRequestParts;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, COOKIE, HOST, HeaderMap, ORIGIN};
-use std::cell::RefCell;
+use hyper::http::request::Parts;
+use hyper::{Method, Uri};
+use parking_lot::Mutex;
+use std::convert::Infallible;
 use std::net::IpAddr;
-use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -33,52 +37,92 @@ const MIN_BODY_BYTES_PER_SECOND: u32 = 4096;
 /// The maximum time to wait for the next chunk of a streamed request body.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// A request whose body has not been read yet.
-pub struct Request {
-    /// The method, in upper case.
-    pub method: String,
-    /// The path, still percent-encoded.
-    pub path: String,
-    /// The part after `?`.
-    pub query: String,
-    /// The client's IP address.
-    pub client_ip: IpAddr,
-    /// Whether the connection uses TLS.
-    pub is_secure: bool,
-    pub(crate) headers: HeaderMap,
-    body: Incoming,
-    connection: Connection,
-    is_authenticated: bool,
+/// The extractor for a request as the client sent it, and for its body.
+///
+/// Clones share one request. Its memory counts against the client's share of the budget until the last clone is
+/// dropped, so a task that outlives the connection must keep one.
+#[derive(Clone)]
+pub struct Request(Arc<RequestState>);
+
+struct RequestState {
+    method: Method,
+    uri: Uri,
+    headers: HeaderMap,
+    client_ip: IpAddr,
+    is_secure: bool,
+    body: tokio::sync::Mutex<Incoming>,
+    is_awaiting_body: Arc<AtomicBool>,
+    is_authenticated: AtomicBool,
     budget: Arc<MemoryBudget>,
-    /// The memory reserved for this request. The response's memory is later charged to the same client.
-    pub(crate) memory: Rc<RefCell<MemoryReservation>>,
+    memory: Mutex<MemoryReservation>,
+}
+
+impl<S: Sync> FromRequestParts<S> for Request {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Request, Infallible> {
+        let request: &Request = parts
+            .extensions
+            .get()
+            .expect("the server attaches a `Request` before it calls the router");
+        Ok(request.clone())
+    }
 }
 
 impl Request {
     pub(crate) fn new(
-        request: hyper::Request<Incoming>,
-        connection: Connection,
+        head: &Parts,
+        body: Incoming,
+        connection: &Connection,
+        client_ip: IpAddr,
         budget: Arc<MemoryBudget>,
         is_secure: bool,
     ) -> Request {
-        let (head, body) = request.into_parts();
-        let (client_ip, connection_group) = (connection.address(), connection.address_for_limits());
-        Request {
-            method: head.method.as_str().to_owned(),
-            path: head.uri.path().to_owned(),
-            query: head.uri.query().unwrap_or_default().to_owned(),
+        let owner = MemoryOwner::Address(connection.address_for_limits());
+        let memory = MemoryReservation::new(Arc::clone(&budget), owner);
+
+        Request(Arc::new(RequestState {
+            method: head.method.clone(),
+            uri: head.uri.clone(),
+            headers: head.headers.clone(),
             client_ip,
             is_secure,
-            headers: head.headers,
-            body,
-            connection,
-            is_authenticated: false,
-            memory: Rc::new(RefCell::new(MemoryReservation::new(
-                Arc::clone(&budget),
-                MemoryOwner::Address(connection_group),
-            ))),
+            body: tokio::sync::Mutex::new(body),
+            is_awaiting_body: connection.awaiting_body_flag(),
+            is_authenticated: AtomicBool::new(false),
             budget,
-        }
+            memory: Mutex::new(memory),
+        }))
+    }
+
+    /// Returns the method.
+    #[must_use]
+    pub fn method(&self) -> &Method {
+        &self.0.method
+    }
+
+    /// Returns the whole path, still percent-encoded.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.0.uri.path()
+    }
+
+    /// Returns the part after `?`, which is empty if there is none.
+    #[must_use]
+    pub fn query(&self) -> &str {
+        self.0.uri.query().unwrap_or_default()
+    }
+
+    /// Returns the client's IP address, or the address for which a trusted service has sent the request.
+    #[must_use]
+    pub fn client_ip(&self) -> IpAddr {
+        self.0.client_ip
+    }
+
+    /// Returns whether the connection uses TLS.
+    #[must_use]
+    pub fn is_secure(&self) -> bool {
+        self.0.is_secure
     }
 
     /// Returns the `Content-Type` header.
@@ -112,7 +156,7 @@ impl Request {
     ///
     /// Returns a 401 response if the credentials are malformed or use an unsupported scheme.
     pub fn credentials(&self) -> Result<Option<Credentials>, Response> {
-        let Some(header) = self.headers.get(AUTHORIZATION) else {
+        let Some(header) = self.0.headers.get(AUTHORIZATION) else {
             return Ok(None);
         };
         match header.to_str().ok().and_then(read_credentials) {
@@ -128,20 +172,21 @@ impl Request {
     /// Returns the service's base URL as the client sees it. Uses `listener` if there is no `Host` header.
     #[must_use]
     pub fn base_url(&self, listener: &str) -> String {
-        let scheme = if self.is_secure { "https" } else { "http" };
+        let scheme = if self.is_secure() { "https" } else { "http" };
         format!("{scheme}://{}", self.host().unwrap_or(listener))
     }
 
     /// Returns a header by name, or `None` if it is missing or not plain text.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers.get(name)?.to_str().ok()
+        self.0.headers.get(name)?.to_str().ok()
     }
 
     /// Returns a cookie by name (RFC 6265).
     #[must_use]
     pub fn cookie(&self, name: &str) -> Option<&str> {
         let cookies = self
+            .0
             .headers
             .get_all(COOKIE)
             .into_iter()
@@ -162,31 +207,46 @@ impl Request {
     ///
     /// Returns 429 if the client's other requests and unread responses already use its whole share of the memory
     /// budget.
-    pub fn set_authenticated(&mut self, user: Option<Arc<str>>) -> Result<(), LimitError> {
-        self.is_authenticated = true;
+    pub fn set_authenticated(&self, user: Option<Arc<str>>) -> Result<(), LimitError> {
+        self.0.is_authenticated.store(true, Ordering::Relaxed);
+
+        let mut memory = self.0.memory.lock();
         if let Some(user) = user {
-            *self.memory.borrow_mut() =
-                MemoryReservation::new(Arc::clone(&self.budget), MemoryOwner::User(user));
+            *memory = MemoryReservation::new(Arc::clone(&self.0.budget), MemoryOwner::User(user));
         }
-        self.memory.borrow_mut().grow(REQUEST_BYTES)
+
+        memory.grow(REQUEST_BYTES)
     }
 
-    /// Reads the whole body.
+    fn is_authenticated(&self) -> bool {
+        self.0.is_authenticated.load(Ordering::Relaxed)
+    }
+
+    /// Returns an empty reservation that is charged to the same client as this request.
+    pub(crate) fn new_reservation(&self) -> MemoryReservation {
+        self.0.memory.lock().new_empty()
+    }
+
+    /// Reads the whole body. A second call returns an empty body.
     ///
     /// # Errors
     /// Fails if the body is too large, arrives too slowly, or does not fit the memory budget.
-    pub async fn read_body(&mut self) -> Result<Bytes, LimitError> {
-        if self.body.is_end_stream() {
+    pub async fn read_body(&self) -> Result<Bytes, LimitError> {
+        let mut body = self.0.body.lock().await;
+        if body.is_end_stream() {
             return Ok(Bytes::new());
         }
-        self.connection.set_awaiting_body(!self.is_authenticated);
-        let body = self.collect_body().await;
-        self.connection.set_awaiting_body(false);
-        body
+
+        let is_awaiting_body = &self.0.is_awaiting_body;
+        is_awaiting_body.store(!self.is_authenticated(), Ordering::Relaxed);
+        let collected = self.collect_body(&mut body).await;
+        is_awaiting_body.store(false, Ordering::Relaxed);
+
+        collected
     }
 
-    async fn collect_body(&mut self) -> Result<Bytes, LimitError> {
-        let limit = if self.is_authenticated {
+    async fn collect_body(&self, body: &mut Incoming) -> Result<Bytes, LimitError> {
+        let limit = if self.is_authenticated() {
             BODY_BYTES_MAX
         } else {
             MAX_ANONYMOUS_BODY_BYTES
@@ -197,19 +257,23 @@ impl Request {
                 format!("the request body is larger than the limit of {limit} bytes"),
             )
         };
-        if self.body.size_hint().lower() > limit as u64 {
+        if body.size_hint().lower() > limit as u64 {
             return Err(too_large());
         }
-        let (mut body, mut deadline) = (Vec::new(), Instant::now() + BODY_TIMEOUT);
-        while let Some(chunk) = self.read_chunk(deadline).await? {
-            if body.len() + chunk.len() > limit {
+
+        let mut collected = Vec::new();
+        let mut deadline = Instant::now() + BODY_TIMEOUT;
+        while let Some(chunk) = self.read_chunk(body, deadline).await? {
+            if collected.len() + chunk.len() > limit {
                 return Err(too_large());
             }
-            body.extend_from_slice(&chunk);
+            collected.extend_from_slice(&chunk);
+
             let earned = Duration::from_secs(chunk.len() as u64) / MIN_BODY_BYTES_PER_SECOND;
             deadline = (deadline + earned).min(Instant::now() + BODY_TIMEOUT);
         }
-        Ok(Bytes::from(body))
+
+        Ok(Bytes::from(collected))
     }
 
     /// Returns the next chunk of a streamed body, or `None` at its end. Chunks count against the memory budget until
@@ -217,39 +281,44 @@ impl Request {
     ///
     /// # Errors
     /// Fails if the client sends nothing for ten minutes, or if the chunk does not fit the memory budget.
-    pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, LimitError> {
-        self.read_chunk(Instant::now() + STREAM_TIMEOUT).await
+    pub async fn next_chunk(&self) -> Result<Option<Bytes>, LimitError> {
+        let mut body = self.0.body.lock().await;
+        self.read_chunk(&mut body, Instant::now() + STREAM_TIMEOUT)
+            .await
     }
 
     /// Releases the memory reserved for the body chunks read so far, except for the `buffered` bytes that the caller
     /// still holds.
-    pub fn release_chunk_memory(&mut self, buffered: &[u8]) {
-        self.memory
-            .borrow_mut()
-            .force_resize(REQUEST_BYTES + estimate_parsed_size(buffered));
+    pub fn release_chunk_memory(&self, buffered: &[u8]) {
+        let bytes = REQUEST_BYTES + estimate_parsed_size(buffered);
+        self.0.memory.lock().force_resize(bytes);
     }
 
-    async fn read_chunk(&mut self, deadline: Instant) -> Result<Option<Bytes>, LimitError> {
+    async fn read_chunk(
+        &self,
+        body: &mut Incoming,
+        deadline: Instant,
+    ) -> Result<Option<Bytes>, LimitError> {
         loop {
-            let frame = tokio::time::timeout_at(deadline, self.body.frame()).await;
-            let frame = frame
-                .map_err(|_| LimitError::new(408, "the request body arrived too slowly"))?
-                .transpose();
+            let frame = tokio::time::timeout_at(deadline, body.frame())
+                .await
+                .map_err(|_| LimitError::new(408, "the request body arrived too slowly"))?;
+            let Some(frame) = frame else {
+                return Ok(None);
+            };
+
             let frame = frame.map_err(|error| {
                 LimitError::new(400, format!("failed to read the body: {error}"))
             })?;
-            match frame.map(hyper::body::Frame::into_data) {
-                None => return Ok(None),
-                Some(Ok(chunk)) if !self.is_authenticated => return Ok(Some(chunk)),
-                Some(Ok(chunk)) => {
-                    return self
-                        .memory
-                        .borrow_mut()
-                        .grow(estimate_parsed_size(&chunk))
-                        .map(|()| Some(chunk));
-                }
-                Some(Err(_trailers)) => {}
+            let Ok(chunk) = frame.into_data() else {
+                // No service uses trailers.
+                continue;
+            };
+
+            if self.is_authenticated() {
+                self.0.memory.lock().grow(estimate_parsed_size(&chunk))?;
             }
+            return Ok(Some(chunk));
         }
     }
 

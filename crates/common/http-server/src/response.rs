@@ -2,10 +2,9 @@
 
 use crate::body::Body;
 use crate::limit_error::LimitError;
-use hyper::header::{
-    ACCESS_CONTROL_ALLOW_ORIGIN, CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER,
-    VARY, WWW_AUTHENTICATE,
-};
+use axum::response::IntoResponse;
+use hyper::StatusCode;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
 
 /// The content type of server-sent events. Responses of this type allow cross-origin access from web pages served by
 /// this machine.
@@ -17,7 +16,7 @@ impl From<LimitError> for Response {
     }
 }
 
-/// An HTTP response.
+/// An HTTP response. To add headers, return it in a tuple: `([(name, value)], response)`.
 pub struct Response {
     /// The HTTP status.
     pub status: u16,
@@ -37,64 +36,18 @@ impl Response {
             body: Body::from(format!("{sentence}\n")),
         }
     }
-
-    fn into_hyper(self, origin: Option<HeaderValue>) -> hyper::Response<Body> {
-        let mut response = hyper::Response::new(self.body);
-        *response.status_mut() = hyper::StatusCode::from_u16(self.status).unwrap_or_default();
-        let headers = response.headers_mut();
-        if self.status == 401 {
-            headers.insert(
-                WWW_AUTHENTICATE,
-                HeaderValue::from_static("Basic realm=\"Kafka\""),
-            );
-        }
-        if matches!(self.status, 429 | 503) {
-            headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
-        }
-        if self.content_type.as_deref() == Some(EVENT_STREAM_CONTENT_TYPE) {
-            headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-            headers.insert(VARY, HeaderValue::from_static("origin"));
-            // Add a CORS header, because a browser treats a page from another port on this machine as a different
-            // origin.
-            headers.extend(origin.map(|origin| (ACCESS_CONTROL_ALLOW_ORIGIN, origin)));
-        }
-        if let Some(value) = self
-            .content_type
-            .and_then(|value| HeaderValue::try_from(value).ok())
-        {
-            headers.insert(CONTENT_TYPE, value);
-        }
-        response
-    }
 }
 
-/// A response with custom headers. Each overrides the default header of the same name.
-pub struct ResponseWithHeaders {
-    /// The status and body.
-    pub response: Response,
-    /// Lowercase header names and their values. Headers with invalid values are omitted.
-    pub headers: Vec<(&'static str, String)>,
-}
+impl IntoResponse for Response {
+    fn into_response(self) -> axum::response::Response {
+        let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let mut response = (status, axum::body::Body::new(self.body)).into_response();
 
-impl From<Response> for ResponseWithHeaders {
-    fn from(response: Response) -> ResponseWithHeaders {
-        ResponseWithHeaders {
-            response,
-            headers: Vec::new(),
+        let content_type = self.content_type.map(HeaderValue::try_from);
+        if let Some(Ok(content_type)) = content_type {
+            response.headers_mut().insert(CONTENT_TYPE, content_type);
         }
-    }
-}
 
-impl ResponseWithHeaders {
-    pub(crate) fn into_hyper(self, origin: Option<HeaderValue>) -> hyper::Response<Body> {
-        let mut response = self.response.into_hyper(origin);
-        for (name, value) in self.headers {
-            if let Ok(value) = HeaderValue::try_from(value) {
-                response
-                    .headers_mut()
-                    .insert(HeaderName::from_static(name), value);
-            }
-        }
         response
     }
 }

@@ -1,17 +1,21 @@
 //! Serves HTTP/1.1 on the connections of a listener.
 
-use crate::body::{Body, MAX_QUEUED_CHUNKS};
+use crate::body::MAX_QUEUED_CHUNKS;
 use crate::connections::{BusyGuard, Connection, ListenerLimits};
 use crate::limit_error::LimitError;
 use crate::listener::Listener;
 use crate::memory::{MemoryBudget, MemoryReservation};
 use crate::request::Request;
-use crate::response::{Response, ResponseWithHeaders};
+use crate::response::{EVENT_STREAM_CONTENT_TYPE, Response};
 use crate::stream::ConnectionStream;
 use auth::Secret;
+use axum::Router;
+use axum::body::Body;
+use axum::response::IntoResponse;
 use bytes::Bytes;
-use hyper::body::{Frame, Incoming, SizeHint};
-use hyper::header::ORIGIN;
+use hyper::StatusCode;
+use hyper::body::{Body as _, Frame, Incoming, SizeHint};
+use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use std::convert::Infallible;
@@ -23,6 +27,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tower_service::Service;
 
 /// The header with which a trusted service sends a request for one of its users, so that ACLs apply to the user's
 /// address. The value is that address, a space, and the secret from [`Listener::with_forwarding_secret`].
@@ -41,8 +46,8 @@ const MIN_BUDGETED_RESPONSE_BYTES: usize = 16 << 10;
 /// has fetched.
 const STREAM_BYTES: usize = 1 << 20;
 
-struct Server<H> {
-    handler: H,
+struct Server {
+    router: Router,
     memory: Arc<MemoryBudget>,
     /// Whether the `Host` header may name another machine.
     allows_any_host: bool,
@@ -50,22 +55,20 @@ struct Server<H> {
     forwarding_secret: Option<Secret>,
 }
 
-/// Passes every request to `handler`. Returns only if the listener cannot be used. Must run inside a `LocalSet`.
-pub async fn serve<F: Future<Output: Into<ResponseWithHeaders>> + 'static>(
-    listener: Listener,
-    handler: impl Fn(Request) -> F + 'static,
-) -> io::Error {
-    let (tls, memory) = (listener.tls.clone(), Arc::clone(&listener.limits.memory));
-    let (allows_any_host, forwarding_secret) =
-        (listener.allows_any_host, listener.forwarding_secret.clone());
-    let server = Server {
-        handler,
-        memory,
-        allows_any_host,
+/// Passes every request to `router`. Returns only if the listener cannot be used.
+///
+/// Must run inside a `LocalSet`. All handlers run on its thread, so they can call `spawn_local`.
+pub async fn serve(listener: Listener, router: Router) -> io::Error {
+    let tls = listener.tls.clone();
+    let server = Rc::new(Server {
+        // Without this call, axum would convert a handler to a service for each request.
+        router: router.with_state(()),
+        memory: Arc::clone(&listener.limits.memory),
+        allows_any_host: listener.allows_any_host,
         is_secure: tls.is_some(),
-        forwarding_secret,
-    };
-    let server = Rc::new(server);
+        forwarding_secret: listener.forwarding_secret.clone(),
+    });
+
     let serve_client = async move |mut stream: ConnectionStream| {
         if let Some(tls) = tls {
             stream = stream.upgrade_to_tls(&tls).await?;
@@ -91,13 +94,13 @@ pub async fn serve<F: Future<Output: Into<ResponseWithHeaders>> + 'static>(
 ///
 /// # Errors
 /// Fails on a transport error, or if the client does not speak HTTP/1.1.
-pub async fn serve_connection<F: Future<Output: Into<ResponseWithHeaders>> + 'static>(
+pub async fn serve_connection(
     stream: impl AsyncRead + AsyncWrite + Unpin,
-    handler: impl Fn(Request) -> F + 'static,
+    router: Router,
 ) -> Result<(), hyper::Error> {
     let memory = ListenerLimits::default().memory;
     let server = Server {
-        handler,
+        router,
         memory,
         allows_any_host: false,
         is_secure: false,
@@ -111,7 +114,7 @@ pub async fn serve_connection<F: Future<Output: Into<ResponseWithHeaders>> + 'st
         .await
 }
 
-impl<F: Future<Output: Into<ResponseWithHeaders>>, H: Fn(Request) -> F> Server<H> {
+impl Server {
     async fn serve(
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin,
@@ -123,11 +126,11 @@ impl<F: Future<Output: Into<ResponseWithHeaders>>, H: Fn(Request) -> F> Server<H
                 .respond(request, connection)
                 .await
                 .unwrap_or_else(|rejected| {
-                    let response =
-                        ResponseWithHeaders::from(Response::from(rejected)).into_hyper(None);
+                    let mut response = Response::from(rejected).into_response();
+                    finish_headers(&mut response, None);
                     response.map(|body| InFlightBody {
                         body,
-                        stream_memory: None,
+                        memory: BodyMemory::Exempt,
                         _busy_guard: None,
                     })
                 });
@@ -144,10 +147,12 @@ impl<F: Future<Output: Into<ResponseWithHeaders>>, H: Fn(Request) -> F> Server<H
     }
 
     /// Returns the address that a request is sent for, or `None` if its [`FORWARDED_FOR_HEADER`] is invalid.
-    fn client_ip(&self, request: &Request) -> Option<IpAddr> {
-        let Some(forwarded) = request.header(FORWARDED_FOR_HEADER) else {
-            return Some(request.client_ip);
+    fn client_ip(&self, headers: &HeaderMap, connection: &Connection) -> Option<IpAddr> {
+        let forwarded = headers.get(FORWARDED_FOR_HEADER).map(HeaderValue::to_str);
+        let Some(Ok(forwarded)) = forwarded else {
+            return Some(connection.address());
         };
+
         let (address, secret) = forwarded.split_once(' ')?;
         address
             .parse()
@@ -161,87 +166,143 @@ impl<F: Future<Output: Into<ResponseWithHeaders>>, H: Fn(Request) -> F> Server<H
         connection: &Connection,
     ) -> Result<hyper::Response<InFlightBody>, LimitError> {
         let busy = connection.mark_busy()?;
-        let mut request = Request::new(
-            request,
-            connection.clone(),
+
+        let (mut head, body) = request.into_parts();
+        let origin = head.headers.get(header::ORIGIN).cloned();
+        let client_ip = self.client_ip(&head.headers, connection);
+        let request = Request::new(
+            &head,
+            body,
+            connection,
+            client_ip.unwrap_or(connection.address()),
             Arc::clone(&self.memory),
             self.is_secure,
         );
-        let (origin, memory) = (
-            request.headers.get(ORIGIN).cloned(),
-            Rc::clone(&request.memory),
-        );
-        let reply: ResponseWithHeaders = match self.client_ip(&request) {
-            _ if !request.has_valid_host_and_origin(self.allows_any_host) => Response::text(
-                403,
-                "this listener only accepts the host names localhost and 127.0.0.1",
-            )
-            .into(),
-            Some(client_ip) => {
-                request.client_ip = client_ip;
-                (self.handler)(request).await.into()
-            }
-            None => {
-                Response::text(403, "this client may not send requests for other addresses").into()
-            }
+
+        let mut response = if !request.has_valid_host_and_origin(self.allows_any_host) {
+            let message = "this listener only accepts the host names localhost and 127.0.0.1";
+            Response::text(403, message).into_response()
+        } else if client_ip.is_none() {
+            let message = "this client may not send requests for other addresses";
+            Response::text(403, message).into_response()
+        } else {
+            // The body is available only through `Request`, so that no extractor can bypass its limits.
+            head.extensions.insert(request.clone());
+            let routed = hyper::Request::from_parts(head, Body::empty());
+            let Ok(response) = self.router.clone().call(routed).await;
+            response
         };
-        let (head, body) = reply.into_hyper(origin).into_parts();
-        let mut memory = memory.borrow().new_empty();
-        let (body, stream_memory) = match body {
-            Body::Full(bytes) if bytes.len() >= MIN_BUDGETED_RESPONSE_BYTES => {
-                memory.force_resize(bytes.len());
-                (
-                    Body::Full(Bytes::from_owner(BudgetedBytes {
-                        bytes,
-                        _memory: memory,
-                    })),
-                    None,
-                )
-            }
-            Body::Full(_) => (body, None),
-            Body::Streamed(_) => (body, Some(memory.grow(STREAM_BYTES).map(|()| memory)?)),
-        };
-        Ok(hyper::Response::from_parts(
-            head,
-            InFlightBody {
-                body,
-                stream_memory,
-                _busy_guard: Some(busy),
-            },
-        ))
+        finish_headers(&mut response, origin);
+
+        let reservation = request.new_reservation();
+        drop(request);
+        let memory = BodyMemory::reserve(reservation, response.body())?;
+
+        Ok(response.map(|body| InFlightBody {
+            body,
+            memory,
+            _busy_guard: Some(busy),
+        }))
+    }
+}
+
+/// Sets the headers that follow from a response's status and content type. `origin` is that of the request.
+fn finish_headers(response: &mut axum::response::Response, origin: Option<HeaderValue>) {
+    let status = response.status();
+    let headers = response.headers_mut();
+
+    // axum adds this header outside all middleware, so it would reveal routes to a client that failed to authenticate.
+    headers.remove(header::ALLOW);
+
+    match status {
+        StatusCode::UNAUTHORIZED => {
+            let challenge = HeaderValue::from_static("Basic realm=\"Kafka\"");
+            headers.entry(header::WWW_AUTHENTICATE).or_insert(challenge);
+        }
+        StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
+            headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+        }
+        _ => {}
+    }
+
+    let content_type = headers.get(header::CONTENT_TYPE);
+    if content_type.is_some_and(|value| value == EVENT_STREAM_CONTENT_TYPE) {
+        headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+        headers.insert(header::VARY, HeaderValue::from_static("origin"));
+        // Add a CORS header, because a browser treats a page from another port on this machine as a different origin.
+        headers.extend(origin.map(|origin| (header::ACCESS_CONTROL_ALLOW_ORIGIN, origin)));
     }
 }
 
 /// A response body that is being sent. Its connection counts as in use until the body is dropped.
 struct InFlightBody {
     body: Body,
-    /// The memory reserved for a streamed body. The stream is aborted if it needs more than the client's share of the
-    /// memory budget.
-    stream_memory: Option<MemoryReservation>,
+    memory: BodyMemory,
     _busy_guard: Option<BusyGuard>,
+}
+
+/// The memory that a response body counts against its client's share of the budget.
+enum BodyMemory {
+    /// The body is smaller than [`MIN_BUDGETED_RESPONSE_BYTES`].
+    Exempt,
+    /// The body is in memory. Its bytes share the reservation, because hyper drops a body before it has written them.
+    Buffered(Arc<MemoryReservation>),
+    /// The body is a stream, which is aborted if it needs more than the client's share.
+    Streamed(MemoryReservation),
+}
+
+impl BodyMemory {
+    fn reserve(mut reservation: MemoryReservation, body: &Body) -> Result<BodyMemory, LimitError> {
+        let Some(bytes) = body.size_hint().exact() else {
+            reservation.grow(STREAM_BYTES)?;
+            return Ok(BodyMemory::Streamed(reservation));
+        };
+
+        let bytes = usize::try_from(bytes).expect("a buffered body fits in memory");
+        if bytes < MIN_BUDGETED_RESPONSE_BYTES {
+            return Ok(BodyMemory::Exempt);
+        }
+
+        reservation.force_resize(bytes);
+        Ok(BodyMemory::Buffered(Arc::new(reservation)))
+    }
+
+    /// Accounts for a chunk of the body, and returns the bytes to write.
+    fn charge(&mut self, bytes: Bytes) -> Result<Bytes, LimitError> {
+        match self {
+            BodyMemory::Exempt => Ok(bytes),
+            BodyMemory::Buffered(reservation) => Ok(Bytes::from_owner(BudgetedBytes {
+                bytes,
+                _memory: Arc::clone(reservation),
+            })),
+            BodyMemory::Streamed(reservation) => {
+                // Estimate the stream's memory use by assuming that all chunks are as large as this one. In addition to
+                // the queued chunks, allow for three more: one held by the handler, one for the records it has fetched,
+                // and one in the write buffer.
+                reservation.grow_to(STREAM_BYTES + (MAX_QUEUED_CHUNKS + 3) * bytes.len())?;
+                Ok(bytes)
+            }
+        }
+    }
 }
 
 impl hyper::body::Body for InFlightBody {
     type Data = Bytes;
-    type Error = LimitError;
+    type Error = axum::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, LimitError>>> {
-        let Some(Ok(frame)) = ready!(Pin::new(&mut self.body).poll_frame(context)) else {
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(context)) else {
             return Poll::Ready(None);
         };
-        // Estimate the stream's memory use by assuming that all chunks are as large as this one. In addition to the
-        // queued chunks, allow for three more: one held by the handler, one for the records it has fetched, and one in
-        // the write buffer.
-        let bytes = STREAM_BYTES + (MAX_QUEUED_CHUNKS + 3) * frame.data_ref().map_or(0, Bytes::len);
-        Poll::Ready(Some(
-            self.stream_memory
-                .as_mut()
-                .map_or(Ok(()), |memory| memory.grow_to(bytes))
-                .map(|()| frame),
-        ))
+
+        let frame = match frame?.into_data() {
+            Ok(bytes) => Frame::data(self.memory.charge(bytes).map_err(axum::Error::new)?),
+            Err(trailers) => trailers,
+        };
+        Poll::Ready(Some(Ok(frame)))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -256,7 +317,7 @@ impl hyper::body::Body for InFlightBody {
 /// A response body that counts against the memory budget until it has been written.
 struct BudgetedBytes {
     bytes: Bytes,
-    _memory: MemoryReservation,
+    _memory: Arc<MemoryReservation>,
 }
 
 impl AsRef<[u8]> for BudgetedBytes {

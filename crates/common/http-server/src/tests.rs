@@ -1,9 +1,15 @@
 mod limits;
 
-use super::{Listener, ListenerOptions, Response, serve};
+use super::{
+    Listener, ListenerOptions, Response, normalize_path, route_by, serve, serve_connection,
+};
 use crate::listener::resolve_address;
 use crate::request::is_loopback_host;
 use auth::Credentials;
+use axum::Router;
+use axum::extract::Path;
+use axum::middleware::map_request;
+use axum::routing::{get, post};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -97,11 +103,11 @@ async fn forwarded_address_is_accepted_only_with_the_listeners_secret() {
                 Listener::open("127.0.0.1:0", &ListenerOptions::default()).expect("loopback");
             let address = listener.address();
             let echo = |request: super::Request| async move {
-                Response::text(200, &request.client_ip.to_string())
+                Response::text(200, &request.client_ip().to_string())
             };
             tokio::task::spawn_local(serve(
                 listener.with_forwarding_secret(secret.map(auth::Secret::new)),
-                echo,
+                Router::new().fallback(echo),
             ));
             let headers = format!(
                 "Host: localhost\r\n{}: 192.0.2.1 {sent}\r\n",
@@ -120,7 +126,7 @@ async fn forwarded_address_is_accepted_only_with_the_listeners_secret() {
 async fn loopback_listener_rejects_non_local_host_or_origin_header() {
     let listener = Listener::open("127.0.0.1:0", &ListenerOptions::default()).expect("loopback");
     let address = listener.address();
-    let echo = |mut request: super::Request| async move {
+    let echo = |request: super::Request| async move {
         match request.credentials() {
             Err(error) => return error,
             Ok(Some(Credentials::Password { user, password, .. })) => {
@@ -140,12 +146,14 @@ async fn loopback_listener_rejects_non_local_host_or_origin_header() {
             200,
             &format!(
                 "{} {} {} {body}",
-                request.method, request.path, request.query
+                request.method(),
+                request.path(),
+                request.query()
             ),
         )
     };
     let test = async {
-        tokio::task::spawn_local(serve(listener, echo));
+        tokio::task::spawn_local(serve(listener, Router::new().fallback(echo)));
         let response = send_request(address, "Host: localhost:1\r\n").await;
         assert!(
             response.starts_with("HTTP/1.1 200") && response.ends_with("POST /x y=1 hi\n"),
@@ -194,6 +202,62 @@ async fn loopback_listener_rejects_non_local_host_or_origin_header() {
         }
     };
     tokio::task::LocalSet::new().run_until(test).await;
+}
+
+/// Sends one request with a two-byte body to `router`, and returns the response.
+async fn exchange(router: Router, method_and_target: &str) -> String {
+    let (mut client, server) = tokio::io::duplex(64 << 10);
+    let request =
+        format!("{method_and_target} HTTP/1.1\r\nContent-Length: 2\r\nConnection: close\r\n\r\nhi");
+    client.write_all(request.as_bytes()).await.expect("sends");
+
+    serve_connection(server, router).await.expect("serves");
+
+    let mut response = String::new();
+    client.read_to_string(&mut response).await.expect("reads");
+    response
+}
+
+#[tokio::test]
+async fn equivalent_paths_select_the_same_route() {
+    let echo = |Path(name): Path<String>| async move { format!("[{name}]") };
+    let router = route_by(
+        normalize_path,
+        Router::new().route("/topics/{name}/configs:alter", post(echo)),
+    );
+
+    for (target, expected) in [
+        ("/topics/a/configs:alter", "[a]"),
+        ("//%74opics//a/configs%3aalter/?x=1", "[a]"),
+        ("/topics/a%2Fb+%2541/configs:alter", "[a/b+%41]"),
+        ("/topics/%ff%/configs:alter", "[\u{fffd}%]"),
+        (&"/!".repeat(20_000), "too long\n"),
+    ] {
+        let response = exchange(router.clone(), &format!("POST {target}")).await;
+        assert!(response.ends_with(expected), "{target}: {response}");
+    }
+}
+
+#[tokio::test]
+async fn rejection_by_middleware_does_not_reveal_routes() {
+    let reject = async |_: axum::extract::Request| {
+        Err::<axum::extract::Request, _>(Response::text(401, "log in"))
+    };
+    let router = Router::new()
+        .route("/known", get(async || "secret"))
+        .layer(map_request(reject));
+
+    let response = exchange(router, "POST /known").await;
+    assert!(response.starts_with("HTTP/1.1 401"), "{response}");
+    assert!(!response.contains("GET"), "{response}");
+}
+
+#[tokio::test]
+async fn axum_extractors_cannot_bypass_body_limits() {
+    let echo = |body: String| async move { format!("[{body}]") };
+
+    let response = exchange(Router::new().fallback(echo), "POST /").await;
+    assert!(response.ends_with("[]"), "{response}");
 }
 
 /// Regression test: the statically linked binary in a container resolved `:9404` to no address.

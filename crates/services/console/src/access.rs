@@ -1,60 +1,22 @@
 //! The Security section's API: users, ACLs and quotas.
 
-mod acls;
-mod quotas;
-mod users;
+pub(crate) mod acls;
+pub(crate) mod quotas;
+pub(crate) mod users;
 
-use crate::query::Query;
-use crate::response::{HandlerResult, HttpError, ok_json_response};
-use crate::{ConsoleService, UserContext, audit};
+use crate::UserContext;
+use crate::caller::Caller;
+use crate::response::{HandlerResult, ok_json_response};
 use authorizer::{AclFilter, Operation};
 use client::{ConfigResource, Error};
 use serde_json::{Value, json};
 use types::ErrorCode;
 
-/// Handles a GET request for `/api/access/PATH`.
-pub(crate) async fn get(
-    service: &ConsoleService,
-    ctx: &UserContext,
-    path: &[&str],
-    query: &Query,
-) -> HandlerResult {
-    match path {
-        [] => get_access(service, ctx).await,
-        ["audit"] => audit::get_audit_log(service, ctx, query).await,
-        ["why"] => acls::explain_authorization(ctx, query).await,
-        _ => Err(HttpError::new(
-            404,
-            "unknown endpoint: see /api/openapi.json",
-        )),
-    }
-}
-
-/// Handles a POST or DELETE request for `/api/access/PATH`.
-pub(crate) async fn change(
-    ctx: &UserContext,
-    method: &str,
-    path: &[&str],
-    body: &Value,
-) -> HandlerResult {
-    match (method, path) {
-        ("POST", ["users"]) => users::create_user(ctx, body).await,
-        ("POST", ["users", name]) => users::change_password(ctx, name, body).await,
-        ("DELETE", ["users", name]) => users::delete_user(ctx, name, body).await,
-        ("POST", ["acls"]) => acls::change_acls(ctx, body).await,
-        ("POST", ["quotas"]) => quotas::change_quotas(ctx, body).await,
-        _ => Err(HttpError::new(
-            404,
-            "unknown endpoint: see /api/openapi.json",
-        )),
-    }
-}
-
-async fn get_access(service: &ConsoleService, ctx: &UserContext) -> HandlerResult {
+pub(crate) async fn get_access(Caller { service, ctx, .. }: Caller) -> HandlerResult {
     let allowed = ctx.admin.cluster_authorized_operations().await?;
     let acls = ctx.admin.acls(&AclFilter::MATCH_ALL).await;
     let allows_everyone = if acls.is_ok() {
-        allows_everyone_if_no_acl(ctx).await
+        allows_everyone_if_no_acl(&ctx).await
     } else {
         None
     };

@@ -1,7 +1,8 @@
 //! The console's static files. They are served exactly as they are stored, with no build step, and load nothing from
 //! other hosts. A request for any other path gets the main HTML page, whose script then does the routing.
 
-use http_server::{Body, Request, Response, ResponseWithHeaders};
+use axum::response::IntoResponse;
+use http_server::{Body, Request, Response};
 
 /// An embedded static file.
 struct Asset {
@@ -96,14 +97,17 @@ impl Asset {
     }
 }
 
-pub(crate) fn serve_asset(request: &Request) -> ResponseWithHeaders {
-    let path = request.path.strip_prefix("/assets/").unwrap_or(INDEX_PAGE);
+pub(crate) fn serve_asset(request: &Request) -> axum::response::Response {
+    let path = request
+        .path()
+        .strip_prefix("/assets/")
+        .unwrap_or(INDEX_PAGE);
     let Some(asset) = ASSETS.iter().find(|asset| asset.path == path) else {
-        return Response::text(404, "file not found").into();
+        return Response::text(404, "file not found").into_response();
     };
     let tag = format!("\"{:08x}\"", record::crc32c(asset.content));
     // The browser revalidates on every load, so an upgraded binary never runs with stale scripts.
-    let headers = vec![
+    let headers = [
         ("cache-control", "no-cache".to_owned()),
         ("etag", tag.clone()),
     ];
@@ -119,7 +123,7 @@ pub(crate) fn serve_asset(request: &Request) -> ResponseWithHeaders {
             body: Body::Full(asset.content.into()),
         },
     };
-    ResponseWithHeaders { response, headers }
+    (headers, response).into_response()
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! Reads the audit log of the console's own node, newest lines first. Other nodes' audit logs are not available.
 
+use crate::caller::Caller;
 use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
-use crate::{ConsoleService, UserContext};
 use authorizer::Operation;
 use serde_json::{Value, json};
 use std::fs::File;
@@ -14,9 +14,8 @@ const BYTES_MAX: u64 = 4 << 20;
 const MAX_LINES: usize = 500;
 
 pub(crate) async fn get_audit_log(
-    service: &ConsoleService,
-    ctx: &UserContext,
-    query: &Query,
+    Caller { service, ctx, .. }: Caller,
+    query: Query,
 ) -> HandlerResult {
     let path = service.settings.audit_log_path.as_deref().ok_or_else(|| {
         HttpError::new(

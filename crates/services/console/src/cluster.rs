@@ -1,6 +1,7 @@
 //! Cluster page: brokers and their disks, controllers, health problems with their causes, and leader elections.
 
-use crate::UserContext;
+use crate::caller::Caller;
+use crate::query::JsonBody;
 use crate::response::{self, HandlerResult, HttpError, ok_json_response};
 use client::{
     Admin, BrokerNode, Error, LogDirDescription, PartitionMetadata, QuorumDescription,
@@ -11,7 +12,7 @@ use serde_json::{Value, json};
 /// Maximum number of health findings to list. The most serious come first.
 pub(crate) const MAX_LISTED_FINDINGS: usize = 200;
 
-pub(crate) async fn get_cluster(ctx: &UserContext) -> HandlerResult {
+pub(crate) async fn get_cluster(Caller { ctx, .. }: Caller) -> HandlerResult {
     let admin = &ctx.admin;
     let described = admin.describe_cluster().await?;
     let topics = admin.list_topics().await?;
@@ -58,7 +59,10 @@ fn can_elect_preferred_leader(partition: &PartitionMetadata) -> bool {
 }
 
 /// Moves the leadership of every partition to its preferred replica, if that replica is in sync.
-pub(crate) async fn elect_preferred_leaders(ctx: &UserContext) -> HandlerResult {
+pub(crate) async fn elect_preferred_leaders(
+    Caller { ctx, .. }: Caller,
+    _: JsonBody,
+) -> HandlerResult {
     let mut partitions = Vec::new();
     for topic in ctx.admin.list_topics().await? {
         let electable = topic

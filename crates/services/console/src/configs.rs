@@ -2,7 +2,10 @@
 //! value that would apply if that setting were removed.
 
 use crate::UserContext;
+use crate::caller::Caller;
+use crate::query::JsonBody;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
+use axum::extract::Path;
 use client::protocol::mirror::MIRROR_NAME_CONFIG;
 use client::{ConfigEntry, ConfigResource, ConfigSource};
 use config::{ConfigDef, DynamicUpdateMode};
@@ -11,9 +14,12 @@ use std::collections::BTreeMap;
 
 const DEFAULT_SOURCE: ConfigSource = ConfigSource(5);
 
-pub(crate) async fn get_topic_configs(ctx: &UserContext, topic: &str) -> HandlerResult {
+pub(crate) async fn get_topic_configs(
+    Caller { ctx, .. }: Caller,
+    Path(topic): Path<String>,
+) -> HandlerResult {
     Ok(ok_json_response(
-        &json!({"configs": topic_configs(ctx, topic).await?}),
+        &json!({"configs": topic_configs(&ctx, &topic).await?}),
     ))
 }
 
@@ -59,11 +65,14 @@ pub(crate) async fn topic_configs(ctx: &UserContext, topic: &str) -> Result<Valu
 }
 
 /// Returns the configs of one broker, or the cluster-wide configs if `broker` is `default`.
-pub(crate) async fn get_broker_configs(ctx: &UserContext, broker: &str) -> HandlerResult {
-    let resource = broker_resource(broker)?;
+pub(crate) async fn get_broker_configs(
+    Caller { ctx, .. }: Caller,
+    Path(broker): Path<String>,
+) -> HandlerResult {
+    let resource = broker_resource(&broker)?;
     let mut entries = ctx.admin.describe_configs(&resource).await?;
     if resource == ConfigResource::Broker(None) {
-        entries = cluster_wide_entries(entries, any_broker_configs(ctx).await?);
+        entries = cluster_wide_entries(entries, any_broker_configs(&ctx).await?);
     }
     let to_json = |entry: &ConfigEntry| {
         let definition = config::broker_config_def(&entry.name);
@@ -80,26 +89,28 @@ pub(crate) async fn get_broker_configs(ctx: &UserContext, broker: &str) -> Handl
 }
 
 pub(crate) async fn set_topic_configs(
-    ctx: &UserContext,
-    topic: &str,
-    body: &Value,
+    Caller { ctx, .. }: Caller,
+    Path(topic): Path<String>,
+    JsonBody(body): JsonBody,
 ) -> HandlerResult {
     ctx.admin
         .alter_configs(
-            &ConfigResource::Topic(topic.to_owned()),
-            &parse_changes(body)?,
+            &ConfigResource::Topic(topic.clone()),
+            &parse_changes(&body)?,
         )
         .await?;
-    get_topic_configs(ctx, topic).await
+    Ok(ok_json_response(
+        &json!({"configs": topic_configs(&ctx, &topic).await?}),
+    ))
 }
 
 pub(crate) async fn set_broker_configs(
-    ctx: &UserContext,
-    broker: &str,
-    body: &Value,
+    Caller { ctx, .. }: Caller,
+    Path(broker): Path<String>,
+    JsonBody(body): JsonBody,
 ) -> HandlerResult {
     ctx.admin
-        .alter_configs(&broker_resource(broker)?, &parse_changes(body)?)
+        .alter_configs(&broker_resource(&broker)?, &parse_changes(&body)?)
         .await?;
     Ok(ok_json_response(&json!({})))
 }

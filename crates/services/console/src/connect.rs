@@ -9,177 +9,252 @@ mod secrets;
 mod status;
 mod workers;
 
-use crate::query::read_json_body;
+use crate::caller::Caller;
+use crate::query::JsonBody;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
-use crate::{ConsoleService, UserContext};
 use authorizer::{Operation, Resource};
+use axum::extract::{FromRequestParts, Path};
+use axum::http::request::Parts;
+use client::AuthorizedOperations;
 use configs::{ConnectorConfig, plugin_definitions};
-use http_server::Request;
 use hyper::Method;
 use schema_registry::AuthzDecision;
 use serde_json::{Value, json};
-use std::net::IpAddr;
+use std::sync::Arc;
 pub use workers::ConnectWorkers;
 use workers::path_segment;
 
-/// Handles a request below `/api/connectors` or `/api/connector-plugins`.
-pub(crate) async fn handle_request(
-    service: &ConsoleService,
-    ctx: &UserContext,
-    path: &[&str],
-    mut request: Request,
-) -> HandlerResult {
-    let is_read = request.method == "GET";
-    let Some(workers) = service.settings.connect.as_deref() else {
-        return match path {
-            ["connectors"] if is_read => Ok(ok_json_response(
-                &json!({"configured": false, "connectors": []}),
-            )),
-            _ => Err(HttpError::new(
-                404,
-                "Kafka Connect is not configured: set its URL with --console-connect",
-            )),
+/// The extractor for a request to Kafka Connect. Each handler starts with `authorize_view` or `authorize_change`.
+pub(crate) struct ConnectRequest {
+    caller: Caller,
+    workers: Arc<ConnectWorkers>,
+    /// The user's permissions on the Kafka cluster.
+    permissions: AuthorizedOperations,
+}
+
+impl<S: Sync> FromRequestParts<S> for ConnectRequest {
+    type Rejection = HttpError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<ConnectRequest, HttpError> {
+        let Ok(caller) = Caller::from_request_parts(parts, state).await;
+        ConnectRequest::new(caller).await
+    }
+}
+
+/// Lists the connectors. Unlike the other endpoints, it succeeds if Kafka Connect is not configured.
+pub(crate) async fn list_connectors(caller: Caller) -> HandlerResult {
+    if caller.service.settings.connect.is_none() {
+        return Ok(ok_json_response(
+            &json!({"configured": false, "connectors": []}),
+        ));
+    }
+
+    let request = ConnectRequest::new(caller).await?;
+    request.authorize_view()?;
+
+    let connectors = status::list_connectors(&request.workers).await?;
+    request.view_response(json!({"configured": true, "connectors": connectors}))
+}
+
+impl ConnectRequest {
+    pub(crate) async fn get_connector(self, Path(name): Path<String>) -> HandlerResult {
+        self.authorize_view()?;
+
+        let masks = &self.caller.service.settings.masks;
+        self.view_response(status::describe_connector(&self.workers, masks, &name).await?)
+    }
+
+    pub(crate) async fn list_plugins(self) -> HandlerResult {
+        self.authorize_view()?;
+
+        let plugins = self.workers.get("/connector-plugins").await?;
+        self.view_response(json!({"plugins": plugins}))
+    }
+
+    pub(crate) async fn get_plugin(self, Path(class): Path<String>) -> HandlerResult {
+        self.authorize_view()?;
+
+        let Some(definitions) = plugin_definitions(&self.workers, &class).await? else {
+            let message = format!("Kafka Connect cannot describe the plugin {class}");
+            return Err(HttpError::new(404, message));
         };
-    };
-    let permissions = ctx.admin.cluster_authorized_operations().await?;
-    let can_alter = permissions.allow(Operation::AlterConfigs);
-    if is_read {
-        if !permissions.allow(Operation::DescribeConfigs) {
-            return Err(not_authorized(ctx, "view", Operation::DescribeConfigs));
-        }
-        let mut response = read(service, workers, path).await?;
-        response["can_alter"] = json!(can_alter && !service.settings.is_read_only);
-        response["can_configure"] =
-            json!(response["can_alter"] == true && service.settings.masks.is_empty());
-        return Ok(ok_json_response(&response));
+
+        let configs: Value = definitions.iter().map(definition_json).collect();
+        self.view_response(json!({"configs": configs}))
     }
-    let body = read_json_body(&mut request).await?;
-    let (name, action) = match path {
-        [_, name, action] => (*name, *action),
-        [_, name] => (*name, "delete"),
-        _ => (body["name"].as_str().unwrap_or_default(), "create"),
-    };
-    let connector_path = format!("/connectors/{}", path_segment(name)?);
-    audit(service, ctx, request.client_ip, (name, action), can_alter);
-    if !can_alter {
-        return Err(not_authorized(ctx, "change", Operation::AlterConfigs));
+
+    pub(crate) async fn create(self, JsonBody(body): JsonBody) -> HandlerResult {
+        let name = body["name"].as_str().unwrap_or_default();
+        self.authorize_change(name, "CreateConnector")?;
+        self.check_can_configure()?;
+
+        let stored = self.stored_config_or_empty(name).await?;
+        let config = ConnectorConfig::from_request(&self.workers, name, &body, &stored).await?;
+
+        let request = json!({"name": name, "config": config.values});
+        self.send(&config, (Method::POST, "/connectors"), Some(&request))
+            .await
     }
-    let (method, suffix) = match action {
-        "create" | "config" | "validate" => {
-            return configure(service, workers, (name, action), &body).await;
-        }
-        "pause" | "resume" => (Method::PUT, format!("/{action}")),
-        "restart" => (Method::POST, restart_suffix(&body)?),
-        "delete" => (Method::DELETE, String::new()),
-        _ => {
-            return Err(HttpError::new(
-                404,
-                "unknown endpoint: see /api/openapi.json",
-            ));
-        }
-    };
-    let config = ConnectorConfig::load(workers, name).await?;
-    // The response is dropped, because that of a restart contains traces.
-    config
-        .send(
+
+    pub(crate) async fn set_config(
+        self,
+        Path(name): Path<String>,
+        JsonBody(body): JsonBody,
+    ) -> HandlerResult {
+        let path = self.authorize_change(&name, "AlterConnectorConfig")? + "/config";
+        self.check_can_configure()?;
+
+        let stored = ConnectorConfig::load(&self.workers, &name).await?;
+        let config = ConnectorConfig::from_request(&self.workers, &name, &body, &stored).await?;
+
+        self.send(&config, (Method::PUT, &path), Some(&json!(config.values)))
+            .await
+    }
+
+    pub(crate) async fn validate(
+        self,
+        Path(name): Path<String>,
+        JsonBody(body): JsonBody,
+    ) -> HandlerResult {
+        self.authorize_change(&name, "ValidateConnectorConfig")?;
+        self.check_can_configure()?;
+
+        let stored = self.stored_config_or_empty(&name).await?;
+        let config = ConnectorConfig::from_request(&self.workers, &name, &body, &stored).await?;
+
+        Ok(ok_json_response(
+            &config.validate(&self.workers, &stored).await?,
+        ))
+    }
+
+    pub(crate) async fn pause(self, Path(name): Path<String>, _: JsonBody) -> HandlerResult {
+        let path = self.authorize_change(&name, "PauseConnector")? + "/pause";
+        self.send_command(&name, Method::PUT, &path).await
+    }
+
+    pub(crate) async fn resume(self, Path(name): Path<String>, _: JsonBody) -> HandlerResult {
+        let path = self.authorize_change(&name, "ResumeConnector")? + "/resume";
+        self.send_command(&name, Method::PUT, &path).await
+    }
+
+    pub(crate) async fn restart(
+        self,
+        Path(name): Path<String>,
+        JsonBody(body): JsonBody,
+    ) -> HandlerResult {
+        let path = self.authorize_change(&name, "RestartConnector")? + &restart_suffix(&body)?;
+        self.send_command(&name, Method::POST, &path).await
+    }
+
+    pub(crate) async fn delete(self, Path(name): Path<String>, _: JsonBody) -> HandlerResult {
+        let path = self.authorize_change(&name, "DeleteConnector")?;
+        self.send_command(&name, Method::DELETE, &path).await
+    }
+
+    async fn new(caller: Caller) -> Result<ConnectRequest, HttpError> {
+        let Some(workers) = caller.service.settings.connect.clone() else {
+            let message = "Kafka Connect is not configured: set its URL with --console-connect";
+            return Err(HttpError::new(404, message));
+        };
+
+        let permissions = caller.ctx.admin.cluster_authorized_operations().await?;
+        Ok(ConnectRequest {
+            caller,
             workers,
-            (method, &format!("{connector_path}{suffix}")),
-            None,
+            permissions,
+        })
+    }
+
+    fn authorize_view(&self) -> Result<(), HttpError> {
+        if !self.permissions.allow(Operation::DescribeConfigs) {
+            return Err(self.not_authorized("view", Operation::DescribeConfigs));
+        }
+        Ok(())
+    }
+
+    /// Authorizes and audits a change to the connector `name`, which the audit log calls `api`. Returns the connector's
+    /// path on a worker.
+    fn authorize_change(&self, name: &str, api: &'static str) -> Result<String, HttpError> {
+        let path = format!("/connectors/{}", path_segment(name)?);
+
+        let is_allowed = self.permissions.allow(Operation::AlterConfigs);
+        audit(&self.caller, name, api, is_allowed);
+        if !is_allowed {
+            return Err(self.not_authorized("change", Operation::AlterConfigs));
+        }
+
+        Ok(path)
+    }
+
+    fn not_authorized(&self, verb: &str, operation: Operation) -> HttpError {
+        // Brokers report a user's permissions on the cluster only if the user may describe it.
+        let needed = format!(
+            "that requires {} and {operation} on the Kafka cluster",
+            Operation::Describe
+        );
+        let user = &self.caller.ctx.user;
+
+        HttpError::new(
+            403,
+            format!("{user} is not authorized to {verb} connectors: {needed}"),
         )
-        .await?;
-    Ok(ok_json_response(&json!({})))
-}
+    }
 
-fn not_authorized(ctx: &UserContext, verb: &str, operation: Operation) -> HttpError {
-    // Brokers report a user's permissions on the cluster only if the user may describe it.
-    let needed = format!(
-        "that requires {} and {operation} on the Kafka cluster",
-        Operation::Describe
-    );
-    HttpError::new(
-        403,
-        format!(
-            "{} is not authorized to {verb} connectors: {needed}",
-            ctx.user
-        ),
-    )
-}
+    fn check_can_configure(&self) -> Result<(), HttpError> {
+        if !self.caller.service.settings.masks.is_empty() {
+            let message = "this console masks fields, so it cannot configure connectors, which could copy those fields";
+            return Err(HttpError::new(403, message));
+        }
+        Ok(())
+    }
 
-async fn read(
-    service: &ConsoleService,
-    workers: &ConnectWorkers,
-    path: &[&str],
-) -> Result<Value, HttpError> {
-    match path {
-        ["connectors"] => {
-            Ok(json!({"configured": true, "connectors": status::list_connectors(workers).await?}))
+    /// Responds with `view`, and with the changes that the page may offer.
+    fn view_response(&self, mut view: Value) -> HandlerResult {
+        let settings = &self.caller.service.settings;
+        let can_alter = self.permissions.allow(Operation::AlterConfigs) && !settings.is_read_only;
+
+        view["can_alter"] = json!(can_alter);
+        view["can_configure"] = json!(can_alter && settings.masks.is_empty());
+        Ok(ok_json_response(&view))
+    }
+
+    async fn stored_config_or_empty(&self, name: &str) -> Result<ConnectorConfig, HttpError> {
+        match ConnectorConfig::load(&self.workers, name).await {
+            Err(error) if error.status() == 404 => Ok(ConnectorConfig::default()),
+            stored => stored,
         }
-        ["connectors", name] => {
-            status::describe_connector(workers, &service.settings.masks, name).await
-        }
-        [_, class] => {
-            let missing = || {
-                HttpError::new(
-                    404,
-                    format!("Kafka Connect cannot describe the plugin {class}"),
-                )
-            };
-            let definitions = plugin_definitions(workers, class)
-                .await?
-                .ok_or_else(missing)?;
-            let describe = |config: &Value| {
-                let default = if config["type"] == "PASSWORD" {
-                    &Value::Null
-                } else {
-                    &config["default_value"]
-                };
-                let (name, required, documentation) = (
-                    &config["name"],
-                    &config["required"],
-                    &config["documentation"],
-                );
-                json!({"name": name, "required": required, "default": default, "documentation": documentation})
-            };
-            Ok(json!({"configs": definitions.iter().map(describe).collect::<Value>()}))
-        }
-        _ => Ok(json!({"plugins": workers.get("/connector-plugins").await?})),
+    }
+
+    /// Sends a request without a body for the existing connector `name`.
+    async fn send_command(&self, name: &str, method: Method, path: &str) -> HandlerResult {
+        let config = ConnectorConfig::load(&self.workers, name).await?;
+        self.send(&config, (method, path), None).await
+    }
+
+    async fn send(
+        &self,
+        config: &ConnectorConfig,
+        target: (Method, &str),
+        body: Option<&Value>,
+    ) -> HandlerResult {
+        // The worker's response is dropped, because it can contain secrets and traces.
+        config.send(&self.workers, target, body).await?;
+        Ok(ok_json_response(&json!({})))
     }
 }
 
-/// Creates a connector, replaces its config, or validates a config without applying it.
-async fn configure(
-    service: &ConsoleService,
-    workers: &ConnectWorkers,
-    (name, action): (&str, &str),
-    body: &Value,
-) -> HandlerResult {
-    if !service.settings.masks.is_empty() {
-        let message = "this console masks fields, so it cannot configure connectors, which could copy those fields";
-        return Err(HttpError::new(403, message));
-    }
-    let stored = match ConnectorConfig::load(workers, name).await {
-        Err(error) if error.status() == 404 && action != "config" => ConnectorConfig::default(),
-        stored => stored?,
+/// Describes one config of a connector class, without the default of a password.
+fn definition_json(config: &Value) -> Value {
+    let default = if config["type"] == "PASSWORD" {
+        &Value::Null
+    } else {
+        &config["default_value"]
     };
-    let config = ConnectorConfig::from_request(workers, name, body, &stored).await?;
-    let (method, path, request) = match action {
-        "validate" => return Ok(ok_json_response(&config.validate(workers, &stored).await?)),
-        "create" => (
-            Method::POST,
-            "/connectors".to_owned(),
-            json!({"name": name, "config": config.values}),
-        ),
-        _ => (
-            Method::PUT,
-            format!("/connectors/{}/config", path_segment(name)?),
-            json!(config.values),
-        ),
-    };
-    // The response is dropped, because it repeats the config with its secrets.
-    config
-        .send(workers, (method, &path), Some(&request))
-        .await?;
-    Ok(ok_json_response(&json!({})))
+
+    json!({
+        "name": config["name"], "required": config["required"], "default": default,
+        "documentation": config["documentation"],
+    })
 }
 
 /// Returns the part of a restart request's path that follows the connector's name (KIP-745).
@@ -197,27 +272,12 @@ fn restart_suffix(body: &Value) -> Result<String, HttpError> {
 }
 
 /// Logs the authorization decision for a change, and reports it to the node's audit log if there is one.
-fn audit(
-    service: &ConsoleService,
-    ctx: &UserContext,
-    client_ip: IpAddr,
-    (name, action): (&str, &str),
-    is_allowed: bool,
-) {
-    let api = match action {
-        "create" => "CreateConnector",
-        "config" => "AlterConnectorConfig",
-        "validate" => "ValidateConnectorConfig",
-        "pause" => "PauseConnector",
-        "resume" => "ResumeConnector",
-        "restart" => "RestartConnector",
-        "delete" => "DeleteConnector",
-        _ => "AlterConnector",
-    };
-    let (principal, cluster) = (
-        &ctx.user.to_string(),
-        service.settings.cluster_name.as_deref(),
-    );
+fn audit(caller: &Caller, name: &str, api: &'static str, is_allowed: bool) {
+    let service = &caller.service;
+    let client_ip = caller.client_ip;
+    let principal = &caller.ctx.user.to_string();
+    let cluster = service.settings.cluster_name.as_deref();
+
     tracing::info!(principal, %client_ip, cluster, connector = name, api, allowed = is_allowed, "connector change requested");
     if let Some(audit) = &service.audit_callback {
         let resource = Resource {

@@ -12,7 +12,7 @@ use client::{
 };
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 use tokio::time::{Duration, Instant};
 use types::CollectMap;
 
@@ -46,17 +46,17 @@ pub(crate) async fn list_groups_with_lag(
     let oldest = ctx.snapshot_expiry.oldest_usable(CACHE_TTL);
     let known = ctx
         .lag_cache
-        .borrow()
+        .lock()
         .as_ref()
         .filter(|(at, _)| Some(*at) >= oldest)
-        .map(|(_, lags)| Rc::clone(lags));
+        .map(|(_, lags)| Arc::clone(lags));
     let by_offsets =
         match known.filter(|lags| others.iter().all(|group| lags.contains_key(&group.id))) {
             Some(lags) => lags,
             None => {
                 let started_at = Instant::now();
-                let lags = Rc::new(compute_summaries(ctx, &others).await?);
-                *ctx.lag_cache.borrow_mut() = Some((started_at, Rc::clone(&lags)));
+                let lags = Arc::new(compute_summaries(ctx, &others).await?);
+                *ctx.lag_cache.lock() = Some((started_at, Arc::clone(&lags)));
                 lags
             }
         };

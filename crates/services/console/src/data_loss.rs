@@ -3,6 +3,7 @@
 //! Records are counted as offsets, and bytes follow from each partition's mean record size. Brokers delete whole
 //! segments, so some of the counted records stay until the rest of their segment has expired.
 
+use crate::caller::Caller;
 use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use crate::topic_details::{EARLIEST_LOCAL_TIMESTAMP, offsets_at, replica_sizes};
@@ -10,9 +11,11 @@ use crate::{
     EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, REQUEST_TIMEOUT, UserContext, configs, produce,
     remote_segments,
 };
+use axum::extract::Path;
 use client::{
     ConfigResource, Consumer, ConsumerOptions, Error, Isolation, ListedGroup, Start, TopicMetadata,
 };
+use futures_util::FutureExt;
 use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,14 +65,18 @@ impl PartitionLog {
 
 /// Estimates the effect of the query's `retention_ms` and `retention_bytes`, of deleting the `remote` records, or of
 /// deleting `all` records. With `compact`, also samples the keys of the topic.
-pub(crate) async fn estimate(ctx: &UserContext, name: &str, query: &Query) -> HandlerResult {
-    let topic = ctx.admin.describe_topic(name).await?;
-    let mut logs = partition_logs(ctx, &topic, query.is_set("remote")).await?;
+pub(crate) async fn estimate(
+    Caller { ctx, .. }: Caller,
+    Path(name): Path<String>,
+    query: Query,
+) -> HandlerResult {
+    let topic = ctx.admin.describe_topic(&name).await?;
+    let mut logs = partition_logs(&ctx, &topic, query.is_set("remote")).await?;
     if let Some(retention_ms) = query.get_parsed::<u64>("retention_ms")? {
         let cutoff_ms = produce::now_ms()
             .saturating_sub_unsigned(retention_ms)
             .max(0);
-        for (partition, offset) in offsets_at(ctx, &topic, cutoff_ms).await? {
+        for (partition, offset) in offsets_at(&ctx, &topic, cutoff_ms).await? {
             // The offset is -1 if every record is older than the cutoff.
             logs.entry(partition)
                 .and_modify(|log| log.delete_before(if offset < 0 { log.end } else { offset }));
@@ -93,13 +100,13 @@ pub(crate) async fn estimate(ctx: &UserContext, name: &str, query: &Query) -> Ha
         .sum();
     let compaction = match query.is_set("compact") {
         true => Some(
-            sample_keys(ctx, name, &logs)
+            sample_keys(&ctx, &name, &logs)
                 .await
                 .unwrap_or_else(|error| json!({"error_message": error.message()})),
         ),
         false => None,
     };
-    let (groups, unchecked_groups) = affected_groups(ctx, name, &logs).await?;
+    let (groups, unchecked_groups) = affected_groups(&ctx, &name, &logs).await?;
     Ok(ok_json_response(&json!({
         "total_records": filled().map(|log| log.end - log.start).sum::<i64>(),
         "total_bytes": filled().map(|log| Some(log.record_bytes? * (log.end - log.start) as f64)).sum::<Option<f64>>(),
@@ -189,7 +196,8 @@ async fn affected_groups(
     let checks = groups
         .iter()
         .map(|group| affected_group(ctx, group, topic, logs));
-    let results = run_bounded(checks, REQUEST_TIMEOUT).await?;
+    // Without `boxed`, the compiler cannot prove that the closure is `Send` for all lifetimes.
+    let results = run_bounded(checks, REQUEST_TIMEOUT).boxed().await?;
     let unchecked = groups.len() - results.len();
     let mut affected: Vec<Value> = results.into_iter().flatten().collect();
     affected.sort_by(|a, b| a["id"].as_str().cmp(&b["id"].as_str()));

@@ -1,5 +1,6 @@
 //! One page of the list of consumer groups, with totals for all groups.
 
+use crate::caller::Caller;
 use crate::listing::{ListRequest, Snapshot, SortKey};
 use crate::overview::groups::FAR_BEHIND_SECONDS;
 use crate::query::Query;
@@ -8,9 +9,9 @@ use crate::{UserContext, consumer_lag};
 use client::ListedGroup;
 use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
-use std::cell::OnceCell;
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::OnceLock;
 use tokio::time::Instant;
 
 /// The maximum number of groups that one request describes at a time.
@@ -67,7 +68,7 @@ struct GroupRow {
     lowercase_id: String,
     lag: Value,
     /// The number of members, loaded when first needed. `None` if the group could not be described.
-    members: OnceCell<Option<usize>>,
+    members: OnceLock<Option<usize>>,
 }
 
 impl GroupRow {
@@ -116,9 +117,9 @@ pub(crate) fn is_internal_group(group: &ListedGroup) -> bool {
     matches!(group.protocol_type.as_str(), "connect" | "sr") || group.id.starts_with("_confluent")
 }
 
-pub(crate) async fn list_groups(ctx: &UserContext, query: &Query) -> HandlerResult {
-    let request = ListRequest::parse(query, &COLUMNS)?;
-    let snapshot = snapshot(ctx, ctx.snapshot_expiry.oldest_usable(request.max_age())).await?;
+pub(crate) async fn list_groups(Caller { ctx, .. }: Caller, query: Query) -> HandlerResult {
+    let request = ListRequest::parse(&query, &COLUMNS)?;
+    let snapshot = snapshot(&ctx, ctx.snapshot_expiry.oldest_usable(request.max_age())).await?;
     let all = &snapshot.value.groups;
     let shown: Vec<&GroupRow> = all
         .iter()
@@ -131,10 +132,10 @@ pub(crate) async fn list_groups(ctx: &UserContext, query: &Query) -> HandlerResu
         .collect();
     let mut failure = None;
     if request.sort == Column::Members {
-        failure = load_members(ctx, &matching).await;
+        failure = load_members(&ctx, &matching).await;
     }
     let page = request.page(&matching, |row| row.sort_key(request.sort));
-    let failure = load_members(ctx, &page).await.or(failure);
+    let failure = load_members(&ctx, &page).await.or(failure);
     let row = |row: &&GroupRow| {
         let ListedGroup {
             id,
@@ -174,29 +175,13 @@ fn summary(groups: &[&GroupRow]) -> Value {
 
 /// Loads the missing member counts of `groups`. Stops at the first failure of the cluster, and returns its message.
 async fn load_members(ctx: &UserContext, groups: &[&GroupRow]) -> Option<String> {
-    let describe = async |row: &GroupRow| {
-        let count = match row.group.state.as_str() {
-            "Empty" | "Dead" => Some(0),
-            _ => match ctx
-                .admin
-                .describe_group(&row.group.id, false)
-                .await
-                .map_err(HttpError::from)
-            {
-                Ok(found) => Some(found.members.len()),
-                Err(error) if matches!(error.status(), 403 | 404) => None,
-                Err(error) => {
-                    return Some(format!("Member counts are incomplete: {}", error.message()));
-                }
-            },
-        };
-        row.members.get_or_init(|| count);
-        None
-    };
     let missing = groups.iter().filter(|row| row.members.get().is_none());
+
+    // Without `boxed`, the compiler cannot prove that the closures are `Send` for all lifetimes.
     let mut results = stream::iter(missing)
-        .map(|row| describe(row))
-        .buffer_unordered(MAX_CONCURRENT_DESCRIBES);
+        .map(|row| load_member_count(ctx, row))
+        .buffer_unordered(MAX_CONCURRENT_DESCRIBES)
+        .boxed();
     while let Some(failure) = results.next().await {
         if failure.is_some() {
             return failure;
@@ -205,11 +190,29 @@ async fn load_members(ctx: &UserContext, groups: &[&GroupRow]) -> Option<String>
     None
 }
 
+/// Loads the member count of one group. Returns a message if the cluster fails.
+async fn load_member_count(ctx: &UserContext, row: &GroupRow) -> Option<String> {
+    if matches!(row.group.state.as_str(), "Empty" | "Dead") {
+        row.members.get_or_init(|| Some(0));
+        return None;
+    }
+
+    let described = ctx.admin.describe_group(&row.group.id, false).await;
+    let count = match described.map_err(HttpError::from) {
+        Ok(found) => Some(found.members.len()),
+        Err(error) if matches!(error.status(), 403 | 404) => None,
+        Err(error) => return Some(format!("Member counts are incomplete: {}", error.message())),
+    };
+
+    row.members.get_or_init(|| count);
+    None
+}
+
 /// Returns a snapshot of the user's groups that was taken no earlier than `oldest`.
 pub(crate) async fn snapshot(
     ctx: &UserContext,
     oldest: Option<Instant>,
-) -> Result<Rc<Snapshot<GroupSnapshot>>, HttpError> {
+) -> Result<Arc<Snapshot<GroupSnapshot>>, HttpError> {
     ctx.group_snapshot.get(oldest, load(ctx)).await
 }
 
@@ -243,7 +246,7 @@ async fn load(ctx: &UserContext) -> Result<GroupSnapshot, HttpError> {
             lowercase_id: group.id.to_lowercase(),
             group,
             lag,
-            members: OnceCell::new(),
+            members: OnceLock::new(),
         });
     }
     for consumers in snapshot.consumers.values_mut() {

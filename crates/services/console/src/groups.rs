@@ -1,14 +1,16 @@
 //! Group pages: the list of groups with their lag, and one group's members, offsets and rebalances.
 
+use crate::caller::Caller;
 use crate::consumer_lag::parse_coordinator_json;
-use crate::query::Query;
+use crate::query::{JsonBody, Query};
 use crate::response::{HandlerResult, HttpError, ok_json_response};
-use crate::{UserContext, consumer_lag};
+use crate::consumer_lag;
+use axum::extract::Path;
 use client::{GroupDescription, ListedGroup};
 use serde_json::{Value, json};
 
-pub(crate) async fn list_groups(ctx: &UserContext) -> HandlerResult {
-    let groups = consumer_lag::list_groups_with_lag(ctx).await?;
+pub(crate) async fn list_groups(Caller { ctx, .. }: Caller) -> HandlerResult {
+    let groups = consumer_lag::list_groups_with_lag(&ctx).await?;
     let group = |(group, lag): &(ListedGroup, Option<Value>)| {
         json!({
             "id": group.id, "type": group.group_type, "state": group.state, "protocol": group.protocol_type, "lag": lag,
@@ -20,9 +22,13 @@ pub(crate) async fn list_groups(ctx: &UserContext) -> HandlerResult {
     ))
 }
 
-pub(crate) async fn get_group(ctx: &UserContext, group: &str, query: &Query) -> HandlerResult {
+pub(crate) async fn get_group(
+    Caller { ctx, .. }: Caller,
+    Path(group): Path<String>,
+    query: Query,
+) -> HandlerResult {
     let options = json!({"since_ms": query.get_parsed::<u64>("since")?.unwrap_or(0), "topic": query.get("topic")});
-    let (found, lag) = consumer_lag::describe_with_lag(ctx, group, &options).await?;
+    let (found, lag) = consumer_lag::describe_with_lag(&ctx, &group, &options).await?;
     let member = |member: &client::GroupMember| {
         json!({
             "id": member.id, "instance": member.instance_id, "client": member.client_id,
@@ -53,7 +59,11 @@ fn rebalance_history(group: &GroupDescription) -> Result<Value, HttpError> {
     Ok(history)
 }
 
-pub(crate) async fn delete_group(ctx: &UserContext, group: &str) -> HandlerResult {
-    ctx.admin.delete_group(group).await?;
+pub(crate) async fn delete_group(
+    Caller { ctx, .. }: Caller,
+    Path(group): Path<String>,
+    _: JsonBody,
+) -> HandlerResult {
+    ctx.admin.delete_group(&group).await?;
     Ok(ok_json_response(&json!({})))
 }

@@ -7,6 +7,7 @@ mod access;
 mod api;
 mod assets;
 mod audit;
+mod caller;
 mod cluster;
 mod clusters;
 mod configs;
@@ -41,22 +42,25 @@ mod topic_list;
 mod topics;
 mod transactions;
 
+use axum::http::HeaderValue;
+use axum::middleware::map_response;
+use axum::response::Response;
 use client::{Admin, Client, ClientOptions, Producer};
 pub use connect::ConnectWorkers;
-use http_server::{Listener, Request, ResponseWithHeaders};
+use http_server::{Listener, normalize_path, route_by};
 pub use masking::MaskingRules;
 pub use oidc::OidcConfig;
+use parking_lot::Mutex;
 pub use remote_segments::{remote_metadata_partitions, remote_partition_sizes};
 use response::HttpError;
 use schema_formats::data::SchemaRecordDecoder;
 use schema_registry::{AuthConfig, AuthenticatedUsers, ClusterConnectionConfig, LoginConfig, User};
 use session::Sessions;
 pub use sql::{ListingFuture, SqlExecutor, SqlRequest, StatementFuture};
-use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
@@ -129,7 +133,7 @@ pub struct Cluster {
 /// Serves until the listener fails. Must run inside a `LocalSet`.
 ///
 /// # Panics
-/// Panics unless `clusters` is one cluster without a [`Settings::cluster_name`], or one or more that all have one.
+/// Panics unless `clusters` is one cluster without a [`Settings::cluster_name`], or one or more with distinct names.
 pub async fn serve(listener: Listener, clusters: Vec<Cluster>) -> std::io::Error {
     let named = clusters
         .iter()
@@ -141,14 +145,13 @@ pub async fn serve(listener: Listener, clusters: Vec<Cluster>) -> std::io::Error
         clusters.len()
     );
     let is_public = listener.is_remotely_reachable();
-    let services: Rc<[_]> = clusters
+    let services: Vec<_> = clusters
         .into_iter()
         .map(|cluster| start_service(cluster, is_public))
         .collect();
-    http_server::serve(listener, move |request| {
-        handle_request(Rc::clone(&services), request)
-    })
-    .await
+
+    let router = route_by(normalize_path, clusters::router(&services));
+    http_server::serve(listener, router.layer(map_response(add_default_headers))).await
 }
 
 fn start_service(
@@ -158,24 +161,24 @@ fn start_service(
         settings,
     }: Cluster,
     is_public: bool,
-) -> Rc<ConsoleService> {
+) -> Arc<ConsoleService> {
     let accepts_passwords = auth_config
         .login_config
         .as_ref()
         .is_some_and(LoginConfig::accepts_passwords);
-    Rc::new(ConsoleService {
+    Arc::new(ConsoleService {
         audit_callback: auth_config.audit_callback.clone(),
         users: AuthenticatedUsers::new(SERVICE_NAME, "Console", auth_config, is_public),
         accepts_passwords,
         cluster,
         service_client: OnceCell::new(),
-        sessions: RefCell::default(),
+        sessions: Mutex::default(),
         pending_logins: oidc::PendingLogins::default(),
-        user_contexts: RefCell::default(),
-        reader: RefCell::default(),
+        user_contexts: Mutex::default(),
+        reader: Mutex::default(),
         schemas: schemas::SchemaAccess::default(),
-        schemas_read: Cell::new(None),
-        has_schemas: Cell::new(false),
+        schemas_read: Mutex::default(),
+        has_schemas: AtomicBool::new(false),
         settings,
     })
 }
@@ -189,28 +192,28 @@ pub(crate) struct ConsoleService {
     cluster: ClusterConnectionConfig,
     /// The console's own client. Connected lazily, so the console can start before the cluster is up.
     service_client: OnceCell<Client>,
-    sessions: RefCell<Sessions>,
+    sessions: Mutex<Sessions>,
     /// OIDC logins in progress.
     pending_logins: oidc::PendingLogins,
     /// The state of each logged-in user, keyed by login.
-    user_contexts: RefCell<BTreeMap<String, Rc<UserContext>>>,
+    user_contexts: Mutex<BTreeMap<String, Arc<UserContext>>>,
     /// The decoder for schema-encoded records.
-    reader: RefCell<SchemaRecordDecoder>,
+    reader: Mutex<SchemaRecordDecoder>,
     schemas: schemas::SchemaAccess,
-    schemas_read: Cell<Option<Instant>>,
+    schemas_read: Mutex<Option<Instant>>,
     /// Whether any schemas have been loaded. If not, no record can be decoded with a schema.
-    has_schemas: Cell<bool>,
+    has_schemas: AtomicBool,
     pub(crate) settings: Settings,
 }
 
 /// One user's cluster connection and cached state.
 pub(crate) struct UserContext {
-    user: Rc<User>,
+    user: Arc<User>,
     pub(crate) client: Client,
     pub(crate) admin: Admin,
     /// The cached lag of each group, computed from offsets. It is cached because computing it takes one request per
     /// group.
-    lag_cache: RefCell<Option<(Instant, Rc<consumer_lag::LagsByGroup>)>>,
+    lag_cache: Mutex<Option<(Instant, Arc<consumer_lag::LagsByGroup>)>>,
     /// Snapshots of the topics and groups that the user can see.
     topic_snapshot: listing::Cache<topic_list::TopicSnapshot>,
     record_rates: listing::Cache<topic_list::RecordRates>,
@@ -219,7 +222,7 @@ pub(crate) struct UserContext {
     /// The user's producer, created when the user first produces a record.
     producer: OnceCell<Producer>,
     /// The state of the last balance or drain plan that the user has executed.
-    plan_execution: Rc<RefCell<Option<reassignments::PlanExecution>>>,
+    plan_execution: Arc<Mutex<Option<reassignments::PlanExecution>>>,
 }
 
 impl ConsoleService {
@@ -249,15 +252,18 @@ impl ConsoleService {
     }
 
     /// Returns the user's Kafka client and cached state. Both are kept for as long as the user is logged in.
-    pub(crate) async fn user_context(&self, user: Rc<User>) -> Result<Rc<UserContext>, HttpError> {
+    pub(crate) async fn user_context(
+        &self,
+        user: Arc<User>,
+    ) -> Result<Arc<UserContext>, HttpError> {
         self.drop_expired_snapshots();
         let name = user.login_key().to_owned();
         let known = self
             .user_contexts
-            .borrow()
+            .lock()
             .get(&name)
-            .filter(|ctx| Rc::ptr_eq(&ctx.user, &user))
-            .map(Rc::clone);
+            .filter(|ctx| Arc::ptr_eq(&ctx.user, &user))
+            .map(Arc::clone);
         if let Some(ctx) = known {
             return Ok(ctx);
         }
@@ -265,23 +271,23 @@ impl ConsoleService {
             Some(client) => client.clone(),
             None => self.service_client().await?.clone(),
         };
-        let mut desks = self.user_contexts.borrow_mut();
+        let mut desks = self.user_contexts.lock();
         // A plan can run for longer than one login lasts.
         let plan_execution = desks
             .get(&name)
-            .map(|ctx| Rc::clone(&ctx.plan_execution))
+            .map(|ctx| Arc::clone(&ctx.plan_execution))
             .unwrap_or_default();
         // Drop the state of inactive users. A user is inactive if this map holds the only remaining reference to the
         // user.
         desks.retain(|_, ctx| {
-            Rc::strong_count(&ctx.user) > 1 || reassignments::has_running_plan(ctx)
+            Arc::strong_count(&ctx.user) > 1 || reassignments::has_running_plan(ctx)
         });
         let admin = Admin::new(client.clone());
-        let ctx = Rc::new(UserContext {
+        let ctx = Arc::new(UserContext {
             user,
             client,
             admin,
-            lag_cache: RefCell::default(),
+            lag_cache: Mutex::default(),
             topic_snapshot: listing::Cache::default(),
             record_rates: listing::Cache::default(),
             group_snapshot: listing::Cache::default(),
@@ -289,30 +295,27 @@ impl ConsoleService {
             producer: OnceCell::new(),
             plan_execution,
         });
-        desks.insert(name, Rc::clone(&ctx));
+        desks.insert(name, Arc::clone(&ctx));
         Ok(ctx)
     }
 
     /// Frees the expired snapshots of all users, because a user's context can remain long after the last request.
     fn drop_expired_snapshots(&self) {
         let now = Instant::now();
-        for ctx in self.user_contexts.borrow().values() {
+        for ctx in self.user_contexts.lock().values() {
             ctx.topic_snapshot.drop_expired(now);
             ctx.record_rates.drop_expired(now);
             ctx.group_snapshot.drop_expired(now);
             ctx.lag_cache
-                .borrow_mut()
+                .lock()
                 .take_if(|(at, _)| now.duration_since(*at) > listing::MAX_CACHED_AGE);
         }
     }
 
     /// Reloads the schemas, unless they were loaded recently.
     pub(crate) async fn refresh_schemas(&self) {
-        if self
-            .schemas_read
-            .get()
-            .is_some_and(|read| read.elapsed() < SCHEMA_CACHE_TTL)
-        {
+        let last_read = *self.schemas_read.lock();
+        if last_read.is_some_and(|read| read.elapsed() < SCHEMA_CACHE_TTL) {
             return;
         }
         if let Err(failure) = self.read_schemas().await {
@@ -335,23 +338,15 @@ impl UserContext {
     }
 }
 
-async fn handle_request(
-    services: Rc<[Rc<ConsoleService>]>,
-    request: Request,
-) -> ResponseWithHeaders {
-    let mut response = clusters::route(&services, request).await;
-    let is_set = |name: &str, response: &ResponseWithHeaders| {
-        response.headers.iter().any(|(known, _)| *known == name)
-    };
-    for (name, value) in SECURITY_HEADERS {
-        if !is_set(name, &response) {
-            response.headers.push((name, value.to_owned()));
-        }
+/// Adds the security headers, and prevents caching unless the handler has allowed it.
+async fn add_default_headers(mut response: Response) -> Response {
+    for (name, value) in SECURITY_HEADERS
+        .into_iter()
+        .chain([("cache-control", "no-store")])
+    {
+        let value = HeaderValue::from_static(value);
+        response.headers_mut().entry(name).or_insert(value);
     }
-    if !is_set("cache-control", &response) {
-        response
-            .headers
-            .push(("cache-control", "no-store".to_owned()));
-    }
+
     response
 }

@@ -6,10 +6,9 @@
 
 use crate::query::Query;
 use crate::response::HttpError;
-use std::cell::{Cell, RefCell};
+use parking_lot::Mutex;
 use std::cmp::Ordering;
-use std::rc::Rc;
-use tokio::sync::Mutex;
+use std::sync::Arc;
 use tokio::time::{Duration, Instant};
 
 /// The maximum age of a snapshot that counts as current.
@@ -24,13 +23,13 @@ const MAX_PAGE_ROWS: usize = 500;
 /// Decides which of a user's snapshots are still usable.
 #[derive(Default)]
 pub(crate) struct SnapshotExpiry {
-    changed_at: Cell<Option<Instant>>,
+    changed_at: Mutex<Option<Instant>>,
 }
 
 impl SnapshotExpiry {
     /// Expires all snapshots, so that users always see their own changes.
     pub(crate) fn invalidate(&self) {
-        self.changed_at.set(Some(Instant::now()));
+        *self.changed_at.lock() = Some(Instant::now());
     }
 
     /// Returns the time of the oldest snapshot that may be used now, or `None` if any may be.
@@ -38,7 +37,7 @@ impl SnapshotExpiry {
         let now = Instant::now();
         now.checked_sub(max_age).max(
             self.changed_at
-                .get()
+                .lock()
                 .map(|at| now.min(at + PROPAGATION_TIME)),
         )
     }
@@ -52,24 +51,24 @@ pub(crate) struct Snapshot<T> {
 
 /// The latest snapshot of a value. Concurrent requests share one load.
 pub(crate) struct Cache<T> {
-    latest: RefCell<Option<Rc<Snapshot<T>>>>,
-    loading: Mutex<()>,
+    latest: Mutex<Option<Arc<Snapshot<T>>>>,
+    loading: tokio::sync::Mutex<()>,
 }
 
 impl<T> Default for Cache<T> {
     fn default() -> Cache<T> {
         Cache {
-            latest: RefCell::default(),
-            loading: Mutex::default(),
+            latest: Mutex::default(),
+            loading: tokio::sync::Mutex::default(),
         }
     }
 }
 
 impl<T> Cache<T> {
     /// Returns the snapshot, unless it was taken before `oldest`.
-    pub(crate) fn peek(&self, oldest: Option<Instant>) -> Option<Rc<Snapshot<T>>> {
+    pub(crate) fn peek(&self, oldest: Option<Instant>) -> Option<Arc<Snapshot<T>>> {
         self.latest
-            .borrow()
+            .lock()
             .clone()
             .filter(|snapshot| Some(snapshot.at) >= oldest)
     }
@@ -77,7 +76,7 @@ impl<T> Cache<T> {
     /// Frees the snapshot if it is too old for any request.
     pub(crate) fn drop_expired(&self, now: Instant) {
         self.latest
-            .borrow_mut()
+            .lock()
             .take_if(|snapshot| now.duration_since(snapshot.at) > MAX_CACHED_AGE);
     }
 
@@ -86,7 +85,7 @@ impl<T> Cache<T> {
         &self,
         oldest: Option<Instant>,
         load: impl Future<Output = Result<T, HttpError>>,
-    ) -> Result<Rc<Snapshot<T>>, HttpError> {
+    ) -> Result<Arc<Snapshot<T>>, HttpError> {
         if let Some(snapshot) = self.peek(oldest) {
             return Ok(snapshot);
         }
@@ -95,11 +94,11 @@ impl<T> Cache<T> {
             return Ok(snapshot);
         }
         let at = Instant::now();
-        let snapshot = Rc::new(Snapshot {
+        let snapshot = Arc::new(Snapshot {
             at,
             value: load.await?,
         });
-        *self.latest.borrow_mut() = Some(Rc::clone(&snapshot));
+        *self.latest.lock() = Some(Arc::clone(&snapshot));
         Ok(snapshot)
     }
 }

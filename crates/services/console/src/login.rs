@@ -6,49 +6,53 @@ use crate::query::Query;
 use crate::response::HttpError;
 use crate::session::set_cookie_header;
 use auth::Credentials;
-use http_server::{Body, Request, Response, ResponseWithHeaders};
+use axum::Extension;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use http_server::Request;
+use std::sync::Arc;
 use tokio::time::Instant;
 
-/// Handles an OIDC login request and responds with a redirect to the next page. Errors are returned as plain text
-/// instead of JSON, because the browser shows them directly to the user.
-pub(crate) async fn handle_request(
-    service: &ConsoleService,
-    path: &[&str],
-    request: &Request,
-) -> ResponseWithHeaders {
-    let Some(oidc) = &service.settings.oidc else {
-        return Response::text(
-            404,
-            "no identity provider is configured: set one with --console-oidc",
-        )
-        .into();
-    };
-    let query = Query::parse(&request.query);
-    let result = match path {
-        [] => start_login(service, oidc, request, &query).await,
-        _ => finish_login(service, oidc, request, &query).await,
-    };
-    // A 401 would make the browser show its own password dialog.
-    let status = |failure: &HttpError| {
-        if failure.status() == 401 {
-            403
-        } else {
-            failure.status()
-        }
-    };
-    result.unwrap_or_else(|failure| Response::text(status(&failure), failure.message()).into())
+/// Redirects the browser to the identity provider.
+pub(crate) async fn start(
+    Extension(service): Extension<Arc<ConsoleService>>,
+    request: Request,
+    query: Query,
+) -> Response {
+    let started = start_login(&service, &request, &query).await;
+    started.unwrap_or_else(error_page)
 }
 
-fn redirect_to(page: &str, cookie: (&'static str, String)) -> ResponseWithHeaders {
-    let response = Response {
-        status: 303,
-        content_type: None,
-        body: Body::from(String::new()),
+/// Handles the identity provider's callback, and redirects the browser to the page that the user requested.
+pub(crate) async fn finish(
+    Extension(service): Extension<Arc<ConsoleService>>,
+    request: Request,
+    query: Query,
+) -> Response {
+    let finished = finish_login(&service, &request, &query).await;
+    finished.unwrap_or_else(error_page)
+}
+
+/// Returns an error as plain text instead of JSON, because the browser shows it directly to the user.
+fn error_page(failure: HttpError) -> Response {
+    let status = match failure.status() {
+        // A 401 would make the browser show its own password dialog.
+        401 => 403,
+        status => status,
     };
-    ResponseWithHeaders {
-        response,
-        headers: vec![("location", page.to_owned()), cookie],
-    }
+
+    http_server::Response::text(status, failure.message()).into_response()
+}
+
+fn oidc_config(service: &ConsoleService) -> Result<&OidcConfig, HttpError> {
+    let message = "no identity provider is configured: set one with --console-oidc";
+    let oidc = service.settings.oidc.as_deref();
+    oidc.ok_or_else(|| HttpError::new(404, message))
+}
+
+fn redirect_to(page: &str, cookie: (&'static str, String)) -> Response {
+    let headers = [("location", page.to_owned()), cookie];
+    (StatusCode::SEE_OTHER, headers).into_response()
 }
 
 /// Returns the redirect URI registered with the provider.
@@ -67,17 +71,18 @@ fn redirect_uri(service: &ConsoleService, request: &Request) -> String {
 
 async fn start_login(
     service: &ConsoleService,
-    oidc: &OidcConfig,
     request: &Request,
     query: &Query,
-) -> Result<ResponseWithHeaders, HttpError> {
+) -> Result<Response, HttpError> {
+    let oidc = oidc_config(service)?;
+
     let prefix = service.settings.path_prefix();
     let then = query.get("then").unwrap_or(&prefix);
     let (state, page) = service
         .pending_logins
         .start(oidc, &redirect_uri(service, request), then)
         .await?;
-    let secure = if request.is_secure { "; Secure" } else { "" };
+    let secure = if request.is_secure() { "; Secure" } else { "" };
     let cookie = format!(
         "{STATE_COOKIE}={state}; Path={prefix}/api/login; Max-Age=600; HttpOnly; SameSite=Lax{secure}"
     );
@@ -86,10 +91,11 @@ async fn start_login(
 
 async fn finish_login(
     service: &ConsoleService,
-    oidc: &OidcConfig,
     request: &Request,
     query: &Query,
-) -> Result<ResponseWithHeaders, HttpError> {
+) -> Result<Response, HttpError> {
+    let oidc = oidc_config(service)?;
+
     if let Some(error) = query.get("error") {
         let reason = query.get("error_description").unwrap_or(error);
         return Err(HttpError::new(
@@ -117,18 +123,18 @@ async fn finish_login(
     let credentials = Credentials::Bearer(token.token);
     service
         .users
-        .authenticate(Some(credentials.clone()), request.client_ip)
+        .authenticate(Some(credentials.clone()), request.client_ip())
         .await?;
     let name = service
         .sessions
-        .borrow_mut()
+        .lock()
         .create(Instant::now(), credentials, token.refresh);
     Ok(redirect_to(
         &then,
         set_cookie_header(
             &service.settings.path_prefix(),
             Some(&name),
-            request.is_secure,
+            request.is_secure(),
         ),
     ))
 }
@@ -137,13 +143,13 @@ async fn finish_login(
 pub(crate) async fn refresh_session_token(service: &ConsoleService, session: &str) {
     let due = service
         .sessions
-        .borrow_mut()
+        .lock()
         .take_due_refresh(Instant::now(), session);
     let (Some(oidc), Some(renewal)) = (&service.settings.oidc, due) else {
         return;
     };
     match service.pending_logins.refresh_token(oidc, &renewal).await {
-        Ok(next) => service.sessions.borrow_mut().replace_token(session, next),
+        Ok(next) => service.sessions.lock().replace_token(session, next),
         Err(failure) => {
             tracing::info!(
                 reason = failure.message(),

@@ -1,7 +1,9 @@
 //! Endpoints of the Mirrors page, which is read-only.
 
 use crate::UserContext;
+use crate::caller::Caller;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
+use axum::extract::Path;
 use client::protocol::messages::describe_mirrors_response::DescribedMirror;
 use client::{Error, ErrorCode};
 use config::{MirrorConfig, NameFilter};
@@ -9,15 +11,18 @@ use serde_json::{Value, json};
 use types::CollectMap;
 
 /// Lists the mirrors with their totals, so the size of the response does not depend on their partitions.
-pub(crate) async fn list_mirrors(ctx: &UserContext) -> HandlerResult {
+pub(crate) async fn list_mirrors(Caller { ctx, .. }: Caller) -> HandlerResult {
     let mirrors = ctx.admin.describe_mirrors(None).await?;
     Ok(ok_json_response(
         &json!({"mirrors": mirrors.iter().map(summary_json).collect::<Value>()}),
     ))
 }
 
-pub(crate) async fn get_mirror(ctx: &UserContext, name: &str) -> HandlerResult {
-    let mirror = ctx.admin.describe_mirrors(Some(name)).await?.pop();
+pub(crate) async fn get_mirror(
+    Caller { ctx, .. }: Caller,
+    Path(name): Path<String>,
+) -> HandlerResult {
+    let mirror = ctx.admin.describe_mirrors(Some(&name)).await?.pop();
     let mirror =
         mirror.ok_or_else(|| HttpError::new(404, format!("mirror {name} does not exist")))?;
     Ok(ok_json_response(&admin_tools::mirror_to_json(&mirror)))

@@ -3,8 +3,11 @@
 //!
 //! The plan includes the group's current offsets, so you can undo a reset by resetting to those offsets.
 
+use crate::caller::Caller;
+use crate::query::JsonBody;
 use crate::response::{self, HandlerResult, HttpError, ok_json_response};
 use crate::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext};
+use axum::extract::Path;
 use client::{CommittedOffset, Isolation, TopicPartition};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -83,11 +86,15 @@ impl OffsetResetTarget {
     }
 }
 
-pub(crate) async fn plan_reset(ctx: &UserContext, group: &str, body: &Value) -> HandlerResult {
+pub(crate) async fn plan_reset(
+    Caller { ctx, .. }: Caller,
+    Path(group): Path<String>,
+    JsonBody(body): JsonBody,
+) -> HandlerResult {
     let target = OffsetResetTarget::from_json(&body["to"])?;
-    let (is_share, blocked_reason) = check_group_resettable(ctx, group).await?;
-    let committed = committed_offsets(ctx, group, is_share).await?;
-    let partitions = selected_partitions(ctx, &body["topics"], &committed).await?;
+    let (is_share, blocked_reason) = check_group_resettable(&ctx, &group).await?;
+    let committed = committed_offsets(&ctx, &group, is_share).await?;
+    let partitions = selected_partitions(&ctx, &body["topics"], &committed).await?;
     let requested: Vec<(&str, i32)> = partitions.iter().map(|tp| (tp.0.as_str(), tp.1)).collect();
     let isolation = Isolation::ReadUncommitted;
     let starts = ctx
@@ -106,8 +113,8 @@ pub(crate) async fn plan_reset(ctx: &UserContext, group: &str, body: &Value) -> 
     };
     let others = match &target {
         OffsetResetTarget::Group(other) => {
-            let (is_share, _) = check_group_resettable(ctx, other).await?;
-            self::committed_offsets(ctx, other, is_share).await?
+            let (is_share, _) = check_group_resettable(&ctx, other).await?;
+            self::committed_offsets(&ctx, other, is_share).await?
         }
         _ => BTreeMap::new(),
     };
@@ -205,7 +212,11 @@ async fn selected_partitions(
 }
 
 /// Commits the given offsets. A null offset deletes the committed offset.
-pub(crate) async fn execute_reset(ctx: &UserContext, group: &str, body: &Value) -> HandlerResult {
+pub(crate) async fn execute_reset(
+    Caller { ctx, .. }: Caller,
+    Path(group): Path<String>,
+    JsonBody(body): JsonBody,
+) -> HandlerResult {
     let invalid = || {
         HttpError::bad_request(
             "`offsets` must be a list of {\"topic\": .., \"partition\": .., \"to\": ..}",
@@ -233,15 +244,15 @@ pub(crate) async fn execute_reset(ctx: &UserContext, group: &str, body: &Value) 
             ),
         }
     }
-    let (is_share, blocked_reason) = check_group_resettable(ctx, group).await?;
+    let (is_share, blocked_reason) = check_group_resettable(&ctx, &group).await?;
     if let Some(blocked_reason) = blocked_reason {
         return Err(HttpError::new(409, blocked_reason));
     }
     let count = set.len() + removed.len();
     if is_share {
-        ctx.admin.alter_share_offsets(group, &set).await?;
+        ctx.admin.alter_share_offsets(&group, &set).await?;
         if !removed.is_empty() {
-            delete_share_offsets(ctx, group, &removed.into_iter().collect()).await?;
+            delete_share_offsets(&ctx, &group, &removed.into_iter().collect()).await?;
         }
         return Ok(ok_json_response(&json!({"moved": count})));
     }
@@ -256,10 +267,10 @@ pub(crate) async fn execute_reset(ctx: &UserContext, group: &str, body: &Value) 
             .map(|(tp, offset)| (tp, commit(offset)))
             .collect_map();
         // If a member has joined the group since its state was checked, the coordinator rejects this commit.
-        ctx.admin.commit_group_offsets(group, &offsets).await?;
+        ctx.admin.commit_group_offsets(&group, &offsets).await?;
     }
     if !removed.is_empty() {
-        ctx.admin.delete_group_offsets(group, &removed).await?;
+        ctx.admin.delete_group_offsets(&group, &removed).await?;
     }
     Ok(ok_json_response(&json!({"moved": count})))
 }

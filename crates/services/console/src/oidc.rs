@@ -15,12 +15,13 @@ use auth::{Secret, unverified_user};
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use network::{PostForm, TlsClient, fetch_from_identity_provider, random_hex};
+use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use schema_formats::rest::percent_encode;
 use serde_json::Value;
-use std::cell::{OnceCell, RefCell};
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -119,9 +120,9 @@ impl TokenRefresh {
 /// The logins in progress.
 #[derive(Default)]
 pub(crate) struct PendingLogins {
-    endpoints: OnceCell<OidcProviderEndpoints>,
+    endpoints: OnceLock<OidcProviderEndpoints>,
     /// Pending logins, keyed by their `state` parameter.
-    pending: RefCell<HashMap<String, PendingLogin>>,
+    pending: Mutex<HashMap<String, PendingLogin>>,
 }
 
 impl PendingLogins {
@@ -154,7 +155,7 @@ impl PendingLogins {
         };
         let page = format!("{}{separator}{question}", endpoints.authorization);
         let now = Instant::now();
-        let mut pending = self.pending.borrow_mut();
+        let mut pending = self.pending.lock();
         pending.retain(|_, login| now.duration_since(login.started_at) < LOGIN_TIMEOUT);
         if pending.len() >= MAX_PENDING_LOGINS {
             let oldest = pending
@@ -186,7 +187,7 @@ impl PendingLogins {
     ) -> Result<(OidcTokens, String), HttpError> {
         let pending = self
             .pending
-            .borrow_mut()
+            .lock()
             .remove(state)
             .filter(|login| login.started_at.elapsed() < LOGIN_TIMEOUT);
         let pending =

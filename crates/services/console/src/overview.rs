@@ -4,6 +4,7 @@
 pub(crate) mod groups;
 mod history;
 
+use crate::caller::Caller;
 use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use crate::{LATEST_TIMESTAMP, UserContext, cluster, produce};
@@ -29,7 +30,9 @@ struct BrokerReport {
     log_dirs: Option<Vec<LogDirDescription>>,
 }
 
-pub(crate) async fn get_overview(ctx: &UserContext, query: &Query) -> HandlerResult {
+pub(crate) async fn get_overview(Caller { ctx, .. }: Caller, query: Query) -> HandlerResult {
+    crate::topic_list::prefetch(&ctx);
+
     let period_ms = query.get_parsed("since")?.unwrap_or(DEFAULT_PERIOD_MS);
     if !(0..=MAX_PERIOD_MS).contains(&period_ms) {
         return Err(HttpError::bad_request(format!(
@@ -46,12 +49,12 @@ pub(crate) async fn get_overview(ctx: &UserContext, query: &Query) -> HandlerRes
     }
     let nodes = ctx.admin.describe_cluster().await?.brokers.into_iter();
     let brokers =
-        join_all(nodes.map(|(node, is_fenced)| query_broker(ctx, node, is_fenced, period_ms)))
+        join_all(nodes.map(|(node, is_fenced)| query_broker(&ctx, node, is_fenced, period_ms)))
             .await;
     let mut notices = health.as_ref().map(health_notices).unwrap_or_default();
     notices.extend(brokers.iter().flat_map(disk_notices));
     // A failed coordinator must not hide the cluster's other problems.
-    let (group_notices, groups) = groups::notices_and_summary(ctx)
+    let (group_notices, groups) = groups::notices_and_summary(&ctx)
         .await
         .unwrap_or_else(|error| (Vec::new(), json!({"error_message": error.message()})));
     notices.extend(group_notices);
@@ -63,7 +66,7 @@ pub(crate) async fn get_overview(ctx: &UserContext, query: &Query) -> HandlerRes
     let history = history::merge(&histories, period_ms);
     let end_offsets = match history {
         Some(_) => Value::Null,
-        None => cluster::value_or_error_json(sum_end_offsets(ctx).await),
+        None => cluster::value_or_error_json(sum_end_offsets(&ctx).await),
     };
     let sizes = health.map(|found| json!({"topics": found.topics, "partitions": found.partitions}));
     Ok(ok_json_response(&json!({

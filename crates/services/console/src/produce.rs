@@ -6,10 +6,13 @@
 
 mod encode;
 
+use crate::caller::Caller;
 use crate::dead_letters::{self, DeadLetterOrigin};
+use crate::query::JsonBody;
 use crate::records::{OwnedRecord, PartitionAndOffset, read_records};
 use crate::response::{self, HandlerResult, HttpError, ok_json_response};
 use crate::{ConsoleService, UserContext};
+use axum::extract::Path;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use client::ProducerRecord;
@@ -19,7 +22,6 @@ use record::Header;
 use record_filter::filter::Headers;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
 /// Maximum number of dead-letter records that one request can send back to their source topics.
 const MAX_REDRIVE_RECORDS: usize = 5_000;
@@ -28,11 +30,14 @@ const REQUEST_FIELD_NAMES: [&str; 6] =
 
 /// Produces one record.
 pub(crate) async fn produce_record(
-    service: &ConsoleService,
-    ctx: &UserContext,
-    client_ip: IpAddr,
-    topic: &str,
-    body: &Value,
+    Caller {
+        service,
+        ctx,
+        client_ip,
+        ..
+    }: Caller,
+    Path(topic): Path<String>,
+    JsonBody(body): JsonBody,
 ) -> HandlerResult {
     let fields = body
         .as_object()
@@ -48,7 +53,7 @@ pub(crate) async fn produce_record(
     }
     let like = match &body["like"] {
         Value::Null => None,
-        like => Some(read_original_record(service, ctx, like).await?),
+        like => Some(read_original_record(&service, &ctx, like).await?),
     };
     let mut headers = match fields.get("headers") {
         Some(input) => parse_headers(input)?,
@@ -61,7 +66,7 @@ pub(crate) async fn produce_record(
         .as_ref()
         .zip(body["like"]["topic"].as_str())
         .map(|(record, topic)| Original { topic, record });
-    let encoder = TopicEncoder::new(service, ctx, client_ip, topic).await?;
+    let encoder = TopicEncoder::new(&service, &ctx, client_ip, &topic).await?;
     let key = encoder
         .encode("key", fields.get("key"), original, &mut headers)
         .await?;
@@ -79,8 +84,8 @@ pub(crate) async fn produce_record(
         partition.map_err(|_| HttpError::bad_request("the partition number is out of range"))?;
     let timestamp = number("timestamp")?.unwrap_or_else(now_ms);
     let written = send_record(
-        ctx,
-        topic,
+        &ctx,
+        &topic,
         partition,
         &OwnedRecord {
             timestamp,
@@ -204,10 +209,9 @@ fn parse_headers(input: &Value) -> Result<Headers, HttpError> {
 /// Sends dead-letter records back to their source topics. Unless the request sets `execute`, nothing is produced and
 /// the response only reports where each record would go.
 pub(crate) async fn redrive_dead_letters(
-    service: &ConsoleService,
-    ctx: &UserContext,
-    topic: &str,
-    body: &Value,
+    Caller { service, ctx, .. }: Caller,
+    Path(topic): Path<String>,
+    JsonBody(body): JsonBody,
 ) -> HandlerResult {
     let invalid = || {
         HttpError::bad_request("`records` must be a list of {\"partition\": .., \"offset\": ..}")
@@ -223,14 +227,14 @@ pub(crate) async fn redrive_dead_letters(
         .iter()
         .map(|one| parse_position(&one["partition"], &one["offset"]).ok_or_else(invalid));
     let positions: BTreeSet<PartitionAndOffset> = positions.collect::<Result<_, _>>()?;
-    let dead_letters = read_records(ctx, topic, &positions).await?;
+    let dead_letters = read_records(&ctx, &topic, &positions).await?;
     let executes = body["execute"] == true;
     let (mut results, mut sent) = (Vec::new(), 0);
     for position in &positions {
         let outcome = match dead_letters.get(position) {
             None => Err(HttpError::new(404, "the record no longer exists")),
             Some(dead_letter) => {
-                redrive_dead_letter(service, ctx, topic, dead_letter, executes).await
+                redrive_dead_letter(&service, &ctx, &topic, dead_letter, executes).await
             }
         };
         sent += usize::from(executes && outcome.is_ok());

@@ -1,8 +1,11 @@
-//! Parsing of query strings and request bodies.
+//! The extractors for query strings and request bodies.
 
 use crate::response::HttpError;
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
 use http_server::Request;
 use serde_json::Value;
+use std::convert::Infallible;
 use std::str::FromStr;
 
 /// Query parameters in order. Parameters with an empty value are dropped.
@@ -40,15 +43,33 @@ impl Query {
     }
 }
 
-/// Parses the request body as JSON. Returns `null` if the body is empty.
-pub(crate) async fn read_json_body(request: &mut Request) -> Result<Value, HttpError> {
-    let bytes = request.read_body().await?;
-    if bytes.is_empty() {
-        return Ok(Value::Null);
+impl<S: Sync> FromRequestParts<S> for Query {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Query, Infallible> {
+        Ok(Query::parse(parts.uri.query().unwrap_or_default()))
     }
-    serde_json::from_slice(&bytes).map_err(|error| {
-        HttpError::bad_request(format!("the request body is not valid JSON: {error}"))
-    })
+}
+
+/// The request body as JSON, which is `null` if the body is empty.
+pub(crate) struct JsonBody(pub(crate) Value);
+
+impl<S: Sync> FromRequestParts<S> for JsonBody {
+    type Rejection = HttpError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<JsonBody, HttpError> {
+        let Ok(request) = Request::from_request_parts(parts, state).await;
+        let bytes = request.read_body().await?;
+        if bytes.is_empty() {
+            return Ok(JsonBody(Value::Null));
+        }
+
+        serde_json::from_slice(&bytes)
+            .map(JsonBody)
+            .map_err(|error| {
+                HttpError::bad_request(format!("the request body is not valid JSON: {error}"))
+            })
+    }
 }
 
 #[cfg(test)]

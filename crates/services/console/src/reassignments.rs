@@ -1,7 +1,8 @@
 //! Partition reassignments: balance and drain plans, their execution in the background, and their progress.
 
+use crate::caller::Caller;
 use crate::cluster::value_or_error_json;
-use crate::query::Query;
+use crate::query::{JsonBody, Query};
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use crate::{UserContext, configs};
 use admin_tools::plan::{
@@ -10,7 +11,7 @@ use admin_tools::plan::{
 use client::{ConfigEntry, Error, Reassignment, TopicMetadata};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::sync::Arc;
 use tokio::sync::Notify;
 use types::CollectMap;
 
@@ -21,7 +22,7 @@ pub(crate) struct PlanExecution {
     state: &'static str,
     /// The latest progress report, or the error.
     status: String,
-    stop: Rc<Notify>,
+    stop: Arc<Notify>,
     /// The progress at the first request after the end of the plan, so that later reassignments do not change it.
     final_progress: Option<Value>,
 }
@@ -36,16 +37,16 @@ impl PlanExecution {
 type ReplicaSizes = BTreeMap<(String, i32, i32), i64>;
 
 /// Returns the reassignments in progress, the user's latest plan, and the configs of the automatic balancer.
-pub(crate) async fn get_reassignments(ctx: &UserContext) -> HandlerResult {
+pub(crate) async fn get_reassignments(Caller { ctx, .. }: Caller) -> HandlerResult {
     let had_ended = ctx
         .plan_execution
-        .borrow()
+        .lock()
         .as_ref()
         .is_some_and(|execution| !execution.is_running());
     let running = ctx.admin.reassignments().await?;
     let needs_topics = ctx
         .plan_execution
-        .borrow()
+        .lock()
         .as_ref()
         .is_some_and(|one| one.final_progress.is_none());
     let topics = if needs_topics || !running.is_empty() {
@@ -53,7 +54,7 @@ pub(crate) async fn get_reassignments(ctx: &UserContext) -> HandlerResult {
     } else {
         Vec::new()
     };
-    let sizes = moving_replica_sizes(ctx, &running, &topics).await?;
+    let sizes = moving_replica_sizes(&ctx, &running, &topics).await?;
     let to_json = |one: &Reassignment| {
         let (copied, total) = copy_progress(one, &sizes);
         json!({
@@ -62,11 +63,11 @@ pub(crate) async fn get_reassignments(ctx: &UserContext) -> HandlerResult {
         })
     };
     let balancer = value_or_error_json(
-        configs::any_broker_configs(ctx)
+        configs::any_broker_configs(&ctx)
             .await
             .map(|entries| balancer_json(&entries)),
     );
-    let execution = ctx.plan_execution.borrow_mut().as_mut().map(|execution| {
+    let execution = ctx.plan_execution.lock().as_mut().map(|execution| {
         let progress = execution.final_progress.clone();
         let mut progress =
             progress.unwrap_or_else(|| plan_progress(&execution.plan, &running, &topics, &sizes));
@@ -192,7 +193,7 @@ fn balancer_json(entries: &[ConfigEntry]) -> Value {
 
 /// Returns a partition reassignment plan, and each broker's load before and after it. If the `drain` query parameter
 /// names a broker, the plan moves all replicas off that broker. Otherwise it balances the replicas evenly.
-pub(crate) async fn plan_reassignment(ctx: &UserContext, query: &Query) -> HandlerResult {
+pub(crate) async fn plan_reassignment(Caller { ctx, .. }: Caller, query: Query) -> HandlerResult {
     let cluster = admin_tools::plan::cluster_load(&ctx.admin).await?;
     let moves = match query.get_parsed::<i32>("drain")? {
         Some(broker) => {
@@ -254,7 +255,10 @@ fn broker_loads(cluster: &ClusterLoad, moves: &[PlannedReassignment]) -> BTreeMa
 /// and `throttle` limits the copying in bytes per second and broker.
 ///
 /// If every `to` is null, cancels the listed reassignments instead.
-pub(crate) async fn execute_reassignment(ctx: &Rc<UserContext>, body: &Value) -> HandlerResult {
+pub(crate) async fn execute_reassignment(
+    Caller { ctx, .. }: Caller,
+    JsonBody(body): JsonBody,
+) -> HandlerResult {
     let invalid = || {
         HttpError::bad_request(
             "`moves` must be a list of {\"topic\": .., \"partition\": .., \"to\": [..]}",
@@ -300,10 +304,10 @@ pub(crate) async fn execute_reassignment(ctx: &Rc<UserContext>, body: &Value) ->
                 other => HttpError::from(other),
             })?;
         start_execution(
-            Rc::clone(ctx),
+            Arc::clone(&ctx),
             &cluster,
             plan,
-            execution_options(body, drained)?,
+            execution_options(&body, drained)?,
         )?;
     }
     Ok(ok_json_response(&json!({"moved": moves.len()})))
@@ -369,7 +373,7 @@ fn execution_options(body: &Value, drained: Option<i32>) -> Result<ExecutionOpti
 
 /// Executes a plan in a background task, with the user's permissions. Fails if the user's previous plan is running.
 fn start_execution(
-    ctx: Rc<UserContext>,
+    ctx: Arc<UserContext>,
     cluster: &ClusterLoad,
     plan: Vec<PlannedReassignment>,
     options: ExecutionOptions,
@@ -380,15 +384,18 @@ fn start_execution(
             "your previous plan is still running: wait until it completes, or stop it",
         ));
     }
-    let (schedule, stop) = (Schedule::new(cluster, plan.clone()), Rc::new(Notify::new()));
+    let (schedule, stop) = (
+        Schedule::new(cluster, plan.clone()),
+        Arc::new(Notify::new()),
+    );
     let execution = PlanExecution {
         plan,
         state: "running",
         status: String::new(),
-        stop: Rc::clone(&stop),
+        stop: Arc::clone(&stop),
         final_progress: None,
     };
-    *ctx.plan_execution.borrow_mut() = Some(execution);
+    *ctx.plan_execution.lock() = Some(execution);
     tokio::task::spawn_local(async move {
         let mut failure_state = "failed";
         let stopped = async {
@@ -411,21 +418,21 @@ fn start_execution(
 
 pub(crate) fn has_running_plan(ctx: &UserContext) -> bool {
     ctx.plan_execution
-        .borrow()
+        .lock()
         .as_ref()
         .is_some_and(PlanExecution::is_running)
 }
 
 fn set_state(ctx: &UserContext, state: &'static str, status: &str) {
-    if let Some(execution) = ctx.plan_execution.borrow_mut().as_mut() {
+    if let Some(execution) = ctx.plan_execution.lock().as_mut() {
         execution.state = state;
         status.clone_into(&mut execution.status);
     }
 }
 
 /// Stops the user's running plan, which cancels its current batch and removes its throttles.
-pub(crate) fn stop_execution(ctx: &UserContext) -> HandlerResult {
-    let execution = ctx.plan_execution.borrow();
+pub(crate) async fn stop_execution(Caller { ctx, .. }: Caller, _: JsonBody) -> HandlerResult {
+    let execution = ctx.plan_execution.lock();
     let running = execution
         .as_ref()
         .filter(|execution| execution.is_running());

@@ -1,8 +1,10 @@
 //! Reads individual records in full, by partition and offset.
 
+use crate::caller::Caller;
 use crate::render::{DecodedField, RecordRenderer, header, payload_label};
 use crate::response::{self, HandlerResult, HttpError, ok_json_response};
-use crate::{ConsoleService, REQUEST_TIMEOUT, UserContext, dead_letters, editable_json, schemas};
+use crate::{REQUEST_TIMEOUT, UserContext, dead_letters, editable_json, schemas};
+use axum::extract::Path;
 use client::{Consumer, ConsumerOptions, Start};
 use record::RecordView;
 use record_filter::filter::Headers;
@@ -74,7 +76,7 @@ async fn visit_records(
     ctx: &UserContext,
     topic: &str,
     positions: &BTreeSet<PartitionAndOffset>,
-    see: &mut dyn FnMut(i32, &RecordView<'_>),
+    see: &mut (dyn FnMut(i32, &RecordView<'_>) + Send),
 ) -> Result<(), HttpError> {
     // Do not let the broker wait for more data. The requested records were written earlier, so one that is missing now
     // will not arrive later.
@@ -136,26 +138,26 @@ async fn visit_records(
 
 /// Responds with one record: its partition and offset, and its contents as both raw bytes and decoded data.
 pub(crate) async fn get_record(
-    service: &ConsoleService,
-    ctx: &UserContext,
-    topic: &str,
-    position: PartitionAndOffset,
+    Caller { service, ctx, .. }: Caller,
+    Path((topic, partition, offset)): Path<(String, String, String)>,
 ) -> HandlerResult {
+    let position = parse_position(&partition, &offset)?;
+
     service.refresh_schemas().await;
     let renderer = RecordRenderer {
-        masks: service.settings.masks.for_topic(topic),
+        masks: service.settings.masks.for_topic(&topic),
         reader: &service.reader,
     };
     let mut found = None;
     visit_records(
-        ctx,
-        topic,
+        &ctx,
+        &topic,
         &BTreeSet::from([position]),
         &mut |partition, record| {
             let schema_id = |bytes: Option<&[u8]>, name| {
                 service
                     .reader
-                    .borrow()
+                    .lock()
                     .schema_id(bytes?, header(record, name))
             };
             let key_id = schema_id(record.key, wire_format::KEY_HEADER);
@@ -185,7 +187,7 @@ pub(crate) async fn get_record(
         );
         if let Some(id) = id.filter(|_| is_decoded) {
             rendered[field]["schema"] =
-                schemas::describe_record_schema(service, ctx, (topic, field), id).await?;
+                schemas::describe_record_schema(&service, &ctx, (&topic, field), id).await?;
         }
     }
     Ok(ok_json_response(&rendered))
@@ -203,7 +205,7 @@ fn render_full_record(
         let mut rendered = part.full_view(raw);
         let editable = raw.and_then(|raw| {
             editable_json::to_editable_json(
-                &mut renderer.reader.borrow_mut(),
+                &mut renderer.reader.lock(),
                 raw,
                 header(record, schema),
             )

@@ -5,6 +5,7 @@ use crate::masking::TopicMasks;
 use crate::{dead_letters, response};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use parking_lot::Mutex;
 use record::RecordView;
 use record_filter::filter::{DecodedRecord, Headers, decode_integer};
 use record_filter::json;
@@ -13,7 +14,6 @@ use schema_formats::data::SchemaRecordDecoder;
 use schema_formats::{Schema, SchemaType, wire_format};
 use serde_json::{Value, json};
 use std::borrow::Cow;
-use std::cell::RefCell;
 use std::fmt::Write;
 
 /// Maximum bytes of a key or value in a record list.
@@ -160,7 +160,7 @@ pub(crate) fn payload_label(part: &DecodedField<'_>) -> Option<&'static str> {
 /// Decodes one topic's records for display, applying schemas and masks.
 pub(crate) struct RecordRenderer<'a> {
     pub(crate) masks: TopicMasks,
-    pub(crate) reader: &'a RefCell<SchemaRecordDecoder>,
+    pub(crate) reader: &'a Mutex<SchemaRecordDecoder>,
 }
 
 impl RecordRenderer<'_> {
@@ -197,9 +197,7 @@ impl RecordRenderer<'_> {
             let is_named = header.is_some() || wire_format::split_schema_id(bytes).is_some();
             is_named
                 && !matches!(
-                    self.reader
-                        .borrow_mut()
-                        .split_schema_and_payload(bytes, header),
+                    self.reader.lock().split_schema_and_payload(bytes, header),
                     Ok(Some(_))
                 )
         };
@@ -213,7 +211,7 @@ impl RecordRenderer<'_> {
         }
         let named = self
             .reader
-            .borrow_mut()
+            .lock()
             .split_schema_and_payload(bytes, header)
             .ok()
             .flatten();

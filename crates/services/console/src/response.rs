@@ -1,7 +1,9 @@
 //! API responses and errors.
 
+use axum::http::header::WWW_AUTHENTICATE;
+use axum::response::IntoResponse;
 use client::Error;
-use http_server::{Body, Response, ResponseWithHeaders};
+use http_server::{Body, Response};
 use schema_formats::registry::RegistryError;
 use serde_json::{Value, json};
 use types::ErrorCode;
@@ -20,7 +22,7 @@ pub(crate) struct HttpError {
     message: String,
 }
 
-pub(crate) type HandlerResult = Result<ResponseWithHeaders, HttpError>;
+pub(crate) type HandlerResult = Result<Response, HttpError>;
 
 impl HttpError {
     pub(crate) fn new(status: u16, message: impl Into<String>) -> HttpError {
@@ -42,18 +44,20 @@ impl HttpError {
     pub(crate) fn message(&self) -> &str {
         &self.message
     }
+}
 
-    pub(crate) fn into_response(self) -> ResponseWithHeaders {
-        let mut response = ok_json_response(&json!({"error": self.message}));
-        response.response.status = self.status;
-        if self.status == 401 {
-            // Name a custom authentication scheme, because a standard scheme such as `Basic` would make the browser
-            // show its own login dialog.
-            response
-                .headers
-                .push(("www-authenticate", "Session realm=\"Kafka\"".to_owned()));
-        }
-        response
+impl IntoResponse for HttpError {
+    fn into_response(self) -> axum::response::Response {
+        let response = Response {
+            status: self.status,
+            ..ok_json_response(&json!({"error": self.message}))
+        };
+
+        // Name a custom authentication scheme, because a standard scheme such as `Basic` would make the browser show
+        // its own login dialog.
+        let challenge =
+            (self.status == 401).then_some([(WWW_AUTHENTICATE, "Session realm=\"Kafka\"")]);
+        (challenge, response).into_response()
     }
 }
 
@@ -90,13 +94,12 @@ impl From<RegistryError> for HttpError {
 }
 
 /// Creates a 200 response with a JSON body.
-pub(crate) fn ok_json_response(json: &Value) -> ResponseWithHeaders {
+pub(crate) fn ok_json_response(json: &Value) -> Response {
     Response {
         status: 200,
         content_type: Some(JSON_CONTENT_TYPE.to_owned()),
         body: Body::from(json.to_string()),
     }
-    .into()
 }
 
 /// Encodes an integer as a JSON number if every parser can represent it exactly, and as a string otherwise.

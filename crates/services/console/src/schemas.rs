@@ -7,18 +7,21 @@
 mod changes;
 mod views;
 
-use crate::query::{Query, read_json_body};
-use crate::response::{HandlerResult, HttpError, ok_json_response};
+use crate::caller::Caller;
+use crate::response::HttpError;
 use crate::{ConsoleService, UserContext};
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
 use client::Error;
-use http_server::Request;
 use schema_formats::data::SchemaRecordDecoder;
 use schema_formats::registry::RegistryState;
 use schema_formats::rest::{self, RequiredPermission, percent_encode};
 use schema_registry::{SCHEMAS_TOPIC, SchemaSnapshot, SchemaStore};
 use serde_json::Value;
-use std::cell::OnceCell;
 use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::OnceLock;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -33,7 +36,7 @@ pub(crate) struct SchemaAccess {
     /// The lock makes concurrent requests share one reload.
     snapshot: Mutex<SchemaSnapshot>,
     /// The writer. It is opened for the first change, because opening it creates the topic.
-    store: OnceCell<SchemaStore>,
+    store: OnceLock<SchemaStore>,
 }
 
 impl ConsoleService {
@@ -42,7 +45,7 @@ impl ConsoleService {
         let client = self.service_client().await?;
         let mut snapshot = self.schemas.snapshot.lock().await;
         let refreshed = tokio::time::timeout(LOAD_TIMEOUT, snapshot.refresh(client)).await;
-        self.schemas_read.set(Some(Instant::now()));
+        *self.schemas_read.lock() = Some(Instant::now());
         let failed = |error: Error| {
             let message =
                 format!("the console's own Kafka client cannot read {SCHEMAS_TOPIC}: {error}");
@@ -55,21 +58,40 @@ impl ConsoleService {
                 .contexts_json()
                 .as_array()
                 .is_some_and(|contexts| contexts.len() > 1);
-            self.has_schemas
-                .set(has_contexts || state.highest_id(None) > 0);
-            *self.reader.borrow_mut() = SchemaRecordDecoder::new(state.clone());
+            self.has_schemas.store(
+                has_contexts || state.highest_id(None) > 0,
+                Ordering::Relaxed,
+            );
+            *self.reader.lock() = SchemaRecordDecoder::new(state.clone());
         }
         Ok(snapshot.clone())
     }
 }
 
-/// One user's request, and the schemas against which it is authorized and answered.
-struct SchemaRequest<'a> {
-    service: &'a ConsoleService,
-    ctx: &'a UserContext,
+/// The extractor for one user's request, and the schemas against which it is authorized and answered.
+pub(crate) struct SchemaRequest {
+    service: Arc<ConsoleService>,
+    ctx: Arc<UserContext>,
     client_ip: IpAddr,
     state: RegistryState,
     has_foreign_writer: bool,
+}
+
+impl<S: Sync> FromRequestParts<S> for SchemaRequest {
+    type Rejection = HttpError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<SchemaRequest, HttpError> {
+        let Ok(caller) = Caller::from_request_parts(parts, state).await;
+        let snapshot = caller.service.read_schemas().await?;
+
+        Ok(SchemaRequest {
+            service: caller.service,
+            ctx: caller.ctx,
+            client_ip: caller.client_ip,
+            state: snapshot.state,
+            has_foreign_writer: snapshot.has_foreign_writer,
+        })
+    }
 }
 
 /// A call of the schema registry's REST API.
@@ -115,7 +137,7 @@ impl RestCall {
     }
 }
 
-impl SchemaRequest<'_> {
+impl SchemaRequest {
     /// Checks and audits the permissions that the registry requires for `call`.
     async fn authorize(&self, call: &RestCall) -> Result<(), HttpError> {
         let mut needed = RequiredPermission::for_path(&self.state, &call.request());
@@ -131,7 +153,7 @@ impl SchemaRequest<'_> {
     async fn is_allowed(&self, method: &'static str, segments: &[&str]) -> Result<bool, HttpError> {
         let call = RestCall::new(method, segments, &Value::Null);
         has_permissions(
-            self.ctx,
+            &self.ctx,
             &RequiredPermission::for_path(&self.state, &call.request()),
         )
         .await
@@ -148,48 +170,4 @@ async fn has_permissions(
         }
     }
     Ok(true)
-}
-
-/// Handles a request below `/api/schemas`.
-pub(crate) async fn route(
-    service: &ConsoleService,
-    ctx: &UserContext,
-    path: &[&str],
-    mut request: Request,
-) -> HandlerResult {
-    let (query, client_ip) = (Query::parse(&request.query), request.client_ip);
-    let SchemaSnapshot {
-        state,
-        has_foreign_writer,
-        ..
-    } = service.read_schemas().await?;
-    let schemas = SchemaRequest {
-        service,
-        ctx,
-        client_ip,
-        state,
-        has_foreign_writer,
-    };
-    let body = read_json_body(&mut request).await?;
-    let response = match (request.method.as_str(), path) {
-        ("GET", []) => schemas.list_subjects().await,
-        ("GET", ["subjects", subject]) => schemas.describe_subject(subject, &query).await,
-        ("GET", ["subjects", subject, "diff"]) => schemas.diff(subject, &query).await,
-        ("POST", ["compatibility"]) => schemas.set_compatibility(None, &body).await,
-        ("POST", ["subjects", subject, "compatibility"]) => {
-            schemas.set_compatibility(Some(subject), &body).await
-        }
-        ("POST", ["subjects", subject, "check"]) => {
-            schemas.check_compatibility(subject, &body).await
-        }
-        ("POST", ["subjects", subject, "versions"]) => schemas.register(subject, &body).await,
-        ("DELETE", ["subjects", subject, version @ ..]) => {
-            schemas.delete(subject, version, &query).await
-        }
-        _ => Err(HttpError::new(
-            404,
-            "unknown endpoint: see /api/openapi.json",
-        )),
-    };
-    Ok(ok_json_response(&response?))
 }

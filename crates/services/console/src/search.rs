@@ -7,11 +7,13 @@
 mod criteria;
 mod download;
 
+use crate::caller::Caller;
 use crate::query::Query;
 use crate::render::RecordRenderer;
 use crate::response::{HandlerResult, HttpError, NDJSON_CONTENT_TYPE};
 use crate::scan::{NewestMatches, PartitionScan};
 use crate::{ConsoleService, UserContext};
+use axum::extract::Path;
 use client::{Consumer, ConsumerOptions, PartitionRecords, Start};
 use criteria::SearchCriteria;
 pub(crate) use download::download;
@@ -21,7 +23,7 @@ use record_filter::filter::SubstringPrefilter;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{ControlFlow, Range};
-use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use tokio::time::{Duration, Instant, timeout};
 
 /// Interval between progress reports.
@@ -79,20 +81,18 @@ impl SearchProgress {
 
 /// Starts a search. An invalid search is rejected before streaming begins.
 pub(crate) async fn handle_search(
-    service: &Rc<ConsoleService>,
-    ctx: Rc<UserContext>,
-    topic: &str,
-    query: &Query,
+    Caller { service, ctx, .. }: Caller,
+    Path(topic): Path<String>,
+    query: Query,
 ) -> HandlerResult {
-    let criteria = SearchCriteria::from_query(query)?;
+    let criteria = SearchCriteria::from_query(&query)?;
     let ranges = if criteria.is_tailing {
         Vec::new()
     } else {
-        criteria.offset_ranges(&ctx.client, topic).await?
+        criteria.offset_ranges(&ctx.client, &topic).await?
     };
     service.refresh_schemas().await;
     let (lines, body) = Body::streamed();
-    let (service, topic) = (Rc::clone(service), topic.to_owned());
     let partitions = match criteria.is_tailing {
         true => criteria.partitions(&ctx.client, &topic).await?,
         false => Vec::new(),
@@ -116,8 +116,7 @@ pub(crate) async fn handle_search(
         status: 200,
         content_type: Some(NDJSON_CONTENT_TYPE.to_owned()),
         body,
-    }
-    .into())
+    })
 }
 
 /// The reason that a search ended early.
@@ -179,7 +178,7 @@ async fn search(
     let mut search = Search {
         topic,
         criteria,
-        prefilter: criteria.prefilter(&renderer, service.has_schemas.get()),
+        prefilter: criteria.prefilter(&renderer, service.has_schemas.load(Ordering::Relaxed)),
         renderer,
         output,
         consumer: Consumer::new(ctx.client.clone(), options),

@@ -3,14 +3,16 @@
 mod audit;
 mod catalog;
 
+use crate::ConsoleService;
+use crate::caller::Caller;
 use crate::masking::MaskingRules;
-use crate::query::{Query, read_json_body};
+use crate::query::{JsonBody, Query};
 use crate::response::{HandlerResult, HttpError, NDJSON_CONTENT_TYPE};
-use crate::{ConsoleService, UserContext};
 use auth::Credentials;
+use axum::http::Method;
 use catalog::Catalog;
 use client::Client;
-use http_server::{Body, BodySender, Request, Response};
+use http_server::{Body, BodySender, Response};
 use serde_json::{Value, json};
 use std::fmt;
 use std::net::IpAddr;
@@ -46,7 +48,7 @@ pub struct SqlRequest {
 pub type StatementFuture = Pin<Box<dyn Future<Output = std::io::Result<()>>>>;
 
 /// The future of [`SqlExecutor::list`].
-pub type ListingFuture = Pin<Box<dyn Future<Output = std::io::Result<Option<Value>>>>>;
+pub type ListingFuture = Pin<Box<dyn Future<Output = std::io::Result<Option<Value>>> + Send>>;
 
 /// A SQL engine. It streams a statement's results as JSON lines: first `{"columns": [..]}`, which for a query also has
 /// `types` and `is_continuous`, then one `{"row": [..]}` per row, with each value as a string or null. A statement
@@ -68,49 +70,41 @@ fn executor(service: &ConsoleService) -> Result<&dyn SqlExecutor, HttpError> {
         .ok_or_else(|| HttpError::new(501, "this console does not provide SQL"))
 }
 
-/// Handles a request for `/api/sql`, followed by the segments in `path`.
-pub(crate) async fn route(
-    service: &ConsoleService,
-    ctx: &UserContext,
-    credentials: Option<Credentials>,
-    path: &[&str],
-    request: Request,
-) -> HandlerResult {
-    let host = request.client_ip;
-    match path {
-        [] => execute(service, ctx, credentials, request).await,
-        ["catalog"] => {
-            Catalog::load(service, ctx, credentials, host)
-                .await?
-                .sources_response(ctx)
-                .await
-        }
-        ["queries"] => {
-            Catalog::load(service, ctx, credentials, host)
-                .await?
-                .queries_response(ctx)
-                .await
-        }
-        _ => Err(HttpError::new(
-            404,
-            "unknown endpoint: see /api/openapi.json",
-        )),
-    }
+pub(crate) async fn get_catalog(caller: Caller) -> HandlerResult {
+    Catalog::load(&caller)
+        .await?
+        .sources_response(&caller.ctx)
+        .await
 }
 
-async fn execute(
-    service: &ConsoleService,
-    ctx: &UserContext,
-    credentials: Option<Credentials>,
-    mut request: Request,
-) -> HandlerResult {
-    let (sql, query) = (executor(service)?, Query::parse(&request.query));
-    let is_get = request.method == "GET";
-    let body = if is_get {
-        json!({"statement": query.get("statement")})
-    } else {
-        read_json_body(&mut request).await?
-    };
+pub(crate) async fn list_queries(caller: Caller) -> HandlerResult {
+    Catalog::load(&caller)
+        .await?
+        .queries_response(&caller.ctx)
+        .await
+}
+
+pub(crate) async fn execute_from_link(caller: Caller, query: Query) -> HandlerResult {
+    execute(
+        caller,
+        &json!({"statement": query.get("statement")}),
+        Method::GET,
+    )
+}
+
+pub(crate) async fn execute_from_body(caller: Caller, JsonBody(body): JsonBody) -> HandlerResult {
+    execute(caller, &body, Method::POST)
+}
+
+fn execute(caller: Caller, body: &Value, method: Method) -> HandlerResult {
+    let Caller {
+        service,
+        ctx,
+        client_ip,
+        credentials,
+    } = caller;
+    let sql = executor(&service)?;
+
     let statement = body["statement"]
         .as_str()
         .ok_or_else(|| HttpError::bad_request("`statement` is missing"))?;
@@ -123,17 +117,12 @@ async fn execute(
         Some("this console masks fields")
     } else {
         // Any web page can link to a GET request.
-        is_get.then_some("the statement came from a link or a GET request (press Run, or use POST)")
+        (method == Method::GET)
+            .then_some("the statement came from a link or a GET request (press Run, or use POST)")
     };
     if !is_read_only {
         // Record the statement before it runs, because it can take effect even if it fails or the client disconnects.
-        audit::record(
-            service,
-            ctx,
-            request.client_ip,
-            &statement,
-            restriction.is_none(),
-        );
+        audit::record(&service, &ctx, client_ip, &statement, restriction.is_none());
     }
     if let Some(restriction) = restriction.filter(|_| !is_read_only) {
         return Err(HttpError::new(
@@ -144,7 +133,7 @@ async fn execute(
     let request = SqlRequest {
         principal: ctx.user.to_string(),
         credentials,
-        host: request.client_ip,
+        host: client_ip,
         client: ctx.client.clone(),
         statement,
         is_read_only,
@@ -170,8 +159,7 @@ async fn execute(
         status: 200,
         content_type: Some(NDJSON_CONTENT_TYPE.to_owned()),
         body,
-    }
-    .into())
+    })
 }
 
 /// Replaces the comments before a statement's first word with spaces, so that the SQL engine sees the same first word

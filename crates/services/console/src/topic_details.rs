@@ -1,11 +1,14 @@
 //! Endpoints of a topic's page: its partitions, consumer groups and tiered storage, adding partitions and deletion.
 
+use crate::caller::Caller;
 use crate::cluster::value_or_error_json;
+use crate::query::JsonBody;
 use crate::response::{HandlerResult, HttpError, json_integer, ok_json_response};
 use crate::{
-    ConsoleService, EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext, configs, consumer_lag,
+    EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext, configs, consumer_lag,
     remote_segments,
 };
+use axum::extract::Path;
 use client::{ConfigResource, Error, ErrorCode, Isolation, PartitionMetadata, TopicMetadata};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,14 +24,13 @@ pub(crate) type ReplicaSizes = BTreeMap<(i32, i32), i64>;
 
 /// Describes a topic with its partitions and configs.
 pub(crate) async fn get_topic(
-    service: &ConsoleService,
-    ctx: &UserContext,
-    name: &str,
+    Caller { service, ctx, .. }: Caller,
+    Path(name): Path<String>,
 ) -> HandlerResult {
-    let topic = ctx.admin.describe_topic(name).await?;
-    let starts = offsets_at(ctx, &topic, EARLIEST_TIMESTAMP).await?;
-    let ends = offsets_at(ctx, &topic, LATEST_TIMESTAMP).await?;
-    let sizes = replica_sizes(ctx, &topic).await?;
+    let topic = ctx.admin.describe_topic(&name).await?;
+    let starts = offsets_at(&ctx, &topic, EARLIEST_TIMESTAMP).await?;
+    let ends = offsets_at(&ctx, &topic, LATEST_TIMESTAMP).await?;
+    let sizes = replica_sizes(&ctx, &topic).await?;
     let partition = |one: &PartitionMetadata| {
         json!({
             "partition": one.partition,
@@ -41,11 +43,11 @@ pub(crate) async fn get_topic(
         })
     };
     Ok(ok_json_response(&json!({
-        "name": topic.name, "id": topic.id.to_string(), "is_internal": crate::topics::is_internal_topic(name),
+        "name": topic.name, "id": topic.id.to_string(), "is_internal": crate::topics::is_internal_topic(&name),
         "partitions": topic.partitions.iter().map(partition).collect::<Vec<_>>(),
         "all_replicas_bytes": (!sizes.is_empty()).then(|| sizes.values().sum::<i64>()),
-        "configs": value_or_error_json(configs::topic_configs(ctx, name).await),
-        "has_hidden": !service.settings.masks.for_topic(name).is_empty(),
+        "configs": value_or_error_json(configs::topic_configs(&ctx, &name).await),
+        "has_hidden": !service.settings.masks.for_topic(&name).is_empty(),
     })))
 }
 
@@ -103,8 +105,11 @@ pub(crate) async fn replica_sizes(
 }
 
 /// Lists the groups that have offsets in a topic, with their lag in that topic.
-pub(crate) async fn get_consumers(ctx: &UserContext, name: &str) -> HandlerResult {
-    let groups = consumer_lag::list_groups_with_lag(ctx).await?;
+pub(crate) async fn get_consumers(
+    Caller { ctx, .. }: Caller,
+    Path(name): Path<String>,
+) -> HandlerResult {
+    let groups = consumer_lag::list_groups_with_lag(&ctx).await?;
     let consumers = groups.iter().filter_map(|(group, lag)| {
         let lag = lag.as_ref()?["topics"]
             .as_array()?
@@ -118,13 +123,16 @@ pub(crate) async fn get_consumers(ctx: &UserContext, name: &str) -> HandlerResul
 }
 
 /// Shows where each partition's records are stored. `is_available` is null if the user may not see broker configs.
-pub(crate) async fn get_tiers(ctx: &UserContext, name: &str) -> HandlerResult {
+pub(crate) async fn get_tiers(
+    Caller { ctx, .. }: Caller,
+    Path(name): Path<String>,
+) -> HandlerResult {
     let entries = ctx
         .admin
         .describe_configs(&ConfigResource::Topic(name.to_owned()))
         .await?;
     if !configs::is_enabled(&entries, "remote.storage.enable") {
-        let is_available = match configs::any_broker_configs(ctx).await {
+        let is_available = match configs::any_broker_configs(&ctx).await {
             Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => None,
             broker => Some(configs::is_enabled(
                 &broker?,
@@ -135,12 +143,12 @@ pub(crate) async fn get_tiers(ctx: &UserContext, name: &str) -> HandlerResult {
             &json!({"is_available": is_available, "is_enabled": false}),
         ));
     }
-    let topic = ctx.admin.describe_topic(name).await?;
-    let starts = offsets_at(ctx, &topic, EARLIEST_TIMESTAMP).await?;
-    let local_starts = offsets_at(ctx, &topic, EARLIEST_LOCAL_TIMESTAMP).await?;
-    let last_uploaded = offsets_at(ctx, &topic, LATEST_TIERED_TIMESTAMP).await?;
-    let ends = offsets_at(ctx, &topic, LATEST_TIMESTAMP).await?;
-    let sizes = replica_sizes(ctx, &topic).await?;
+    let topic = ctx.admin.describe_topic(&name).await?;
+    let starts = offsets_at(&ctx, &topic, EARLIEST_TIMESTAMP).await?;
+    let local_starts = offsets_at(&ctx, &topic, EARLIEST_LOCAL_TIMESTAMP).await?;
+    let last_uploaded = offsets_at(&ctx, &topic, LATEST_TIERED_TIMESTAMP).await?;
+    let ends = offsets_at(&ctx, &topic, LATEST_TIMESTAMP).await?;
+    let sizes = replica_sizes(&ctx, &topic).await?;
     let remote_sizes = remote_segments::remote_partition_sizes(&ctx.client, &topic).await;
     let partition = |one: &PartitionMetadata| {
         let offset = |offsets: &BTreeMap<i32, i64>| {
@@ -173,7 +181,11 @@ pub(crate) async fn get_tiers(ctx: &UserContext, name: &str) -> HandlerResult {
 }
 
 /// Raises a topic's partition count to `count`. With `validate_only`, only checks that the cluster would accept it.
-pub(crate) async fn add_partitions(ctx: &UserContext, name: &str, body: &Value) -> HandlerResult {
+pub(crate) async fn add_partitions(
+    Caller { ctx, .. }: Caller,
+    Path(name): Path<String>,
+    JsonBody(body): JsonBody,
+) -> HandlerResult {
     let count = body["count"]
         .as_i64()
         .and_then(|count| i32::try_from(count).ok());
@@ -189,12 +201,16 @@ pub(crate) async fn add_partitions(ctx: &UserContext, name: &str, body: &Value) 
         }
     };
     ctx.admin
-        .create_partitions(name, count, validate_only)
+        .create_partitions(&name, count, validate_only)
         .await?;
     Ok(ok_json_response(&json!({})))
 }
 
-pub(crate) async fn delete_topic(ctx: &UserContext, name: &str) -> HandlerResult {
-    ctx.admin.delete_topic(name).await?;
+pub(crate) async fn delete_topic(
+    Caller { ctx, .. }: Caller,
+    Path(name): Path<String>,
+    _: JsonBody,
+) -> HandlerResult {
+    ctx.admin.delete_topic(&name).await?;
     Ok(ok_json_response(&json!({})))
 }

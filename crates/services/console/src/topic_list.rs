@@ -3,6 +3,7 @@
 //! Only the metadata is required. If sizes, rates, cleanup policies or consumers cannot be loaded, their values are
 //! null and `warnings` gives the reason.
 
+use crate::caller::Caller;
 use crate::group_list::{self, GroupSnapshot, TopicConsumer};
 use crate::listing::{ListRequest, MAX_CACHED_AGE, SortKey};
 use crate::query::Query;
@@ -12,9 +13,9 @@ use crate::{LATEST_TIMESTAMP, UserContext};
 use client::{Isolation, TopicMetadata};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
-use std::cell::OnceCell;
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::OnceLock;
 use tokio::time::Instant;
 
 /// The maximum number of topics in one DescribeConfigs request.
@@ -62,7 +63,7 @@ struct TopicRow {
     /// The size in bytes of the largest replica of each partition, summed over the partitions.
     size: Option<i64>,
     /// The cleanup policy, loaded when first needed. `None` if the user cannot describe the topic's configs.
-    cleanup_policy: OnceCell<Option<String>>,
+    cleanup_policy: OnceLock<Option<String>>,
 }
 
 impl TopicRow {
@@ -84,7 +85,7 @@ impl TopicRow {
                 .count(),
             offline: partitions.iter().filter(|one| one.leader < 0).count(),
             size,
-            cleanup_policy: OnceCell::new(),
+            cleanup_policy: OnceLock::new(),
         }
     }
 
@@ -167,12 +168,12 @@ impl Activity<'_> {
     }
 }
 
-pub(crate) async fn list_topics(ctx: &UserContext, query: &Query) -> HandlerResult {
-    let request = ListRequest::parse(query, &COLUMNS)?;
+pub(crate) async fn list_topics(Caller { ctx, .. }: Caller, query: Query) -> HandlerResult {
+    let request = ListRequest::parse(&query, &COLUMNS)?;
     let oldest = ctx.snapshot_expiry.oldest_usable(request.max_age());
     let (snapshot, groups) = tokio::join!(
-        ctx.topic_snapshot.get(oldest, load(ctx)),
-        group_list::snapshot(ctx, oldest)
+        ctx.topic_snapshot.get(oldest, load(&ctx)),
+        group_list::snapshot(&ctx, oldest)
     );
     let snapshot = snapshot?;
     // A rate needs two samples, so waiting for the first one would only delay the page.
@@ -180,7 +181,7 @@ pub(crate) async fn list_topics(ctx: &UserContext, query: &Query) -> HandlerResu
         true => Ok(ctx.record_rates.peek(oldest)),
         false => ctx
             .record_rates
-            .get(oldest, load_rates(ctx))
+            .get(oldest, load_rates(&ctx))
             .await
             .map(Some),
     };
@@ -203,10 +204,10 @@ pub(crate) async fn list_topics(ctx: &UserContext, query: &Query) -> HandlerResu
         .filter(|one| request.matches(&one.lowercase_name))
         .collect();
     if request.sort == Column::CleanupPolicy {
-        load_cleanup_policies(ctx, &matching).await?;
+        load_cleanup_policies(&ctx, &matching).await?;
     }
     let page = request.page(&matching, |topic| activity.sort_key(topic, request.sort));
-    let policies = load_cleanup_policies(ctx, &page).await;
+    let policies = load_cleanup_policies(&ctx, &page).await;
     let failures = [
         ("Consumer groups", groups.as_ref().err()),
         ("Record rates", rates.as_ref().err()),
@@ -225,8 +226,8 @@ pub(crate) async fn list_topics(ctx: &UserContext, query: &Query) -> HandlerResu
 }
 
 /// Renews the user's snapshots in the background before they expire, because the lists are likely to be opened next.
-pub(crate) fn prefetch(ctx: &Rc<UserContext>) {
-    let ctx = Rc::clone(ctx);
+pub(crate) fn prefetch(ctx: &Arc<UserContext>) {
+    let ctx = Arc::clone(ctx);
     tokio::task::spawn_local(async move {
         let oldest = ctx.snapshot_expiry.oldest_usable(MAX_CACHED_AGE / 2);
         let topics = ctx.topic_snapshot.get(oldest, load(&ctx)).await.map(drop);

@@ -1,6 +1,7 @@
 //! Lists all topics, creates topics, and defines which topics are internal.
 
-use crate::UserContext;
+use crate::caller::Caller;
+use crate::query::JsonBody;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use client::{NewTopic, TopicMetadata};
 use serde_json::{Value, json};
@@ -24,7 +25,7 @@ pub(crate) fn is_internal_topic(name: &str) -> bool {
 
 /// Lists all topics. To keep the response small for clusters with thousands of topics, each topic is a JSON array
 /// without field names.
-pub(crate) async fn list_topics(ctx: &UserContext) -> HandlerResult {
+pub(crate) async fn list_topics(Caller { ctx, .. }: Caller) -> HandlerResult {
     let row = |topic: &TopicMetadata| {
         let under_replicated = topic
             .partitions
@@ -61,7 +62,10 @@ pub(crate) async fn list_topics(ctx: &UserContext) -> HandlerResult {
     ))
 }
 
-pub(crate) async fn create_topic(ctx: &UserContext, body: &Value) -> HandlerResult {
+pub(crate) async fn create_topic(
+    Caller { ctx, .. }: Caller,
+    JsonBody(body): JsonBody,
+) -> HandlerResult {
     let name = body["name"].as_str().filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| HttpError::bad_request("the topic `name` is required"))?;
     let number = |field: &str| match &body[field] {

@@ -1,8 +1,9 @@
 //! Lists and aborts open transactions, and finds hanging ones (KIP-664).
 
 use crate::UserContext;
+use crate::caller::Caller;
 use crate::produce::now_ms;
-use crate::query::Query;
+use crate::query::{JsonBody, Query};
 use crate::response::{HandlerResult, HttpError, json_integer, ok_json_response};
 use authorizer::Operation;
 use client::{HangingTransaction, ListedTransaction, TransactionDescription};
@@ -24,14 +25,14 @@ const MAX_LISTED: usize = 10_000;
 const DEFAULT_IDLE_MS: u32 = 20 * 60_000;
 
 /// Lists the transactional IDs that the user may describe, those with an open transaction first.
-pub(crate) async fn list_transactions(ctx: &UserContext) -> HandlerResult {
+pub(crate) async fn list_transactions(Caller { ctx, .. }: Caller) -> HandlerResult {
     let is_open = |state: &str| OPEN_STATES.contains(&state);
     let mut listed = ctx.admin.list_transactions(&[]).await?;
     listed.sort_by_key(|one| !is_open(&one.state));
     let mut transactions = Vec::new();
     for (index, one) in listed.iter().take(MAX_LISTED).enumerate() {
         let described = match index < MAX_DESCRIBED && is_open(&one.state) {
-            true => describe(ctx, &one.id).await?,
+            true => describe(&ctx, &one.id).await?,
             false => None,
         };
         transactions.push(transaction_json(one, described));
@@ -73,12 +74,15 @@ fn transaction_json(
 }
 
 /// Aborts the transaction of `id` that started at `started_ms`, and fences its producer.
-pub(crate) async fn abort_transaction(ctx: &UserContext, body: &Value) -> HandlerResult {
+pub(crate) async fn abort_transaction(
+    Caller { ctx, .. }: Caller,
+    JsonBody(body): JsonBody,
+) -> HandlerResult {
     let (Some(id), Some(started_ms)) = (body["id"].as_str(), body["started_ms"].as_i64()) else {
         return Err(HttpError::bad_request("`id` and `started_ms` are required"));
     };
     // A producer that has finished the transaction in the meantime is healthy, and must not be fenced.
-    if !describe(ctx, id)
+    if !describe(&ctx, id)
         .await?
         .is_some_and(|one| one.state == "Ongoing" && one.started_ms == started_ms)
     {
@@ -92,7 +96,7 @@ pub(crate) async fn abort_transaction(ctx: &UserContext, body: &Value) -> Handle
 }
 
 /// Searches the partitions that the user may read for hanging transactions.
-pub(crate) async fn list_hanging(ctx: &UserContext, query: &Query) -> HandlerResult {
+pub(crate) async fn list_hanging(Caller { ctx, .. }: Caller, query: Query) -> HandlerResult {
     let idle_ms = query
         .get_parsed::<u32>("idle_ms")?
         .unwrap_or(DEFAULT_IDLE_MS);
@@ -115,7 +119,7 @@ pub(crate) async fn list_hanging(ctx: &UserContext, query: &Query) -> HandlerRes
             "last_write_ms": one.producer.last_timestamp_ms,
         })
     };
-    let found = find_hanging(ctx, &partitions, now_ms() - i64::from(idle_ms)).await?;
+    let found = find_hanging(&ctx, &partitions, now_ms() - i64::from(idle_ms)).await?;
     let found: Vec<Value> = found.iter().map(hanging_json).collect();
     Ok(ok_json_response(
         &json!({"hanging": found, "checked": partitions.len(), "skipped": skipped}),
@@ -148,7 +152,10 @@ async fn find_hanging(
 }
 
 /// Aborts the transaction that starts at `first_offset` of a partition, if it is still hanging.
-pub(crate) async fn abort_hanging(ctx: &UserContext, body: &Value) -> HandlerResult {
+pub(crate) async fn abort_hanging(
+    Caller { ctx, .. }: Caller,
+    JsonBody(body): JsonBody,
+) -> HandlerResult {
     let partition = body["partition"]
         .as_i64()
         .and_then(|partition| i32::try_from(partition).ok());
@@ -161,7 +168,7 @@ pub(crate) async fn abort_hanging(ctx: &UserContext, body: &Value) -> HandlerRes
             "`topic`, `partition` and `first_offset` are required",
         ));
     };
-    let found = find_hanging(ctx, &[(topic.to_owned(), partition)], i64::MAX).await?;
+    let found = find_hanging(&ctx, &[(topic.to_owned(), partition)], i64::MAX).await?;
     let hanging = found
         .iter()
         .find(|one| json_integer(one.producer.transaction_start_offset) == body["first_offset"]);

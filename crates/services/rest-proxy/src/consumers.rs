@@ -3,6 +3,8 @@
 //! An instance that is idle for five minutes is dropped, along with its group membership. Every request runs to
 //! completion even if its HTTP client disconnects.
 
+pub(crate) mod handlers;
+
 use crate::UserProxy;
 use crate::entity::{Format, UNREADABLE_RECORD_CODE};
 use crate::reply::{ProxyError, Reply};
@@ -13,10 +15,10 @@ use client::{
 };
 use schema_formats::wire_format;
 use serde_json::{Value, json};
-use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
-use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
@@ -45,7 +47,7 @@ const CONSUMER_SETTING_NAMES: [&str; 7] = [
 ];
 
 /// A request to create a consumer instance.
-pub(crate) struct CreateConsumerRequest {
+struct CreateConsumerRequest {
     name: Option<String>,
     settings: ConsumerSettings,
 }
@@ -62,7 +64,7 @@ struct ConsumerSettings {
 }
 
 impl CreateConsumerRequest {
-    pub(crate) fn from_json(body: &Value) -> Result<CreateConsumerRequest, ProxyError> {
+    fn from_json(body: &Value) -> Result<CreateConsumerRequest, ProxyError> {
         crate::reply::check_known_fields(body, &CONSUMER_SETTING_NAMES)?;
         let text = |name: &str| body.get(name).and_then(Value::as_str);
         let invalid = |name: &str, value: &str, rule: &str| {
@@ -126,24 +128,18 @@ impl CreateConsumerRequest {
     }
 }
 
-/// A request to a consumer instance.
-pub(crate) struct InstanceRequest<'a> {
-    pub(crate) method: &'a str,
-    pub(crate) path: &'a [&'a str],
-    pub(crate) query: &'a str,
-    pub(crate) body: &'a Value,
-    pub(crate) accept_format: Option<Format>,
-}
+/// The group and the name of a consumer instance.
+type InstanceKey = (String, String);
 
 #[derive(Default)]
 pub(crate) struct ConsumerInstances {
-    instances: RefCell<BTreeMap<(String, String), InstanceEntry>>,
+    instances: parking_lot::Mutex<BTreeMap<InstanceKey, InstanceEntry>>,
     /// Counter for generated instance names.
-    name_counter: Cell<u64>,
+    name_counter: AtomicU64,
 }
 
 struct InstanceEntry {
-    instance: Rc<Mutex<ConsumerInstance>>,
+    instance: Arc<Mutex<ConsumerInstance>>,
     last_used: Instant,
 }
 
@@ -218,24 +214,16 @@ impl ConsumerInstances {
     /// Drops idle instances.
     fn evict_idle(&self) {
         self.instances
-            .borrow_mut()
+            .lock()
             .retain(|_, entry| entry.last_used.elapsed() < IDLE_MAX);
     }
 
-    pub(crate) fn create(
-        &self,
-        group: &str,
-        new: &CreateConsumerRequest,
-    ) -> Result<String, ProxyError> {
+    fn create(&self, group: &str, new: &CreateConsumerRequest) -> Result<String, ProxyError> {
         self.evict_idle();
-        let mut all = self.instances.borrow_mut();
+        let mut all = self.instances.lock();
         let name = new.name.clone().unwrap_or_else(|| {
-            self.name_counter.set(self.name_counter.get() + 1);
-            format!(
-                "rest-consumer-{}-{}",
-                crate::produce::now().seconds,
-                self.name_counter.get()
-            )
+            let number = self.name_counter.fetch_add(1, Ordering::Relaxed) + 1;
+            format!("rest-consumer-{}-{}", crate::produce::now().seconds, number)
         });
         let key = (group.to_owned(), name.clone());
         if all.contains_key(&key) {
@@ -261,36 +249,28 @@ impl ConsumerInstances {
         all.insert(
             key,
             InstanceEntry {
-                instance: Rc::new(Mutex::new(instance)),
+                instance: Arc::new(Mutex::new(instance)),
                 last_used: Instant::now(),
             },
         );
         Ok(name)
     }
 
-    pub(crate) async fn handle_request(
-        &self,
-        proxy: &UserProxy,
-        group: &str,
-        name: &str,
-        request: &InstanceRequest<'_>,
-    ) -> Result<Reply, ProxyError> {
+    /// Returns an instance, and restarts its idle time.
+    fn get(&self, key: &InstanceKey) -> Result<Arc<Mutex<ConsumerInstance>>, ProxyError> {
         self.evict_idle();
-        let key = (group.to_owned(), name.to_owned());
-        let unknown = || ProxyError::new(40403, "Consumer instance not found.");
-        let instance = {
-            let mut all = self.instances.borrow_mut();
-            let entry = all.get_mut(&key).ok_or_else(unknown)?;
-            entry.last_used = Instant::now();
-            Rc::clone(&entry.instance)
-        };
-        if request.method == "DELETE" && request.path.is_empty() {
-            self.instances.borrow_mut().remove(&key);
-            let mut instance = instance.lock().await;
-            instance.maybe_auto_commit(proxy).await?;
-            return instance.stop().await.map(|()| Reply::no_content());
-        }
-        instance.lock().await.handle_request(proxy, request).await
+
+        let mut instances = self.instances.lock();
+        let entry = instances
+            .get_mut(key)
+            .ok_or_else(|| ProxyError::new(40403, "Consumer instance not found."))?;
+
+        entry.last_used = Instant::now();
+        Ok(Arc::clone(&entry.instance))
+    }
+
+    fn remove(&self, key: &InstanceKey) {
+        self.instances.lock().remove(key);
     }
 }
 
@@ -302,55 +282,6 @@ impl ConsumerInstance {
         std::mem::replace(&mut self.reader, ConsumerState::Idle)
             .stop()
             .await
-    }
-
-    async fn handle_request(
-        &mut self,
-        proxy: &UserProxy,
-        request: &InstanceRequest<'_>,
-    ) -> Result<Reply, ProxyError> {
-        match (request.method, request.path) {
-            ("GET", ["records"]) => self.handle_get_records(proxy, request).await,
-            ("POST", ["subscription"]) => self.subscribe(proxy, request.body).await,
-            ("GET", ["subscription"]) => Ok(Reply::ok(json!({"topics": self.reader.topics()}))),
-            ("DELETE", ["subscription"]) => self.stop().await.map(|()| Reply::no_content()),
-            ("POST", ["assignments"]) => {
-                self.assign(proxy, parse_partitions(request.body, "partitions")?)
-                    .await
-            }
-            ("GET", ["assignments"]) => {
-                let assigned = self
-                    .partitions
-                    .iter()
-                    .map(|(topic, partition)| json!({"topic": topic, "partition": partition}));
-                Ok(Reply::ok(
-                    json!({"partitions": assigned.collect::<Vec<_>>()}),
-                ))
-            }
-            ("POST", ["positions"]) => {
-                for (tp, offset) in parse_offsets(request.body)? {
-                    self.seek(tp, Start::Offset(offset)).await?;
-                }
-                Ok(Reply::no_content())
-            }
-            ("POST", ["positions", end @ ("beginning" | "end")]) => {
-                let start = if *end == "end" {
-                    Start::Latest
-                } else {
-                    Start::Earliest
-                };
-                for tp in parse_partitions(request.body, "partitions")? {
-                    self.seek(tp, start).await?;
-                }
-                Ok(Reply::no_content())
-            }
-            ("POST", ["offsets"]) => self.commit(proxy, request.body).await,
-            ("GET", ["offsets"]) => self.get_committed_offsets(proxy, request.body).await,
-            (_, ["records" | "subscription" | "assignments" | "positions" | "offsets"]) => {
-                Err(ProxyError::method_not_allowed())
-            }
-            _ => Err(ProxyError::not_found()),
-        }
     }
 
     async fn subscribe(&mut self, proxy: &UserProxy, body: &Value) -> Result<Reply, ProxyError> {
@@ -441,19 +372,16 @@ impl ConsumerInstance {
     async fn handle_get_records(
         &mut self,
         proxy: &UserProxy,
-        request: &InstanceRequest<'_>,
+        query: &str,
+        accepted_format: Option<Format>,
     ) -> Result<Reply, ProxyError> {
-        if request
-            .accept_format
-            .is_some_and(|requested| requested != self.settings.format)
-        {
+        if accepted_format.is_some_and(|requested| requested != self.settings.format) {
             let message = "The requested embedded data format does not match the deserializer for this consumer instance";
             return Err(ProxyError::new(40601, message));
         }
         // As in Confluent's REST Proxy, a negative value means unset.
         let number = |name: &str| -> Result<Option<u64>, ProxyError> {
-            let value = request
-                .query
+            let value = query
                 .split('&')
                 .find_map(|part| part.strip_prefix(name)?.strip_prefix('='));
             let number = value.map(str::parse::<i64>).transpose();
@@ -553,7 +481,7 @@ impl ConsumerInstance {
             self.read.insert(record.topic_partition, record.offset + 1);
             bytes += size;
         }
-        Ok(Reply::ok(Value::Array(found)))
+        Ok(Reply::v2(Value::Array(found)))
     }
 
     async fn decode(
@@ -610,7 +538,7 @@ impl ConsumerInstance {
         };
 
         self.commit_offsets(proxy, &read).await?;
-        Ok(Reply::ok(json!([])))
+        Ok(Reply::v2(json!([])))
     }
 
     async fn commit_offsets(
@@ -658,7 +586,7 @@ impl ConsumerInstance {
             let known = committed.get(&tp)?;
             Some(json!({"topic": tp.0, "partition": tp.1, "offset": known.offset, "metadata": known.metadata}))
         });
-        Ok(Reply::ok(json!({"offsets": offsets.collect::<Vec<_>>()})))
+        Ok(Reply::v2(json!({"offsets": offsets.collect::<Vec<_>>()})))
     }
 }
 

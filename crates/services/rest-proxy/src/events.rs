@@ -4,7 +4,9 @@
 //! sends the last ID that it received.
 
 use crate::UserProxy;
-use crate::reply::{ProxyError, Reply, parse_number_param};
+use crate::reply::{ProxyError, parse_number_param};
+use crate::v3::ClusterProxy;
+use axum::extract::Path;
 use client::{Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start};
 use http_server::{Body, BodySender, EVENT_STREAM_CONTENT_TYPE, Request, Response};
 use record::RecordView;
@@ -12,7 +14,6 @@ use schema_formats::wire_format;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
@@ -21,19 +22,21 @@ use tokio::time::{Instant, timeout};
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Starts streaming a topic. Returns an error response immediately if the topic cannot be read.
-pub(crate) async fn stream_topic(proxy: Rc<UserProxy>, topic: &str, request: &Request) -> Response {
-    match TopicTailer::new(&proxy, topic, request).await {
-        Err(failure) => Reply::from(failure).into_response(),
-        Ok(mut follower) => {
-            let (events, body) = Body::streamed();
-            tokio::task::spawn_local(async move { follower.run(&proxy, &events).await });
-            Response {
-                status: 200,
-                content_type: Some(EVENT_STREAM_CONTENT_TYPE.to_owned()),
-                body,
-            }
-        }
-    }
+pub(crate) async fn stream_topic(
+    ClusterProxy(proxy): ClusterProxy,
+    Path((_cluster, topic)): Path<(String, String)>,
+    request: Request,
+) -> Result<Response, ProxyError> {
+    let mut tailer = TopicTailer::new(&proxy, &topic, &request).await?;
+
+    let (events, body) = Body::streamed();
+    tokio::task::spawn_local(async move { tailer.run(&proxy, &events).await });
+
+    Ok(Response {
+        status: 200,
+        content_type: Some(EVENT_STREAM_CONTENT_TYPE.to_owned()),
+        body,
+    })
 }
 
 struct TopicTailer {
@@ -60,7 +63,7 @@ impl TopicTailer {
     ) -> Result<TopicTailer, ProxyError> {
         let query = |name: &str| {
             request
-                .query
+                .query()
                 .split('&')
                 .find_map(|part| part.strip_prefix(name)?.strip_prefix('='))
                 .filter(|v| !v.is_empty())

@@ -14,18 +14,21 @@ mod reply;
 mod v2;
 mod v3;
 
+use axum::Extension;
+use axum::extract::State;
+use axum::http::request::Parts;
+use axum::middleware::{Next, from_fn_with_state};
 use client::{Admin, BrokerNode, Client, Producer, ProducerOptions};
 use consumers::ConsumerInstances;
-use http_server::{Listener, Request, Response};
-use reply::{ProxyError, Reply};
+use http_server::{Listener, Request, normalize_path, route_by};
+use parking_lot::Mutex;
+use reply::ProxyError;
 use schema_formats::data::SchemaRecordDecoder;
-use schema_formats::openapi::{EndpointMatch, match_endpoint};
 use schema_registry::{AuthConfig, AuthenticatedUsers, ClusterConnectionConfig, SchemaStore, User};
-use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex, OnceCell, Semaphore};
+use tokio::sync::{OnceCell, Semaphore};
 
 /// Runs the REST proxy on `listener` until the listener fails. Must run inside a `LocalSet`.
 pub async fn serve(
@@ -43,55 +46,53 @@ pub async fn serve(
     );
     let client = schema_registry::connect(cluster, SERVICE_NAME).await;
     let reads = Semaphore::new(partition_read::MAX_READS);
-    let shared = Rc::new(SharedState {
+    let shared = Arc::new(SharedState {
         client,
         schemas: OnceCell::new(),
-        reader: Mutex::default(),
+        reader: tokio::sync::Mutex::default(),
         reads,
         address,
     });
-    let service = Rc::new(RestProxyService {
-        users,
+    let service = Arc::new(RestProxyService {
         shared,
-        proxies: RefCell::default(),
+        proxies: Mutex::default(),
     });
-    http_server::serve(listener, move |request| {
-        handle_request(Rc::clone(&service), request)
-    })
-    .await
+
+    let router = api::router().layer(from_fn_with_state(service, run_for_user));
+    let router = users.require_authentication(router);
+    http_server::serve(listener, route_by(normalize_path, router)).await
 }
 
 struct RestProxyService {
-    users: AuthenticatedUsers,
-    shared: Rc<SharedState>,
+    shared: Arc<SharedState>,
     /// The proxy state of each user, keyed by login.
-    proxies: RefCell<BTreeMap<String, Rc<UserProxy>>>,
+    proxies: Mutex<BTreeMap<String, Arc<UserProxy>>>,
 }
 
 impl RestProxyService {
-    fn proxy(&self, user: Rc<User>) -> Rc<UserProxy> {
-        let mut proxies = self.proxies.borrow_mut();
+    fn proxy(&self, user: Arc<User>) -> Arc<UserProxy> {
+        let mut proxies = self.proxies.lock();
         let name = user.login_key().to_owned();
         if let Some(proxy) = proxies
             .get(&name)
-            .filter(|proxy| Rc::ptr_eq(&proxy.user, &user))
+            .filter(|proxy| Arc::ptr_eq(&proxy.user, &user))
         {
-            return Rc::clone(proxy);
+            return Arc::clone(proxy);
         }
         // Drop the proxies of inactive users. A user is inactive if this map holds the only remaining reference to the
         // user.
-        proxies.retain(|_, proxy| Rc::strong_count(&proxy.user) > 1);
+        proxies.retain(|_, proxy| Arc::strong_count(&proxy.user) > 1);
         let client = user.client().unwrap_or(&self.shared.client).clone();
-        let proxy = Rc::new(UserProxy {
+        let proxy = Arc::new(UserProxy {
             admin: Admin::new(client.clone()),
             client,
-            shared: Rc::clone(&self.shared),
+            shared: Arc::clone(&self.shared),
             user,
             producer: OnceCell::new(),
             consumers: ConsumerInstances::default(),
             reads: Semaphore::new(partition_read::MAX_READS_PER_USER),
         });
-        proxies.insert(name, Rc::clone(&proxy));
+        proxies.insert(name, Arc::clone(&proxy));
         proxy
     }
 }
@@ -102,7 +103,7 @@ struct SharedState {
     /// The cluster's schemas, loaded when the first record with a schema is seen.
     schemas: OnceCell<SchemaStore>,
     /// The decoder for schema-encoded records.
-    reader: Mutex<SchemaRecordDecoder>,
+    reader: tokio::sync::Mutex<SchemaRecordDecoder>,
     /// Limits the concurrent stateless reads of all users.
     reads: Semaphore,
     address: String,
@@ -112,8 +113,8 @@ struct SharedState {
 pub(crate) struct UserProxy {
     client: Client,
     admin: Admin,
-    shared: Rc<SharedState>,
-    user: Rc<User>,
+    shared: Arc<SharedState>,
+    user: Arc<User>,
     /// The user's producer, created when the first record is produced.
     producer: OnceCell<Producer>,
     consumers: ConsumerInstances,
@@ -122,6 +123,12 @@ pub(crate) struct UserProxy {
 }
 
 impl UserProxy {
+    /// Returns the proxy that [`run_for_user`] has attached to a request.
+    fn of_request(parts: &Parts) -> Arc<UserProxy> {
+        let proxy = parts.extensions.get();
+        Arc::clone(proxy.expect("`run_for_user` wraps every route"))
+    }
+
     async fn producer(&self) -> Result<&Producer, ProxyError> {
         let options = ProducerOptions {
             linger: Duration::ZERO,
@@ -164,83 +171,23 @@ impl UserProxy {
     }
 }
 
-/// Handles a request in its own task, so that it runs to completion even if the HTTP client disconnects. See
-/// [`consumers`] for why this is needed.
-async fn handle_request(service: Rc<RestProxyService>, mut request: Request) -> Response {
-    let user = match schema_registry::authenticate_request(&service.users, &mut request).await {
-        Ok(user) => user,
-        Err(response) => return response,
-    };
-    let result = tokio::task::spawn_local(route(service.proxy(user), request)).await;
-    result.unwrap_or_else(|error| {
-        Reply::from(ProxyError::new(
-            500,
-            format!("internal proxy error: {error}"),
-        ))
-        .into_response()
-    })
-}
+/// Attaches the user's [`UserProxy`] to a request, and handles the request in its own task, so that it runs to
+/// completion even if the HTTP client disconnects. See [`consumers`] for why this is needed.
+async fn run_for_user(
+    State(service): State<Arc<RestProxyService>>,
+    Extension(user): Extension<Arc<User>>,
+    request: Request,
+    mut routed: axum::extract::Request,
+    next: Next,
+) -> Result<axum::response::Response, ProxyError> {
+    routed.extensions_mut().insert(service.proxy(user));
 
-async fn route(proxy: Rc<UserProxy>, mut request: Request) -> Response {
-    let path: Vec<String> = schema_formats::rest::path_segments(&request.path);
-    let path: Vec<&str> = path.iter().map(String::as_str).collect();
-    let error_response = |failure: ProxyError| {
-        let reply = Reply::from(failure);
-        let content_type = if path.first() == Some(&"v3") {
-            reply.content_type
-        } else {
-            api::V2_CONTENT_TYPE
-        };
-        Reply {
-            content_type,
-            ..reply
-        }
-        .into_response()
-    };
-    match match_endpoint(api::ENDPOINTS, &request.method, &path) {
-        EndpointMatch::Found => {}
-        EndpointMatch::WrongMethod => return error_response(ProxyError::method_not_allowed()),
-        EndpointMatch::NotFound => return error_response(ProxyError::not_found()),
-    }
-    if path == ["openapi.json"] {
-        return Reply::ok(api::openapi_document()).into_response();
-    }
-    if let ["topics", topic, "partitions", partition, "records"] = path.as_slice() {
-        return partition_read::handle_request(&proxy, topic, partition, &request).await;
-    }
-    if let ["v3", rest @ ..] = path.as_slice() {
-        if let ["clusters", cluster, "topics", topic, "records"] = rest {
-            let is_this_cluster = *cluster == proxy.cluster_id();
-            match request.method.as_str() {
-                "POST" | "GET" if !is_this_cluster => {
-                    return Reply::from(ProxyError::not_found()).into_response();
-                }
-                "POST" => {
-                    return produce::stream_produce_responses(proxy, (*topic).to_owned(), request);
-                }
-                "GET" => return events::stream_topic(proxy, topic, &request).await,
-                _ => {}
-            }
-        }
-        let base = proxy.base_url(&request);
-        let body = match request.read_body().await {
-            Ok(body) => body,
-            Err(rejected) => return rejected.into(),
-        };
-        let call = v3::V3Request {
-            proxy: &proxy,
-            base,
-            method: &request.method,
-            query: &request.query,
-            body: &body,
-        };
-        return call
-            .route(rest)
-            .await
-            .unwrap_or_else(Reply::from)
-            .into_response();
-    }
-    v2::handle_request(&proxy, &path, request)
-        .await
-        .into_response()
+    let task = tokio::task::spawn_local(async move {
+        // The request's memory counts against the user for as long as the task runs.
+        let _request = request;
+        next.run(routed).await
+    });
+
+    task.await
+        .map_err(|error| ProxyError::new(500, format!("internal proxy error: {error}")))
 }

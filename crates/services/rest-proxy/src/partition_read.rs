@@ -5,10 +5,11 @@
 //! a body of at most `max_bytes`, or of one record if that is larger. The number of concurrent reads is limited.
 
 use crate::UserProxy;
-use crate::api::V2_CONTENT_TYPE;
 use crate::entity::{Format, UNREADABLE_RECORD_CODE};
-use crate::reply::{ProxyError, Reply};
-use crate::v2::accepted_format;
+use crate::reply::{ProxyError, V2_CONTENT_TYPE, V2Error};
+use crate::v2::{accepted_format, find_partition};
+use axum::Extension;
+use axum::extract::Path;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use client::{Consumer, ConsumerOptions, Isolation, PartitionRecords, Start};
@@ -18,6 +19,7 @@ use record_filter::json as json_text;
 use schema_formats::wire_format;
 use serde_json::{Value, json};
 use std::ops::{ControlFlow, RangeInclusive};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use types::ErrorCode;
@@ -68,44 +70,33 @@ struct OwnedRecord {
 }
 
 /// Reads records from one partition.
-pub(crate) async fn handle_request(
-    proxy: &UserProxy,
-    topic: &str,
-    partition: &str,
-    request: &Request,
-) -> Response {
+pub(crate) async fn read_records(
+    Extension(proxy): Extension<Arc<UserProxy>>,
+    Path((topic, partition)): Path<(String, String)>,
+    request: Request,
+) -> Result<Response, V2Error> {
     let accepted = accepted_format(request.accept_header().unwrap_or_default());
-    let read = async {
-        let options = ReadOptions::parse(&request.query, accepted.map(|(_, format)| format))?;
-        let busy = |_| {
-            ProxyError::new(
-                429,
-                "the proxy is serving too many reads at the same time: try again shortly",
-            )
-        };
-        let _permits = (
-            proxy.reads.try_acquire().map_err(busy)?,
-            proxy.shared.reads.try_acquire().map_err(busy)?,
-        );
-        let partition = find_partition(proxy, topic, partition).await?;
-        let page = fetch_page(proxy, topic, partition, &options).await?;
-        format_page(proxy, (topic, partition), &page, &options).await
+    let options = ReadOptions::parse(request.query(), accepted.map(|(_, format)| format))?;
+
+    let busy = |_| {
+        ProxyError::new(
+            429,
+            "the proxy is serving too many reads at the same time: try again shortly",
+        )
     };
-    match read.await {
-        Ok(body) => {
-            let content_type = accepted.map_or(V2_CONTENT_TYPE, |(name, _)| name);
-            Response {
-                status: 200,
-                content_type: Some(content_type.to_owned()),
-                body: Body::from(body),
-            }
-        }
-        Err(error) => Reply {
-            content_type: V2_CONTENT_TYPE,
-            ..Reply::from(error)
-        }
-        .into_response(),
-    }
+    let _user_permit = proxy.reads.try_acquire().map_err(busy)?;
+    let _shared_permit = proxy.shared.reads.try_acquire().map_err(busy)?;
+
+    let partition = find_partition(&proxy, &topic, &partition).await?.partition;
+    let page = fetch_page(&proxy, &topic, partition, &options).await?;
+    let body = format_page(&proxy, (&topic, partition), &page, &options).await?;
+
+    let content_type = accepted.map_or(V2_CONTENT_TYPE, |(name, _)| name);
+    Ok(Response {
+        status: 200,
+        content_type: Some(content_type.to_owned()),
+        body: Body::from(body),
+    })
 }
 
 impl ReadOptions {
@@ -178,17 +169,6 @@ impl ReadOptions {
             format: format.unwrap_or(Format::Binary),
         })
     }
-}
-
-async fn find_partition(proxy: &UserProxy, topic: &str, number: &str) -> Result<i32, ProxyError> {
-    let described = proxy.admin.describe_topic(topic).await?;
-    let mut partitions = described
-        .partitions
-        .iter()
-        .map(|partition| partition.partition);
-    partitions
-        .find(|known| known.to_string() == number)
-        .ok_or_else(|| ProxyError::new(40402, "Partition not found."))
 }
 
 /// Fetches until a response contains a record, or until the end of the partition is reached and the wait is over.
@@ -341,28 +321,47 @@ impl OwnedRecord {
         }
     }
 
+    /// Returns the JSON text of this record's key or value. `schema_header` names the header that may hold its schema.
+    async fn decode(
+        &self,
+        proxy: &UserProxy,
+        format: Format,
+        bytes: Option<&[u8]>,
+        schema_header: &str,
+    ) -> Result<String, ProxyError> {
+        // Embed JSON as it is stored, because parsing it could round its numbers.
+        if let Some(bytes) = bytes
+            && format == Format::Json
+            && json_text::is_valid(bytes)
+        {
+            return Ok(String::from_utf8_lossy(&json_text::to_single_line(bytes)).into_owned());
+        }
+
+        let header = self.headers.iter().find(|(name, _)| name == schema_header);
+        let header = header.and_then(|(_, value)| value.as_deref());
+        let json = proxy.decode_in_format(format, bytes, header).await?;
+
+        Ok(json.to_string())
+    }
+
     async fn to_json(
         &self,
         proxy: &UserProxy,
         tp: (&str, i32),
         format: Format,
     ) -> Result<String, ProxyError> {
-        let decode = async |bytes: Option<&[u8]>, schema_header: &str| match bytes {
-            // Embed JSON as it is stored, because parsing it could round its numbers.
-            Some(bytes) if format == Format::Json && json_text::is_valid(bytes) => {
-                Ok(String::from_utf8_lossy(&json_text::to_single_line(bytes)).into_owned())
-            }
-            _ => {
-                let header = self.headers.iter().find(|(name, _)| name == schema_header);
-                let header = header.and_then(|(_, value)| value.as_deref());
-                proxy
-                    .decode_in_format(format, bytes, header)
-                    .await
-                    .map(|json| json.to_string())
-            }
-        };
-        let key = decode(self.key.as_deref(), wire_format::KEY_HEADER).await?;
-        let value = decode(self.value.as_deref(), wire_format::VALUE_HEADER).await?;
+        let key = self
+            .decode(proxy, format, self.key.as_deref(), wire_format::KEY_HEADER)
+            .await?;
+        let value = self
+            .decode(
+                proxy,
+                format,
+                self.value.as_deref(),
+                wire_format::VALUE_HEADER,
+            )
+            .await?;
+
         let header = |(name, value): &(String, Option<Vec<u8>>)| json!({"name": name, "value": value.as_ref().map(|value| BASE64_STANDARD.encode(value))});
         let headers: Value = self.headers.iter().map(header).collect();
         let (

@@ -6,6 +6,8 @@
 use crate::UserProxy;
 use crate::entity::{Format, ResolvedSchema, SchemaSelector};
 use crate::reply::{JSON_CONTENT_TYPE, ProxyError, check_known_fields};
+use crate::v3::ClusterProxy;
+use axum::extract::Path;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use client::{Delivery, ProducerRecord};
@@ -14,7 +16,6 @@ use record::Header;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::rc::Rc;
 
 /// Maximum size of one JSON object, in bytes.
 const OBJECT_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -33,23 +34,23 @@ const KEY_OR_VALUE_ATTRIBUTES: [&str; 6] = [
 ];
 
 /// Starts streaming responses while the request body is still arriving.
-pub(crate) fn stream_produce_responses(
-    proxy: Rc<UserProxy>,
-    topic: String,
-    mut request: Request,
+pub(crate) async fn stream_produce_responses(
+    ClusterProxy(proxy): ClusterProxy,
+    Path((_cluster, topic)): Path<(String, String)>,
+    request: Request,
 ) -> Response {
     let (responses, body) = Body::streamed();
     tokio::task::spawn_local(async move {
         let (schemas, pending) = (BTreeMap::new(), Vec::new());
         let mut stream = ProduceStream {
             proxy: &proxy,
-            client_ip: request.client_ip,
+            client_ip: request.client_ip(),
             topic: &topic,
             schemas,
             pending,
             responses,
         };
-        stream.run(&mut request).await;
+        stream.run(&request).await;
     });
     Response {
         status: 200,
@@ -76,7 +77,7 @@ struct ProduceStream<'a> {
 
 impl ProduceStream<'_> {
     /// Processes the body to its end. Returns `None` if the client disconnects.
-    async fn run(&mut self, request: &mut Request) -> Option<()> {
+    async fn run(&mut self, request: &Request) -> Option<()> {
         let mut buffer: Vec<u8> = Vec::new();
         loop {
             let chunk = match request.next_chunk().await {

@@ -1,5 +1,7 @@
 //! Responses and error codes.
 
+use axum::extract::rejection::PathRejection;
+use axum::response::IntoResponse;
 use client::Error;
 use http_server::{Body, Response};
 use schema_formats::registry::RegistryError;
@@ -7,6 +9,7 @@ use serde_json::{Value, json};
 use types::ErrorCode;
 
 pub(crate) const JSON_CONTENT_TYPE: &str = "application/json";
+pub(crate) const V2_CONTENT_TYPE: &str = "application/vnd.kafka.v2+json";
 
 /// A complete response.
 pub(crate) struct Reply {
@@ -25,6 +28,14 @@ impl Reply {
         }
     }
 
+    /// Creates a successful response of the v2 API.
+    pub(crate) fn v2(json: Value) -> Reply {
+        Reply {
+            content_type: V2_CONTENT_TYPE,
+            ..Reply::ok(json)
+        }
+    }
+
     pub(crate) fn no_content() -> Reply {
         Reply {
             status: 204,
@@ -32,8 +43,10 @@ impl Reply {
             json: Value::Null,
         }
     }
+}
 
-    pub(crate) fn into_response(self) -> Response {
+impl IntoResponse for Reply {
+    fn into_response(self) -> axum::response::Response {
         let (content_type, body) = match &self.json {
             Value::Null => (None, String::new()),
             json => (Some(self.content_type.to_owned()), json.to_string()),
@@ -43,6 +56,7 @@ impl Reply {
             content_type,
             body: Body::from(body),
         }
+        .into_response()
     }
 }
 
@@ -87,6 +101,39 @@ impl ProxyError {
 
     pub(crate) fn json(&self) -> Value {
         json!({"error_code": self.0.code, "message": self.0.message})
+    }
+}
+
+impl IntoResponse for ProxyError {
+    fn into_response(self) -> axum::response::Response {
+        Reply::from(self).into_response()
+    }
+}
+
+/// An error of the v2 API, which has its own content type.
+pub(crate) struct V2Error(ProxyError);
+
+pub(crate) type V2Result = Result<Reply, V2Error>;
+
+impl<E: Into<ProxyError>> From<E> for V2Error {
+    fn from(error: E) -> V2Error {
+        V2Error(error.into())
+    }
+}
+
+impl IntoResponse for V2Error {
+    fn into_response(self) -> axum::response::Response {
+        let reply = Reply {
+            content_type: V2_CONTENT_TYPE,
+            ..Reply::from(self.0)
+        };
+        reply.into_response()
+    }
+}
+
+impl From<PathRejection> for ProxyError {
+    fn from(rejection: PathRejection) -> ProxyError {
+        ProxyError::new(rejection.status().as_u16().into(), rejection.body_text())
     }
 }
 

@@ -1,15 +1,16 @@
 //! v2 API: topics, batch produce and consumers. The content type determines how records are embedded in the body.
 
 use crate::UserProxy;
-use crate::api::V2_CONTENT_TYPE;
-use crate::consumers::CreateConsumerRequest;
 use crate::entity::{Format, ResolvedSchema, SchemaSelector};
-use crate::reply::{JSON_CONTENT_TYPE, ProxyError, Reply, check_known_fields};
-use client::{Delivery, Isolation, PartitionMetadata, ProducerRecord, TopicMetadata};
+use crate::reply::{ProxyError, Reply, V2_CONTENT_TYPE, V2Result, check_known_fields};
+use axum::body::Bytes;
+use axum::extract::{FromRequestParts, Path};
+use axum::http::request::Parts;
+use client::{ConfigResource, Delivery, Isolation, PartitionMetadata, ProducerRecord};
 use http_server::Request;
 use schema_formats::SchemaType;
 use serde_json::{Map, Value, json};
-use std::net::IpAddr;
+use std::sync::Arc;
 
 /// The content types that a body containing records can have, each with the key and value format that it selects.
 const EMBEDDED_FORMATS: [(&str, Format); 5] = [
@@ -40,20 +41,13 @@ const PRODUCE_REQUEST_FIELDS: [&str; 5] = [
 /// The attributes of a record.
 const RECORD_ATTRIBUTES: [&str; 3] = ["key", "value", "partition"];
 
-type HandlerResult = Result<Reply, ProxyError>;
-
-/// A request, with its body.
-struct V2Request<'a> {
-    proxy: &'a UserProxy,
-    base: String,
-    client_ip: IpAddr,
-    method: String,
-    query: String,
+/// The extractor for a request to the v2 API. It reads the body and checks its content type.
+pub(crate) struct V2Request {
+    pub(crate) proxy: Arc<UserProxy>,
+    pub(crate) http: Request,
     /// The format of the keys and values in the request body.
     body_format: Option<Format>,
-    /// The content type and record format that the client requested in its `Accept` header.
-    accepted_format: Option<(&'static str, Format)>,
-    body: Vec<u8>,
+    pub(crate) body: Bytes,
 }
 
 /// Returns the first content type in an `Accept` header that selects a record format, and that format.
@@ -69,170 +63,126 @@ pub(crate) fn accepted_format(accept: &str) -> Option<(&'static str, Format)> {
     })
 }
 
-pub(crate) async fn handle_request(
-    proxy: &UserProxy,
-    path: &[&str],
-    mut request: Request,
-) -> Reply {
-    let bare = |text: Option<&str>| {
-        text.and_then(|text| text.split(';').next())
-            .unwrap_or_default()
-            .trim()
-            .to_owned()
-    };
-    let (sent, accept) = (
-        bare(request.content_type()),
-        request.accept_header().unwrap_or_default().to_owned(),
-    );
-    let embedded = |name: &str| {
-        EMBEDDED_FORMATS
+impl<S: Sync> FromRequestParts<S> for V2Request {
+    type Rejection = ProxyError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<V2Request, ProxyError> {
+        let Ok(http) = Request::from_request_parts(parts, state).await;
+        let body = http
+            .read_body()
+            .await
+            .map_err(|rejected| ProxyError::new(rejected.status.into(), rejected.message))?;
+
+        let content_type = http.content_type().unwrap_or_default();
+        let media_type = content_type.split(';').next().unwrap_or_default().trim();
+        let body_format = EMBEDDED_FORMATS
             .iter()
-            .find(|(known, _)| *known == name)
-            .copied()
-    };
-    let (base, client_ip) = (proxy.base_url(&request), request.client_ip);
-    let body = match request.read_body().await {
-        Ok(body) => body.to_vec(),
-        Err(rejected) => return ProxyError::new(rejected.status.into(), rejected.message).into(),
-    };
-    if !body.is_empty() && !sent.is_empty() && sent != V2_CONTENT_TYPE && embedded(&sent).is_none()
-    {
-        return ProxyError::new(415, "HTTP 415 Unsupported Media Type").into();
+            .find(|(known, _)| *known == media_type)
+            .map(|(_, format)| *format);
+
+        let is_supported = body_format.is_some() || matches!(media_type, "" | V2_CONTENT_TYPE);
+        if !body.is_empty() && !is_supported {
+            return Err(ProxyError::new(415, "HTTP 415 Unsupported Media Type"));
+        }
+
+        Ok(V2Request {
+            proxy: UserProxy::of_request(parts),
+            http,
+            body_format,
+            body,
+        })
     }
-    let call = V2Request {
-        proxy,
-        base,
-        client_ip,
-        method: request.method.clone(),
-        query: request.query.clone(),
-        body_format: embedded(&sent).map(|(_, format)| format),
-        accepted_format: accepted_format(&accept),
-        body,
-    };
-    let reads_records = matches!(path, ["consumers", _, "instances", _, "records"]);
-    let content_type = call
-        .accepted_format
-        .filter(|_| reads_records)
-        .map_or(V2_CONTENT_TYPE, |(name, _)| name);
-    let mut reply = call.route(path).await.unwrap_or_else(Reply::from);
-    if reply.content_type == JSON_CONTENT_TYPE {
-        reply.content_type = content_type;
-    }
-    reply
 }
 
-impl V2Request<'_> {
-    async fn route(&self, path: &[&str]) -> HandlerResult {
-        let admin = &self.proxy.admin;
-        match (self.method.as_str(), path) {
-            ("GET", []) => Ok(Reply::ok(json!({}))),
-            ("GET", ["brokers"]) => {
-                let ids: Vec<i32> = self
-                    .proxy
-                    .brokers()
-                    .await?
-                    .iter()
-                    .map(|broker| broker.id)
-                    .collect();
-                Ok(Reply::ok(json!({"brokers": ids})))
-            }
-            ("GET", ["topics"]) => {
-                let names: Vec<String> = admin
-                    .list_topics()
-                    .await?
-                    .into_iter()
-                    .map(|topic| topic.name)
-                    .collect();
-                Ok(Reply::ok(json!(names)))
-            }
-            ("GET", ["topics", name]) => {
-                let topic = admin.describe_topic(name).await?;
-                let configs = admin
-                    .describe_configs(&client::ConfigResource::Topic((*name).to_owned()))
-                    .await?;
-                let configs: Map<String, Value> = configs
-                    .into_iter()
-                    .map(|entry| (entry.name, json!(entry.value.unwrap_or_default())))
-                    .collect();
-                let partitions: Vec<Value> = topic.partitions.iter().map(partition_json).collect();
-                Ok(Reply::ok(
-                    json!({"name": name, "configs": configs, "partitions": partitions}),
-                ))
-            }
-            ("GET", ["topics", name, "partitions", rest @ ..]) => {
-                self.route_partitions(&admin.describe_topic(name).await?, rest)
-                    .await
-            }
-            ("POST", ["topics", name]) => self.produce(name, None).await,
-            ("POST", ["topics", name, "partitions", number]) => {
-                self.produce(
-                    name,
-                    Some(number.parse().map_err(|_| ProxyError::not_found())?),
-                )
-                .await
-            }
-            ("POST", ["consumers", group]) => {
-                let new = CreateConsumerRequest::from_json(&self.parse_json_body()?)?;
-                let name = self.proxy.consumers.create(group, &new)?;
-                let uri = format!("{}/consumers/{group}/instances/{name}", self.base);
-                Ok(Reply::ok(json!({"instance_id": name, "base_uri": uri})))
-            }
-            (method, ["consumers", group, "instances", name, rest @ ..]) => {
-                let body = if self.body.is_empty() {
-                    Value::Null
-                } else {
-                    self.parse_json_body()?
-                };
-                let request = crate::consumers::InstanceRequest {
-                    method,
-                    path: rest,
-                    query: &self.query,
-                    body: &body,
-                    accept_format: self.accepted_format.map(|(_, format)| format),
-                };
-                self.proxy
-                    .consumers
-                    .handle_request(self.proxy, group, name, &request)
-                    .await
-            }
-            (_, [] | ["brokers" | "topics"] | ["topics", _] | ["consumers", _]) => {
-                Err(ProxyError::method_not_allowed())
-            }
-            _ => Err(ProxyError::not_found()),
-        }
+pub(crate) async fn check_running(_: V2Request) -> Reply {
+    Reply::v2(json!({}))
+}
+
+impl V2Request {
+    pub(crate) async fn list_brokers(self) -> V2Result {
+        let brokers = self.proxy.brokers().await?;
+        let ids: Vec<i32> = brokers.iter().map(|broker| broker.id).collect();
+
+        Ok(Reply::v2(json!({"brokers": ids})))
     }
 
-    fn parse_json_body(&self) -> Result<Value, ProxyError> {
+    pub(crate) async fn list_topics(self) -> V2Result {
+        let topics = self.proxy.admin.list_topics().await?;
+
+        Ok(Reply::v2(
+            topics.into_iter().map(|topic| topic.name).collect(),
+        ))
+    }
+
+    pub(crate) async fn get_topic(self, Path(name): Path<String>) -> V2Result {
+        let topic = self.proxy.admin.describe_topic(&name).await?;
+        let resource = ConfigResource::Topic(name.clone());
+        let configs = self.proxy.admin.describe_configs(&resource).await?;
+
+        let configs: Map<String, Value> = configs
+            .into_iter()
+            .map(|entry| (entry.name, json!(entry.value.unwrap_or_default())))
+            .collect();
+        let partitions: Vec<Value> = topic.partitions.iter().map(partition_json).collect();
+
+        Ok(Reply::v2(
+            json!({"name": name, "configs": configs, "partitions": partitions}),
+        ))
+    }
+
+    pub(crate) async fn list_partitions(self, Path(topic): Path<String>) -> V2Result {
+        let topic = self.proxy.admin.describe_topic(&topic).await?;
+
+        Ok(Reply::v2(
+            topic.partitions.iter().map(partition_json).collect(),
+        ))
+    }
+
+    pub(crate) async fn get_partition(
+        self,
+        Path((topic, partition)): Path<(String, String)>,
+    ) -> V2Result {
+        let partition = find_partition(&self.proxy, &topic, &partition).await?;
+
+        Ok(Reply::v2(partition_json(&partition)))
+    }
+
+    pub(crate) async fn get_offsets(
+        self,
+        Path((topic, partition)): Path<(String, String)>,
+    ) -> V2Result {
+        let partition = find_partition(&self.proxy, &topic, &partition).await?;
+        let (start, end) = self
+            .proxy
+            .client
+            .offset_range(&topic, partition.partition, Isolation::ReadUncommitted)
+            .await?;
+
+        Ok(Reply::v2(
+            json!({"beginning_offset": start, "end_offset": end}),
+        ))
+    }
+
+    pub(crate) async fn produce_to_topic(self, Path(topic): Path<String>) -> V2Result {
+        self.produce(&topic, None).await
+    }
+
+    pub(crate) async fn produce_to_partition(
+        self,
+        Path((topic, partition)): Path<(String, String)>,
+    ) -> V2Result {
+        let partition = partition.parse().map_err(|_| ProxyError::not_found())?;
+
+        self.produce(&topic, Some(partition)).await
+    }
+
+    pub(crate) fn parse_json_body(&self) -> Result<Value, ProxyError> {
         if self.body.is_empty() {
             return Err(ProxyError::new(422, "the body must not be null (was null)"));
         }
         serde_json::from_slice(&self.body).map_err(|error| {
             ProxyError::new(400, format!("the request body is not valid JSON: {error}"))
         })
-    }
-
-    async fn route_partitions(&self, topic: &TopicMetadata, path: &[&str]) -> HandlerResult {
-        let find = |number: &str| {
-            let found = topic
-                .partitions
-                .iter()
-                .find(|partition| partition.partition.to_string() == number);
-            found.ok_or_else(|| ProxyError::new(40402, "Partition not found."))
-        };
-        Ok(Reply::ok(match path {
-            [] => topic.partitions.iter().map(partition_json).collect(),
-            [number] => partition_json(find(number)?),
-            [number, "offsets"] => {
-                let number = find(number)?.partition;
-                let range = self
-                    .proxy
-                    .client
-                    .offset_range(&topic.name, number, Isolation::ReadUncommitted)
-                    .await?;
-                json!({"beginning_offset": range.0, "end_offset": range.1})
-            }
-            _ => return Err(ProxyError::not_found()),
-        }))
     }
 
     /// Resolves the key or value schema, if the format needs one.
@@ -269,14 +219,14 @@ impl V2Request<'_> {
                     ..SchemaSelector::default()
                 };
                 self.proxy
-                    .resolve_schema(self.client_ip, &format!("{topic}-{part}"), &selector)
+                    .resolve_schema(self.http.client_ip(), &format!("{topic}-{part}"), &selector)
                     .await
                     .map(Some)
             }
         }
     }
 
-    async fn produce(&self, topic: &str, partition: Option<i32>) -> HandlerResult {
+    async fn produce(&self, topic: &str, partition: Option<i32>) -> V2Result {
         let body = self.parse_json_body()?;
         check_known_fields(&body, &PRODUCE_REQUEST_FIELDS)?;
         let records = body["records"]
@@ -354,10 +304,26 @@ impl V2Request<'_> {
             });
         }
         let id = |schema: Option<ResolvedSchema>| schema.map(|schema| schema.id);
-        Ok(Reply::ok(
+        Ok(Reply::v2(
             json!({"offsets": offsets, "key_schema_id": id(key), "value_schema_id": id(value)}),
         ))
     }
+}
+
+/// Returns the partition whose number is written as `number` in a path.
+pub(crate) async fn find_partition(
+    proxy: &UserProxy,
+    topic: &str,
+    number: &str,
+) -> Result<PartitionMetadata, ProxyError> {
+    let topic = proxy.admin.describe_topic(topic).await?;
+
+    topic
+        .partitions
+        .iter()
+        .find(|partition| partition.partition.to_string() == number)
+        .cloned()
+        .ok_or_else(|| ProxyError::new(40402, "Partition not found."))
 }
 
 fn partition_json(partition: &PartitionMetadata) -> Value {

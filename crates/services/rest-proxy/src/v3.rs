@@ -1,72 +1,96 @@
 //! v3 API: clusters, brokers, topics, configs and partitions as REST resources.
 
 mod acls;
+mod configs;
 mod groups;
 mod reassignments;
 
 use crate::UserProxy;
-use crate::reply::{ProxyError, Reply, check_known_fields, scalar_to_string};
-use client::{ConfigEntry, ConfigResource, NewTopic, PartitionMetadata, TopicMetadata};
+use crate::reply::{ProxyError, Reply, check_known_fields};
+use axum::body::Bytes;
+use axum::extract::{FromRequestParts, Path};
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
+use client::{BrokerNode, NewTopic, PartitionMetadata, TopicMetadata};
+use configs::parse_config_changes;
+use http_server::Request;
+use serde::Deserialize;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use types::CollectMap;
 
-/// A request to a resource.
-pub(crate) struct V3Request<'a> {
-    pub(crate) proxy: &'a UserProxy,
+/// The extractor for the user's proxy. It rejects a path that names another cluster.
+pub(crate) struct ClusterProxy(pub(crate) Arc<UserProxy>);
+
+impl<S: Send + Sync> FromRequestParts<S> for ClusterProxy {
+    type Rejection = ProxyError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<ClusterProxy, ProxyError> {
+        #[derive(Deserialize)]
+        struct Params {
+            cluster: Option<String>,
+        }
+
+        let Path(Params { cluster }) = Path::from_request_parts(parts, state).await?;
+        let proxy = UserProxy::of_request(parts);
+
+        if cluster.is_some_and(|cluster| cluster != proxy.cluster_id()) {
+            return Err(ProxyError::not_found());
+        }
+        Ok(ClusterProxy(proxy))
+    }
+}
+
+/// The extractor for a request to a resource of this cluster. It reads the body.
+pub(crate) struct V3Request {
+    proxy: Arc<UserProxy>,
+    http: Request,
     /// The proxy's base URL as seen by the client.
-    pub(crate) base: String,
-    pub(crate) method: &'a str,
-    pub(crate) query: &'a str,
-    pub(crate) body: &'a [u8],
+    base: String,
+    body: Bytes,
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for V3Request {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<V3Request, Response> {
+        let Ok(http) = Request::from_request_parts(parts, state).await;
+        let body = http
+            .read_body()
+            .await
+            .map_err(|rejected| http_server::Response::from(rejected).into_response())?;
+
+        let ClusterProxy(proxy) = ClusterProxy::from_request_parts(parts, state)
+            .await
+            .map_err(IntoResponse::into_response)?;
+
+        Ok(V3Request {
+            base: proxy.base_url(&http),
+            proxy,
+            http,
+            body,
+        })
+    }
 }
 
 type HandlerResult = Result<Reply, ProxyError>;
 
-impl V3Request<'_> {
-    pub(crate) async fn route(&self, path: &[&str]) -> HandlerResult {
-        let cluster = self.proxy.cluster_id();
-        match path {
-            ["clusters"] => {
-                self.handle_get_only(async || {
-                    Ok(self.list_json(
-                        "KafkaClusterList",
-                        "/v3/clusters",
-                        vec![self.cluster_json()],
-                    ))
-                })
-                .await
-            }
-            ["clusters", id, ..] if *id != cluster => Err(ProxyError::not_found()),
-            ["clusters", _] => self.handle_get_only(async || Ok(self.cluster_json())).await,
-            ["clusters", _, "brokers", rest @ ..] => self.route_brokers(rest).await,
-            ["clusters", _, "topics", rest @ ..] => self.route_topics(rest).await,
-            ["clusters", _, "consumer-groups", rest @ ..] => self.route_groups(rest).await,
-            ["clusters", _, "acls"] => self.route_acls().await,
-            ["clusters", _, "broker-configs:alter"] => {
-                self.alter_configs(&default_broker_resource()).await
-            }
-            ["clusters", _, "broker-configs", rest @ ..] => {
-                self.route_configs(&default_broker_resource(), rest).await
-            }
-            _ => Err(ProxyError::not_found()),
-        }
+impl V3Request {
+    pub(crate) async fn list_clusters(self) -> Reply {
+        Reply::ok(self.list_json(
+            "KafkaClusterList",
+            "/v3/clusters",
+            vec![self.cluster_json()],
+        ))
     }
 
-    async fn handle_get_only(
-        &self,
-        handler: impl AsyncFnOnce() -> Result<Value, ProxyError>,
-    ) -> HandlerResult {
-        if self.method == "GET" {
-            Ok(Reply::ok(handler().await?))
-        } else {
-            Err(ProxyError::method_not_allowed())
-        }
+    pub(crate) async fn get_cluster(self) -> Reply {
+        Reply::ok(self.cluster_json())
     }
 
     /// Parses the body, rejecting fields that are not in `known`.
     fn parse_json_body(&self, known: &[&str]) -> Result<Value, ProxyError> {
-        let json = serde_json::from_slice(self.body);
+        let json = serde_json::from_slice(&self.body);
         let json = json.map_err(|error| {
             ProxyError::new(400, format!("the request body is not valid JSON: {error}"))
         })?;
@@ -98,6 +122,11 @@ impl V3Request<'_> {
         json!({"kind": kind, "metadata": {"self": format!("{}{path}", self.base), "next": null}, "data": data})
     }
 
+    /// Responds with a list whose path is `rest` below the cluster.
+    fn list_reply(&self, kind: &str, rest: &str, data: impl Iterator<Item = Value>) -> Reply {
+        Reply::ok(self.list_json(kind, &self.cluster_path(rest), data.collect()))
+    }
+
     fn cluster_json(&self) -> Value {
         let controller = self.proxy.client.metadata().controller_id;
         self.resource_json(
@@ -116,117 +145,95 @@ impl V3Request<'_> {
         )
     }
 
-    async fn route_brokers(&self, path: &[&str]) -> HandlerResult {
+    pub(crate) async fn list_brokers(self) -> HandlerResult {
         let brokers = self.proxy.brokers().await?;
-        let broker = |broker: &client::BrokerNode| {
-            let path = format!("/brokers/{}", broker.id);
-            self.resource_json(
-                "KafkaBroker",
-                &path,
-                &format!("/broker={}", broker.id),
-                json!({
-                    "broker_id": broker.id, "host": broker.host, "port": broker.port, "rack": broker.rack,
-                    "configs": self.related_link(&format!("{path}/configs")),
-                    "partition_replicas": self.related_link(&format!("{path}/partition-replicas")),
-                }),
-            )
-        };
-        let known = |id: &str| {
-            brokers
-                .iter()
-                .find(|broker| broker.id.to_string() == id)
-                .ok_or_else(ProxyError::not_found)
-        };
-        match path {
-            [] => {
-                self.handle_get_only(async || {
-                    Ok(self.list_json(
-                        "KafkaBrokerList",
-                        &self.cluster_path("/brokers"),
-                        brokers.iter().map(broker).collect(),
-                    ))
-                })
-                .await
-            }
-            [id] => self.handle_get_only(async || Ok(broker(known(id)?))).await,
-            [id, "configs", rest @ ..] => {
-                let id = known(id)?.id;
-                let location = ConfigurableResource {
-                    resource: ConfigResource::Broker(Some(id)),
-                    kind: "KafkaBrokerConfig",
-                    path: format!("/brokers/{id}/configs"),
-                    name: format!("/broker={id}/config"),
-                    field: ("broker_id", json!(id)),
-                };
-                self.route_configs(&location, rest).await
-            }
-            [id, "partition-replicas"] => {
-                let id = known(id)?.id;
-                let mut replicas = Vec::new();
-                for topic in self.proxy.admin.list_topics().await? {
-                    let hosted = topic
-                        .partitions
-                        .iter()
-                        .filter(|partition| partition.replicas.contains(&id));
-                    replicas.extend(
-                        hosted.map(|partition| self.replica_json(&topic.name, partition, id)),
-                    );
-                }
-                let path = self.cluster_path(&format!("/brokers/{id}/partition-replicas"));
-                self.handle_get_only(async || {
-                    Ok(self.list_json("KafkaReplicaList", &path, replicas))
-                })
-                .await
-            }
-            _ => Err(ProxyError::not_found()),
-        }
+
+        let brokers = brokers.iter().map(|broker| self.broker_json(broker));
+        Ok(self.list_reply("KafkaBrokerList", "/brokers", brokers))
     }
 
-    async fn route_topics(&self, path: &[&str]) -> HandlerResult {
-        let admin = &self.proxy.admin;
-        match (self.method, path) {
-            ("GET", []) => {
-                let topics = admin.list_topics().await?;
-                let topics = topics.iter().map(|topic| self.topic_json(topic)).collect();
-                Ok(Reply::ok(self.list_json(
-                    "KafkaTopicList",
-                    &self.cluster_path("/topics"),
-                    topics,
-                )))
-            }
-            ("POST", []) => self.create_topic().await,
-            ("GET", [name]) => Ok(Reply::ok(
-                self.topic_json(&admin.describe_topic(name).await?),
-            )),
-            ("DELETE", [name]) => {
-                admin.delete_topic(name).await?;
-                Ok(Reply::no_content())
-            }
-            ("PATCH", [name]) => {
-                let count = parse_number_field(
-                    &self.parse_json_body(&["partitions_count"])?,
-                    "partitions_count",
-                )?;
-                let count =
-                    count.ok_or_else(|| ProxyError::new(400, "partitions_count is missing"))?;
-                admin.create_partitions(name, count, false).await?;
-                Ok(Reply::ok(
-                    self.topic_json(&admin.describe_topic(name).await?),
-                ))
-            }
-            ("POST", [name, "configs:alter"]) => self.alter_configs(&topic_configs(name)).await,
-            (_, [name, "configs", rest @ ..]) => {
-                self.route_configs(&topic_configs(name), rest).await
-            }
-            ("GET", [name, "partitions", number, "reassignment"]) => {
-                self.list_reassignments(name, number).await
-            }
-            ("GET", [name, "partitions", rest @ ..]) => {
-                self.route_partitions(&admin.describe_topic(name).await?, rest)
-            }
-            (_, [] | [_]) => Err(ProxyError::method_not_allowed()),
-            _ => Err(ProxyError::not_found()),
+    pub(crate) async fn get_broker(
+        self,
+        Path((_cluster, broker)): Path<(String, String)>,
+    ) -> HandlerResult {
+        let broker = find_broker(&self.proxy, &broker).await?;
+
+        Ok(Reply::ok(self.broker_json(&broker)))
+    }
+
+    pub(crate) async fn list_broker_replicas(
+        self,
+        Path((_cluster, broker)): Path<(String, String)>,
+    ) -> HandlerResult {
+        let id = find_broker(&self.proxy, &broker).await?.id;
+
+        let mut replicas = Vec::new();
+        for topic in self.proxy.admin.list_topics().await? {
+            let hosted = topic
+                .partitions
+                .iter()
+                .filter(|partition| partition.replicas.contains(&id));
+            replicas.extend(hosted.map(|partition| self.replica_json(&topic.name, partition, id)));
         }
+
+        let path = format!("/brokers/{id}/partition-replicas");
+        Ok(self.list_reply("KafkaReplicaList", &path, replicas.into_iter()))
+    }
+
+    fn broker_json(&self, broker: &BrokerNode) -> Value {
+        let path = format!("/brokers/{}", broker.id);
+        self.resource_json(
+            "KafkaBroker",
+            &path,
+            &format!("/broker={}", broker.id),
+            json!({
+                "broker_id": broker.id, "host": broker.host, "port": broker.port, "rack": broker.rack,
+                "configs": self.related_link(&format!("{path}/configs")),
+                "partition_replicas": self.related_link(&format!("{path}/partition-replicas")),
+            }),
+        )
+    }
+
+    pub(crate) async fn list_topics(self) -> HandlerResult {
+        let topics = self.proxy.admin.list_topics().await?;
+
+        let topics = topics.iter().map(|topic| self.topic_json(topic));
+        Ok(self.list_reply("KafkaTopicList", "/topics", topics))
+    }
+
+    pub(crate) async fn get_topic(
+        self,
+        Path((_cluster, topic)): Path<(String, String)>,
+    ) -> HandlerResult {
+        let topic = self.proxy.admin.describe_topic(&topic).await?;
+
+        Ok(Reply::ok(self.topic_json(&topic)))
+    }
+
+    pub(crate) async fn delete_topic(
+        self,
+        Path((_cluster, topic)): Path<(String, String)>,
+    ) -> HandlerResult {
+        self.proxy.admin.delete_topic(&topic).await?;
+
+        Ok(Reply::no_content())
+    }
+
+    pub(crate) async fn add_partitions(
+        self,
+        Path((_cluster, topic)): Path<(String, String)>,
+    ) -> HandlerResult {
+        let body = self.parse_json_body(&["partitions_count"])?;
+        let count = parse_number_field(&body, "partitions_count")?
+            .ok_or_else(|| ProxyError::new(400, "partitions_count is missing"))?;
+
+        self.proxy
+            .admin
+            .create_partitions(&topic, count, false)
+            .await?;
+
+        let topic = self.proxy.admin.describe_topic(&topic).await?;
+        Ok(Reply::ok(self.topic_json(&topic)))
     }
 
     fn topic_json(&self, topic: &TopicMetadata) -> Value {
@@ -248,7 +255,7 @@ impl V3Request<'_> {
         )
     }
 
-    async fn create_topic(&self) -> HandlerResult {
+    pub(crate) async fn create_topic(self) -> HandlerResult {
         let known = [
             "topic_name",
             "partitions_count",
@@ -309,202 +316,100 @@ impl V3Request<'_> {
         )
     }
 
-    fn route_partitions(&self, topic: &TopicMetadata, path: &[&str]) -> HandlerResult {
-        let location = |partition: &PartitionMetadata| {
-            format!("/topics/{}/partitions/{}", topic.name, partition.partition)
-        };
-        let to_json = |partition: &PartitionMetadata| {
-            let path = location(partition);
-            self.resource_json(
-                "KafkaPartition",
-                &path,
-                &format!("/topic={}/partition={}", topic.name, partition.partition),
-                json!({
-                    "topic_name": topic.name, "partition_id": partition.partition,
-                    "leader": self.related_link(&format!("{path}/replicas/{}", partition.leader)),
-                    "replicas": self.related_link(&format!("{path}/replicas")),
-                    "reassignment": self.related_link(&format!("{path}/reassignment")),
-                }),
-            )
-        };
-        let find = |number: &str| {
-            let found = topic
-                .partitions
-                .iter()
-                .find(|partition| partition.partition.to_string() == number);
-            found.ok_or_else(ProxyError::not_found)
-        };
-        Ok(Reply::ok(match path {
-            [] => {
-                let path = self.cluster_path(&format!("/topics/{}/partitions", topic.name));
-                self.list_json(
-                    "KafkaPartitionList",
-                    &path,
-                    topic.partitions.iter().map(to_json).collect(),
-                )
-            }
-            [number] => to_json(find(number)?),
-            [number, "replicas"] => {
-                let partition = find(number)?;
-                let replicas = partition
-                    .replicas
-                    .iter()
-                    .map(|broker| self.replica_json(&topic.name, partition, *broker))
-                    .collect();
-                self.list_json(
-                    "KafkaReplicaList",
-                    &self.cluster_path(&format!("{}/replicas", location(partition))),
-                    replicas,
-                )
-            }
-            [number, "replicas", broker] => {
-                let partition = find(number)?;
-                let broker = partition
-                    .replicas
-                    .iter()
-                    .find(|replica| replica.to_string() == **broker);
-                self.replica_json(
-                    &topic.name,
-                    partition,
-                    *broker.ok_or_else(ProxyError::not_found)?,
-                )
-            }
-            _ => return Err(ProxyError::not_found()),
-        }))
-    }
+    pub(crate) async fn list_partitions(
+        self,
+        Path((_cluster, topic)): Path<(String, String)>,
+    ) -> HandlerResult {
+        let described = self.proxy.admin.describe_topic(&topic).await?;
 
-    async fn route_configs(&self, resource: &ConfigurableResource, path: &[&str]) -> HandlerResult {
-        let admin = &self.proxy.admin;
-        let set = async |name: &str, value: Option<String>| {
-            admin
-                .alter_configs(
-                    &resource.resource,
-                    &BTreeMap::from([(name.to_owned(), value)]),
-                )
-                .await?;
-            Ok(Reply::no_content())
-        };
-        match (self.method, path) {
-            ("GET", []) => {
-                let entries = admin.describe_configs(&resource.resource).await?;
-                let data = entries
-                    .iter()
-                    .map(|entry| self.config_json(resource, entry))
-                    .collect();
-                Ok(Reply::ok(self.list_json(
-                    &format!("{}List", resource.kind),
-                    &self.cluster_path(&resource.path),
-                    data,
-                )))
-            }
-            ("GET", [name]) => {
-                let entries = admin.describe_configs(&resource.resource).await?;
-                let entry = entries
-                    .iter()
-                    .find(|entry| entry.name == *name)
-                    .ok_or_else(ProxyError::not_found)?;
-                Ok(Reply::ok(self.config_json(resource, entry)))
-            }
-            ("PUT", [name]) => {
-                let body = self.parse_json_body(&["value"])?;
-                let value = body
-                    .get("value")
-                    .and_then(scalar_to_string)
-                    .ok_or_else(|| ProxyError::new(400, "value is missing"))?;
-                set(name, Some(value)).await
-            }
-            ("DELETE", [name]) => set(name, None).await,
-            (_, [] | [_]) => Err(ProxyError::method_not_allowed()),
-            _ => Err(ProxyError::not_found()),
-        }
-    }
-
-    fn config_json(&self, resource: &ConfigurableResource, entry: &ConfigEntry) -> Value {
-        let synonyms: Vec<Value> = entry
-            .synonyms
+        let path = format!("/topics/{topic}/partitions");
+        let partitions = described
+            .partitions
             .iter()
-            .map(|one| json!({"name": one.name, "value": one.value, "source": one.source.name()}))
-            .collect();
-        let path = format!("{}/{}", resource.path, entry.name);
-        self.resource_json(resource.kind, &path, &format!("{}={}", resource.name, entry.name), json!({
-            "name": entry.name, "value": entry.value, "is_read_only": entry.read_only, "is_sensitive": entry.sensitive,
-            "source": entry.source.name(), "synonyms": synonyms, resource.field.0: resource.field.1, "is_default": entry.source.is_default(),
-        }))
+            .map(|partition| self.partition_json(&topic, partition));
+        Ok(self.list_reply("KafkaPartitionList", &path, partitions))
     }
 
-    async fn alter_configs(&self, resource: &ConfigurableResource) -> HandlerResult {
-        let changes = parse_config_changes(self.parse_json_body(&["data"])?.get("data"))?;
-        self.proxy
-            .admin
-            .alter_configs(&resource.resource, &changes)
-            .await?;
-        Ok(Reply::no_content())
+    pub(crate) async fn get_partition(
+        self,
+        Path((_cluster, topic, partition)): Path<(String, String, String)>,
+    ) -> HandlerResult {
+        let partition = self.find_partition(&topic, &partition).await?;
+
+        Ok(Reply::ok(self.partition_json(&topic, &partition)))
+    }
+
+    pub(crate) async fn list_replicas(
+        self,
+        Path((_cluster, topic, partition)): Path<(String, String, String)>,
+    ) -> HandlerResult {
+        let partition = self.find_partition(&topic, &partition).await?;
+
+        let path = format!(
+            "/topics/{topic}/partitions/{}/replicas",
+            partition.partition
+        );
+        let replicas = partition
+            .replicas
+            .iter()
+            .map(|broker| self.replica_json(&topic, &partition, *broker));
+        Ok(self.list_reply("KafkaReplicaList", &path, replicas))
+    }
+
+    pub(crate) async fn get_replica(
+        self,
+        Path((_cluster, topic, partition, broker)): Path<(String, String, String, String)>,
+    ) -> HandlerResult {
+        let partition = self.find_partition(&topic, &partition).await?;
+        let broker = partition
+            .replicas
+            .iter()
+            .find(|replica| replica.to_string() == broker)
+            .ok_or_else(ProxyError::not_found)?;
+
+        Ok(Reply::ok(self.replica_json(&topic, &partition, *broker)))
+    }
+
+    async fn find_partition(
+        &self,
+        topic: &str,
+        number: &str,
+    ) -> Result<PartitionMetadata, ProxyError> {
+        let topic = self.proxy.admin.describe_topic(topic).await?;
+
+        topic
+            .partitions
+            .iter()
+            .find(|partition| partition.partition.to_string() == number)
+            .cloned()
+            .ok_or_else(ProxyError::not_found)
+    }
+
+    fn partition_json(&self, topic: &str, partition: &PartitionMetadata) -> Value {
+        let number = partition.partition;
+        let path = format!("/topics/{topic}/partitions/{number}");
+        self.resource_json(
+            "KafkaPartition",
+            &path,
+            &format!("/topic={topic}/partition={number}"),
+            json!({
+                "topic_name": topic, "partition_id": number,
+                "leader": self.related_link(&format!("{path}/replicas/{}", partition.leader)),
+                "replicas": self.related_link(&format!("{path}/replicas")),
+                "reassignment": self.related_link(&format!("{path}/reassignment")),
+            }),
+        )
     }
 }
 
-/// A resource that has configs.
-struct ConfigurableResource {
-    resource: ConfigResource,
-    kind: &'static str,
-    /// The path of the config list.
-    path: String,
-    /// The prefix of each config's Confluent resource name (CRN).
-    name: String,
-    field: (&'static str, Value),
-}
+/// Returns the unfenced broker whose ID is written as `id` in a path.
+async fn find_broker(proxy: &UserProxy, id: &str) -> Result<BrokerNode, ProxyError> {
+    let brokers = proxy.brokers().await?;
 
-fn topic_configs(name: &str) -> ConfigurableResource {
-    ConfigurableResource {
-        resource: ConfigResource::Topic(name.to_owned()),
-        kind: "KafkaTopicConfig",
-        path: format!("/topics/{name}/configs"),
-        name: format!("/topic={name}/config"),
-        field: ("topic_name", json!(name)),
-    }
-}
-
-/// Returns the resource that holds the cluster-wide default broker configs. A config set on an individual broker
-/// overrides its default.
-fn default_broker_resource() -> ConfigurableResource {
-    ConfigurableResource {
-        resource: ConfigResource::Broker(None),
-        kind: "KafkaClusterConfig",
-        path: "/broker-configs".to_owned(),
-        name: "/broker-config".to_owned(),
-        field: ("config_type", json!("BROKER")),
-    }
-}
-
-/// Parses config changes. `None` resets a config to its default.
-fn parse_config_changes(
-    list: Option<&Value>,
-) -> Result<BTreeMap<String, Option<String>>, ProxyError> {
-    let change = |change: &Value| {
-        check_known_fields(change, &["name", "value", "operation"])?;
-        let name = change.get("name").and_then(Value::as_str);
-        let name =
-            name.ok_or_else(|| ProxyError::new(400, "a config entry is missing its name"))?;
-        let value = match change
-            .get("operation")
-            .and_then(scalar_to_string)
-            .as_deref()
-        {
-            None | Some("SET") => change.get("value").and_then(scalar_to_string),
-            Some("DELETE") => None,
-            Some(other) => {
-                return Err(ProxyError::new(
-                    400,
-                    format!("invalid operation {other}: expected SET or DELETE"),
-                ));
-            }
-        };
-        Ok((name.to_owned(), value))
-    };
-    match list {
-        None | Some(Value::Null) => Ok(BTreeMap::new()),
-        Some(Value::Array(list)) => list.iter().map(change).collect(),
-        Some(_) => Err(ProxyError::new(400, "configs must be a list")),
-    }
+    brokers
+        .into_iter()
+        .find(|broker| broker.id.to_string() == id)
+        .ok_or_else(ProxyError::not_found)
 }
 
 /// Parses an optional numeric field.

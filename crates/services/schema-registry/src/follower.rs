@@ -6,7 +6,6 @@ use crate::topic::writer::REQUEST_TIMEOUT;
 use crate::{ClusterConnectionConfig, connect};
 use schema_formats::registry::{RegistryError, RegistryState};
 use schema_formats::{SchemaIdValidator, schema_id_validator};
-use std::rc::Rc;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::LocalSet;
@@ -131,7 +130,7 @@ async fn follow_schemas_topic(
     mut request_rx: mpsc::Receiver<CatchUpSender>,
 ) {
     let topic = SchemasTopic::open(connect(cluster, "thalweg-schemas").await);
-    let publish = |topic: &Rc<SchemasTopic>| {
+    let publish = |topic: &Arc<SchemasTopic>| {
         *copy.lock().unwrap_or_else(PoisonError::into_inner) = topic.state()
     };
     let mut positions = topic.watch_position();

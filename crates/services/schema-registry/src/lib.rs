@@ -5,6 +5,7 @@
 //! is therefore validated against all earlier changes, and a schema ID is assigned only once despite failures. The
 //! validation logic is in the `schema-formats` crate.
 
+mod documented_router;
 mod follower;
 mod http_client;
 mod response_cache;
@@ -12,7 +13,10 @@ mod topic;
 mod users;
 
 use crate::topic::writer;
+use axum::extract::State;
+use axum::{Extension, Router};
 use client::{Client, ClientOptions};
+pub use documented_router::DocumentedRouter;
 pub use follower::SchemaCache;
 pub use http_client::RegistryClient;
 use http_server::{Listener, Request, Response};
@@ -22,14 +26,13 @@ use schema_formats::registry::{RegistryChange, RegistryError, RegistryState};
 use schema_formats::rest::{self, RequiredPermission, RouteOutcome};
 use serde_json::Value as Json;
 use std::net::IpAddr;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use topic::SchemasTopic;
 pub use topic::{SCHEMAS_TOPIC, SchemaSnapshot, load_schemas};
 pub use users::{
     AnonymousPolicy, AuditCallback, AuthConfig, AuthenticatedUsers, AuthzDecision, LoginConfig,
-    User, authenticate_request,
+    User,
 };
 
 /// Backoff between attempts to connect to the cluster.
@@ -46,7 +49,7 @@ pub struct ClusterConnectionConfig {
 
 /// Read and write access to a cluster's schemas, for applications other than the registry. Must be used inside a
 /// `LocalSet`.
-pub struct SchemaStore(Rc<SchemasTopic>);
+pub struct SchemaStore(Arc<SchemasTopic>);
 
 impl SchemaStore {
     /// Opens the cluster's schema store, using `client` to read and write the `_schemas` topic.
@@ -98,17 +101,17 @@ pub async fn serve(
     auth_config: AuthConfig,
 ) -> std::io::Error {
     const SERVICE_NAME: &str = "thalweg-schema-registry";
-    let users = Rc::new(AuthenticatedUsers::new(
+    let users = AuthenticatedUsers::new(
         SERVICE_NAME,
         "SchemaRegistry",
         auth_config,
         listener.is_remotely_reachable(),
-    ));
+    );
     let topic = SchemasTopic::open(connect(cluster, SERVICE_NAME).await);
-    http_server::serve(listener, move |request| {
-        handle_request(Rc::clone(&topic), Rc::clone(&users), request)
-    })
-    .await
+
+    // `schema_formats::rest` selects the endpoint, because the console uses the same calls without HTTP.
+    let router = Router::new().fallback(handle_request).with_state(topic);
+    http_server::serve(listener, users.require_authentication(router)).await
 }
 
 /// Connects to a cluster, retrying until it is available.
@@ -157,14 +160,10 @@ pub async fn connect_with_options(
 }
 
 async fn handle_request(
-    topic: Rc<SchemasTopic>,
-    users: Rc<AuthenticatedUsers>,
-    mut request: Request,
+    State(topic): State<Arc<SchemasTopic>>,
+    Extension(user): Extension<Arc<User>>,
+    request: Request,
 ) -> Response {
-    let user = match authenticate_request(&users, &mut request).await {
-        Ok(user) => user,
-        Err(response) => return response,
-    };
     // Use the response cache only if the user has no Kafka client of their own, which means that they have the same
     // permissions as the registry service. Other users must be authorized on every request.
     let key = ResponseCache::key(&request).filter(|_| user.client().is_none());
@@ -179,34 +178,37 @@ async fn handle_request(
         Err(rejected) => return rejected.into(),
     };
     let rest_request = rest::Request {
-        method: &request.method,
-        path: &request.path,
-        query: &request.query,
+        method: request.method().as_str(),
+        path: request.path(),
+        query: request.query(),
         content_type: request.content_type(),
         accept: request.accept_header(),
         body: &body,
     };
-    let response = match handle_rest_request(&topic, &user, request.client_ip, &rest_request).await
-    {
-        Ok(response) => response,
-        Err(error) => rest::Response::from_error(rest::CONTENT_TYPE, &error),
-    };
-    let body = http_server::Body::from(response.body);
-    let response = Response {
-        status: response.status,
-        content_type: response.content_type.map(str::to_owned),
-        body,
-    };
+    let response =
+        match handle_rest_request(&topic, &user, request.client_ip(), &rest_request).await {
+            Ok(response) => response,
+            Err(error) => rest::Response::from_error(rest::CONTENT_TYPE, &error),
+        };
+    let response = to_http_response(response);
     if let Some(key) = key {
-        // The response cannot be stale yet, so it is safe to cache. The schemas can only change at an `.await`, and
-        // there has been none since the response was computed.
+        // The response cannot be stale yet, so it is safe to cache. The schemas change on this thread, and so only at
+        // an `.await`, and there has been none since the response was computed.
         topic.response_cache.insert(key, &response);
     }
     response
 }
 
+fn to_http_response(response: rest::Response) -> Response {
+    Response {
+        status: response.status,
+        content_type: response.content_type.map(str::to_owned),
+        body: http_server::Body::from(response.body),
+    }
+}
+
 async fn handle_rest_request(
-    topic: &Rc<SchemasTopic>,
+    topic: &Arc<SchemasTopic>,
     user: &User,
     from: IpAddr,
     rest_request: &rest::Request<'_>,

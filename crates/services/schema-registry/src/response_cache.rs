@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use http_server::{Body, Request, Response};
-use std::cell::RefCell;
+use parking_lot::Mutex;
 use std::collections::HashMap;
 
 /// The path prefix of lookups by ID.
@@ -14,7 +14,7 @@ const BYTES_MAX: usize = 16 << 20;
 /// A cache of responses to schema lookups by ID. It is used only for users who have the same permissions as the
 /// registry service, because other users must be authorized on every request.
 #[derive(Default)]
-pub(crate) struct ResponseCache(RefCell<CacheEntries>);
+pub(crate) struct ResponseCache(Mutex<CacheEntries>);
 
 #[derive(Default)]
 struct CacheEntries {
@@ -26,12 +26,12 @@ impl ResponseCache {
     /// Returns the cache key of a request, or `None` if the request is not cacheable. The key includes every part of
     /// the request that affects the response.
     pub(crate) fn key(request: &Request) -> Option<String> {
-        let is_lookup = request.method == "GET" && request.path.starts_with(ID_LOOKUP_PREFIX);
+        let is_lookup = request.method() == "GET" && request.path().starts_with(ID_LOOKUP_PREFIX);
         is_lookup.then(|| {
             [
-                &request.path,
+                request.path(),
                 "?",
-                &request.query,
+                request.query(),
                 " ",
                 request.accept_header().unwrap_or_default(),
             ]
@@ -40,7 +40,7 @@ impl ResponseCache {
     }
 
     pub(crate) fn find(&self, key: &str) -> Option<Response> {
-        let known = self.0.borrow();
+        let known = self.0.lock();
         let (content_type, body) = known.responses.get(key)?;
         Some(Response {
             status: 200,
@@ -56,7 +56,7 @@ impl ResponseCache {
         if response.status != 200 {
             return;
         }
-        let mut known = self.0.borrow_mut();
+        let mut known = self.0.lock();
         known.bytes += key.len() + body.len();
         if known.bytes > BYTES_MAX {
             *known = CacheEntries {
@@ -70,7 +70,7 @@ impl ResponseCache {
     }
 
     pub(crate) fn clear(&self) {
-        *self.0.borrow_mut() = CacheEntries::default();
+        *self.0.lock() = CacheEntries::default();
     }
 }
 

@@ -5,12 +5,12 @@ pub(crate) mod writer;
 use crate::response_cache::ResponseCache;
 use crate::topic::writer::{QueuedChange, REQUEST_TIMEOUT};
 use client::{Client, Error, Isolation, PartitionRecords, ReplayState, StateTopic, read_state};
+use parking_lot::Mutex;
 use schema_formats::registry::{RegistryChange, RegistryError, RegistryState};
 use serde_json::Value as Json;
-use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
-use std::rc::Rc;
+use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot, watch};
 use types::{ErrorCode, Timestamp};
 
@@ -112,7 +112,7 @@ pub(crate) async fn await_response(pending: PendingResponse) -> Result<Json, Reg
 
 pub(crate) struct SchemasTopic {
     log: StateTopic,
-    state: RefCell<RegistryState>,
+    state: Mutex<RegistryState>,
     /// Cached responses for the current state.
     pub(crate) response_cache: ResponseCache,
     change_sender: mpsc::Sender<QueuedChange>,
@@ -120,17 +120,17 @@ pub(crate) struct SchemasTopic {
 
 impl SchemasTopic {
     /// Starts the tasks that consume the topic and write changes.
-    pub(crate) fn open(client: Client) -> Rc<SchemasTopic> {
+    pub(crate) fn open(client: Client) -> Arc<SchemasTopic> {
         let (change_sender, change_rx) = mpsc::channel(MAX_QUEUED_CHANGES);
-        let topic = Rc::new(SchemasTopic {
+        let topic = Arc::new(SchemasTopic {
             log: StateTopic::new(client, SCHEMAS_TOPIC),
-            state: RefCell::default(),
+            state: Mutex::default(),
             response_cache: ResponseCache::default(),
             change_sender,
         });
-        let followed = Rc::clone(&topic);
+        let followed = Arc::clone(&topic);
         tokio::task::spawn_local(async move { followed.log.replay_forever(&*followed).await });
-        tokio::task::spawn_local(writer::run(Rc::clone(&topic), change_rx));
+        tokio::task::spawn_local(writer::run(Arc::clone(&topic), change_rx));
         topic
     }
 
@@ -148,7 +148,7 @@ impl SchemasTopic {
 
     /// Returns a cheap clone of the state read so far.
     pub(crate) fn state(&self) -> RegistryState {
-        self.state.borrow().clone()
+        self.state.lock().clone()
     }
 
     /// Returns a watch receiver for the offset up to which the topic has been read. It is notified when the state
@@ -218,12 +218,12 @@ impl SchemasTopic {
 
 impl ReplayState for SchemasTopic {
     fn reset(&self) {
-        *self.state.borrow_mut() = RegistryState::default();
+        *self.state.lock() = RegistryState::default();
         self.response_cache.clear();
     }
 
     fn apply(&self, records: &PartitionRecords) -> Result<BTreeSet<i64>, Error> {
-        let mut state = self.state.borrow_mut();
+        let mut state = self.state.lock();
         let committed = apply_committed_records(records, &mut state)?;
         reserve_uncommitted_ids(records, &committed, &mut state);
         self.response_cache.clear();

@@ -2,21 +2,23 @@
 //! same permissions as in the cluster. The service asks the cluster to verify credentials and to check permissions, so
 //! users and ACLs are configured only once.
 
-use crate::ClusterConnectionConfig;
+use crate::{ClusterConnectionConfig, to_http_response};
 use auth::{Credentials, unverified_user};
 use authorizer::{Operation, Resource};
+use axum::Router;
+use axum::extract::State;
+use axum::middleware::map_request_with_state;
 use client::{Admin, AuthorizedOperations, Client, ClientOptions};
-use http_server::Request;
+use http_server::{Request, Response};
 use network::{
     Channel, ChannelError, ChannelOptions, ClientSecurity, ImpersonatedUser, UserLoginConfig,
 };
+use parking_lot::Mutex;
 use schema_formats::registry::RegistryError;
-use schema_formats::rest::{AclResource, RequiredPermission};
-use std::cell::RefCell;
+use schema_formats::rest::{self, AclResource, RequiredPermission};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -147,13 +149,13 @@ pub struct AuthenticatedUsers {
     api: &'static str,
     auth_config: AuthConfig,
     /// Cached users, keyed by [`User::login_key`].
-    cache: RefCell<BTreeMap<String, CachedUser>>,
+    cache: Mutex<BTreeMap<String, CachedUser>>,
 }
 
 struct CachedUser {
     credentials: Option<Credentials>,
     verified_at: Instant,
-    user: Rc<User>,
+    user: Arc<User>,
 }
 
 impl AuthenticatedUsers {
@@ -180,8 +182,14 @@ impl AuthenticatedUsers {
                 anonymous_policy,
                 ..auth_config
             },
-            cache: RefCell::default(),
+            cache: Mutex::default(),
         }
+    }
+
+    /// Makes `router` authenticate each request before any of its handlers, fallbacks or middleware run. They find the
+    /// user in the extension `Arc<User>`.
+    pub fn require_authentication(self, router: Router) -> Router {
+        router.layer(map_request_with_state(Arc::new(self), authenticate_request))
     }
 
     /// Authenticates a request that came from `host`, and returns its user.
@@ -192,7 +200,7 @@ impl AuthenticatedUsers {
         &self,
         credentials: Option<Credentials>,
         host: IpAddr,
-    ) -> Result<Rc<User>, RegistryError> {
+    ) -> Result<Arc<User>, RegistryError> {
         let credentials = credentials.filter(|_| self.auth_config.login_config.is_some());
         let login = self
             .auth_config
@@ -206,14 +214,14 @@ impl AuthenticatedUsers {
             key = format!("{host} {key}");
         }
         let remembered = |fresh: bool| {
-            let known = self.cache.borrow();
+            let known = self.cache.lock();
             let found = known
                 .get(&key)
                 .filter(|known| known.credentials == credentials);
             let is_valid = |known: &&CachedUser| {
                 !fresh || credentials.is_none() || known.verified_at.elapsed() < CREDENTIALS_TTL
             };
-            found.filter(is_valid).map(|known| Rc::clone(&known.user))
+            found.filter(is_valid).map(|known| Arc::clone(&known.user))
         };
         if let Some(user) = remembered(true) {
             return Ok(user);
@@ -230,7 +238,7 @@ impl AuthenticatedUsers {
             (None, AnonymousPolicy::ServicePermissions) => Ok(None),
         };
         if cluster.as_ref().is_err_and(|error| error.code == 401) && remembered(false).is_some() {
-            self.cache.borrow_mut().remove(&key);
+            self.cache.lock().remove(&key);
         }
         let user = match (cluster?, remembered(false)) {
             (_, Some(user)) => user,
@@ -242,10 +250,10 @@ impl AuthenticatedUsers {
                 let user = self.connect(cluster, &name, host, key.clone()).await?;
                 // Check the cache again, because a concurrent request with the same credentials may have cached a user
                 // while this request was connecting.
-                remembered(false).unwrap_or_else(|| Rc::new(user))
+                remembered(false).unwrap_or_else(|| Arc::new(user))
             }
         };
-        let mut known = self.cache.borrow_mut();
+        let mut known = self.cache.lock();
         if known.len() >= USERS_MAX {
             known.retain(|_, known| known.verified_at.elapsed() < CREDENTIALS_TTL);
         }
@@ -255,7 +263,7 @@ impl AuthenticatedUsers {
                 CachedUser {
                     credentials,
                     verified_at: Instant::now(),
-                    user: Rc::clone(&user),
+                    user: Arc::clone(&user),
                 },
             );
         }
@@ -336,7 +344,7 @@ impl AuthenticatedUsers {
             memory_account,
             key,
             client,
-            permissions: RefCell::default(),
+            permissions: Mutex::default(),
             api: self.api,
             audit_callback,
         })
@@ -408,7 +416,7 @@ pub struct User {
     key: String,
     /// The user's own Kafka client. `None` if the user has the same permissions as the service itself.
     client: Option<Client>,
-    permissions: RefCell<BTreeMap<AclResource, (AuthorizedOperations, Instant)>>,
+    permissions: Mutex<BTreeMap<AclResource, (AuthorizedOperations, Instant)>>,
     api: &'static str,
     audit_callback: Option<AuditCallback>,
 }
@@ -424,10 +432,7 @@ impl User {
     ///
     /// # Errors
     /// See [`Request::set_authenticated`].
-    pub fn apply_request_limits(
-        &self,
-        request: &mut Request,
-    ) -> Result<(), http_server::LimitError> {
+    pub fn apply_request_limits(&self, request: &Request) -> Result<(), http_server::LimitError> {
         request.set_authenticated(self.memory_account.clone())
     }
 
@@ -469,7 +474,7 @@ impl User {
             return Ok(true);
         };
         self.fetch_permissions(client, &needed.any_of).await?;
-        let permissions = self.permissions.borrow();
+        let permissions = self.permissions.lock();
         let allows = |target: &AclResource| {
             permissions
                 .get(target)
@@ -489,7 +494,7 @@ impl User {
         let asked_at = Instant::now();
         let is_allowed = self.has_permission(needed).await? || {
             // Do not reject a request because of cached permissions: a user retries right after access was granted.
-            for (resource, (_, fetched_at)) in self.permissions.borrow_mut().iter_mut() {
+            for (resource, (_, fetched_at)) in self.permissions.lock().iter_mut() {
                 if *fetched_at < asked_at && needed.any_of.contains(resource) {
                     *fetched_at = asked_at.checked_sub(PERMISSIONS_TTL).unwrap_or(*fetched_at);
                 }
@@ -529,7 +534,7 @@ impl User {
     ) -> Result<(), RegistryError> {
         let is_open = |resources: &&AclResource| {
             self.permissions
-                .borrow()
+                .lock()
                 .get(resources)
                 .is_none_or(|(_, fetched_at)| fetched_at.elapsed() >= PERMISSIONS_TTL)
         };
@@ -570,7 +575,7 @@ impl User {
                     .map_err(failed)?,
             ));
         }
-        let mut permissions = self.permissions.borrow_mut();
+        let mut permissions = self.permissions.lock();
         if permissions.len() + learned.len() > MAX_CACHED_PERMISSIONS {
             permissions.clear();
         }
@@ -583,30 +588,22 @@ impl User {
     }
 }
 
-/// Authenticates a request and returns its user.
-///
-/// # Errors
-/// Returns the HTTP error response to send if the credentials are invalid or the user has exceeded their memory budget.
-pub async fn authenticate_request(
-    users: &AuthenticatedUsers,
-    request: &mut Request,
-) -> Result<Rc<User>, http_server::Response> {
+/// Attaches the user to a request. Rejects it if the credentials are invalid or the user's memory budget is used up.
+async fn authenticate_request(
+    State(users): State<Arc<AuthenticatedUsers>>,
+    request: Request,
+    mut routed: axum::extract::Request,
+) -> Result<axum::extract::Request, Response> {
+    let credentials = request.credentials()?;
     let user = users
-        .authenticate(request.credentials()?, request.client_ip)
+        .authenticate(credentials, request.client_ip())
         .await
         .map_err(|error| {
-            let error_response =
-                schema_formats::rest::Response::from_error("application/json", &error);
-            let (status, content_type) = (
-                error_response.status,
-                error_response.content_type.map(str::to_owned),
-            );
-            http_server::Response {
-                status,
-                content_type,
-                body: http_server::Body::from(error_response.body),
-            }
+            to_http_response(rest::Response::from_error("application/json", &error))
         })?;
-    user.apply_request_limits(request)?;
-    Ok(user)
+
+    user.apply_request_limits(&request)?;
+
+    routed.extensions_mut().insert(user);
+    Ok(routed)
 }

@@ -4,6 +4,7 @@
 //! Requests and responses follow ksqlDB's public documentation. Each statement is authorized with the ACLs of its user.
 
 mod entities;
+mod local_tasks;
 mod metrics;
 mod rows;
 mod statement;
@@ -13,16 +14,20 @@ use crate::error::Error;
 use crate::query_feed::RowSink;
 use crate::routing::Tokens;
 use crate::session::{PlannedStatement, Session, StatementResult};
+use axum::Router;
+use axum::body::Bytes;
+use axum::routing::MethodFilter;
 use client::Client;
-use http_server::{Body, Listener, Request, Response};
+use http_server::{Body, Listener, Request, Response, route_by};
+use local_tasks::{LocalTasks, route};
 use rows::RowOutputFormat;
 use schema_registry::{AuthConfig, AuthenticatedUsers, User};
 use serde_json::{Value as Json, json};
 use sql_planner::{StatementOutcome, Type, Value};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use tokio::sync::oneshot;
 
 const JSON_CONTENT_TYPE: &str = "application/json";
@@ -49,21 +54,42 @@ pub async fn serve(
         listener.is_remotely_reachable(),
     );
     let client = schema_registry::connect(entry.cluster().clone(), SERVICE_NAME).await;
-    let rest = Rc::new(SqlRestServer {
-        users,
+    let tasks = LocalTasks::start(SqlRestServer {
         client,
         entry,
         push_queries: RefCell::default(),
         queries: Cell::new(0),
     });
-    http_server::serve(listener, move |request| {
-        handle_request(Rc::clone(&rest), request)
-    })
-    .await
+
+    let router = users.require_authentication(routes().with_state(tasks));
+    let without_trailing_slashes = |path: &str| path.trim_end_matches('/').to_owned();
+    http_server::serve(listener, route_by(without_trailing_slashes, router)).await
+}
+
+fn routes() -> Router<LocalTasks> {
+    const GET: MethodFilter = MethodFilter::GET;
+    const POST: MethodFilter = MethodFilter::POST;
+
+    Router::new()
+        .route("/", route(GET, SqlRestServer::server_info))
+        .route("/info", route(GET, SqlRestServer::server_info))
+        .route("/healthcheck", route(GET, SqlRestServer::health))
+        .route("/metrics", route(GET, SqlRestServer::metrics))
+        .route("/ksql", route(POST, SqlRestServer::execute_statements))
+        .route("/statement", route(POST, SqlRestServer::execute_one))
+        .route("/query", route(POST, SqlRestServer::query))
+        .route("/query-stream", route(POST, SqlRestServer::query_stream))
+        .route("/close-query", route(POST, SqlRestServer::close_query))
+        .fallback(unknown_endpoint)
+}
+
+async fn unknown_endpoint() -> Response {
+    let calls = "POST /statement, /ksql, /query-stream, /query, /close-query and GET /info, /healthcheck, /metrics";
+    let message = format!("unknown endpoint; available endpoints are {calls}");
+    RestError::new(404, ERROR_CODE_NOT_FOUND, message).into()
 }
 
 struct SqlRestServer {
-    users: AuthenticatedUsers,
     client: Client,
     entry: SessionFactory,
     /// The running push queries, keyed by user principal and query ID. Dropping a query's sender terminates the query.
@@ -72,8 +98,12 @@ struct SqlRestServer {
     queries: Cell<u64>,
 }
 
-/// The user and client address of a request.
-type RestCaller = (Rc<User>, IpAddr);
+/// An authenticated request whose body has been read.
+struct RestRequest {
+    user: Arc<User>,
+    http: Request,
+    body: Bytes,
+}
 
 /// An error response.
 struct RestError {
@@ -86,6 +116,12 @@ impl RestError {
         let body =
             json!({ "@type": "generic_error", "error_code": code, "message": message.to_string() });
         RestError { status, body }
+    }
+
+    fn task_failed() -> RestError {
+        let message =
+            "internal error: the request's task ended without a response; check the server's log";
+        RestError::new(500, ERROR_CODE_SERVER_ERROR, message)
     }
 
     /// Creates the response for a failed statement. `done` holds the results of the preceding statements.
@@ -128,51 +164,6 @@ fn json_response(status: u16, body: &Json) -> Response {
         content_type: Some(JSON_CONTENT_TYPE.to_owned()),
         body: Body::from(body.to_string()),
     }
-}
-
-async fn handle_request(rest: Rc<SqlRestServer>, mut request: Request) -> Response {
-    let user = match schema_registry::authenticate_request(&rest.users, &mut request).await {
-        Ok(user) => user,
-        Err(response) => return response,
-    };
-    let body = match request.read_body().await {
-        Ok(body) => body,
-        Err(rejected) => return rejected.into(),
-    };
-    let caller = (user, request.client_ip);
-    let result = match (request.method.as_str(), request.path.trim_end_matches('/')) {
-        ("GET", "" | "/info") => Ok(json_response(200, &rest.server_info(&caller))),
-        ("GET", "/healthcheck") => Ok(rest.health().await),
-        ("GET", "/metrics") => Ok(metrics::metrics_response(&rest.session(&caller)).await),
-        ("POST", "/ksql") => rest.execute_statements(&caller, &body).await,
-        ("POST", "/statement") => Rc::clone(&rest).execute_one(caller, &body).await,
-        ("POST", "/query") => {
-            Rc::clone(&rest)
-                .stream_query(caller, &body, RowOutputFormat::ObjectArray)
-                .await
-        }
-        ("POST", "/query-stream") => {
-            let is_json = request
-                .accept_header()
-                .is_some_and(|accept| accept.contains(JSON_CONTENT_TYPE));
-            let form = if is_json {
-                RowOutputFormat::Array
-            } else {
-                RowOutputFormat::Lines
-            };
-            Rc::clone(&rest).stream_query(caller, &body, form).await
-        }
-        ("POST", "/close-query") => rest.close_query(&caller, &body),
-        _ => {
-            let calls = "POST /statement, /ksql, /query-stream, /query, /close-query and GET /info, /healthcheck, /metrics";
-            Err(RestError::new(
-                404,
-                ERROR_CODE_NOT_FOUND,
-                format!("unknown endpoint; available endpoints are {calls}"),
-            ))
-        }
-    };
-    result.unwrap_or_else(Response::from)
 }
 
 /// The body of a request.
@@ -234,23 +225,24 @@ impl StatementRequestBody {
 }
 
 impl SqlRestServer {
-    fn server_info(&self, (user, _): &RestCaller) -> Json {
+    async fn server_info(self: Rc<Self>, call: RestRequest) -> Result<Response, RestError> {
         let cluster = self
             .client
             .metadata()
             .cluster_id
             .clone()
             .unwrap_or_default();
-        json!({ "KsqlServerInfo": {
+        let info = json!({ "KsqlServerInfo": {
             "version": KSQLDB_API_VERSION,
             "kafkaClusterId": cluster,
             "ksqlServiceId": "thalweg",
             "serverStatus": "RUNNING",
-            "principal": user.to_string(),
-        }})
+            "principal": call.user.to_string(),
+        }});
+        Ok(json_response(200, &info))
     }
 
-    async fn health(&self) -> Response {
+    async fn health(self: Rc<Self>, _: RestRequest) -> Result<Response, RestError> {
         let has_cluster = self.client.refresh_all().await.is_ok();
         let has_statements = self.entry.is_read();
         let failed_queries = self.entry.failed_query_count().await;
@@ -266,27 +258,25 @@ impl SqlRestServer {
                 "queries": { "isHealthy": failed_queries == 0, "failedCount": failed_queries },
             },
         });
-        json_response(if can_serve { 200 } else { 503 }, &body)
+        Ok(json_response(if can_serve { 200 } else { 503 }, &body))
     }
 
-    fn session(&self, (user, host): &RestCaller) -> Session {
-        let session = self
-            .entry
-            .session(user.client().unwrap_or(&self.client).clone());
-        session.for_user(crate::User {
-            principal: user.to_string(),
-            host: *host,
+    async fn metrics(self: Rc<Self>, call: RestRequest) -> Result<Response, RestError> {
+        Ok(metrics::metrics_response(&self.session(&call)).await)
+    }
+
+    fn session(&self, call: &RestRequest) -> Session {
+        let client = call.user.client().unwrap_or(&self.client);
+        self.entry.session(client.clone()).for_user(crate::User {
+            principal: call.user.to_string(),
+            host: call.http.client_ip(),
         })
     }
 
     /// Handles `POST /ksql`: executes statements in order until one fails.
-    async fn execute_statements(
-        &self,
-        caller: &RestCaller,
-        body: &[u8],
-    ) -> Result<Response, RestError> {
-        let request = StatementRequestBody::parse(body)?;
-        let mut session = self.session(caller);
+    async fn execute_statements(self: Rc<Self>, call: RestRequest) -> Result<Response, RestError> {
+        let request = StatementRequestBody::parse(&call.body)?;
+        let mut session = self.session(&call);
         request.apply_to_session(&mut session);
         let mut done = Vec::new();
         for (_, statement) in sql_planner::split_statements(&request.statement) {
@@ -299,15 +289,29 @@ impl SqlRestServer {
         Ok(json_response(200, &Json::Array(done)))
     }
 
-    /// Handles `POST /query` and `POST /query-stream`: streams the rows of one query.
+    async fn query(self: Rc<Self>, call: RestRequest) -> Result<Response, RestError> {
+        self.stream_query(call, RowOutputFormat::ObjectArray).await
+    }
+
+    async fn query_stream(self: Rc<Self>, call: RestRequest) -> Result<Response, RestError> {
+        let accept = call.http.accept_header().unwrap_or_default();
+        let format = if accept.contains(JSON_CONTENT_TYPE) {
+            RowOutputFormat::Array
+        } else {
+            RowOutputFormat::Lines
+        };
+
+        self.stream_query(call, format).await
+    }
+
+    /// Streams the rows of one query.
     async fn stream_query(
         self: Rc<Self>,
-        caller: RestCaller,
-        body: &[u8],
+        call: RestRequest,
         form: RowOutputFormat,
     ) -> Result<Response, RestError> {
-        let request = StatementRequestBody::parse(body)?;
-        let mut session = self.session(&caller);
+        let request = StatementRequestBody::parse(&call.body)?;
+        let mut session = self.session(&call);
         request.apply_to_session(&mut session);
         let to_rest_error =
             |error: Error| RestError::for_statement(&error, &request.statement, Vec::new());
@@ -319,14 +323,14 @@ impl SqlRestServer {
             let message = "only SELECT and PRINT return rows; send other statements to POST /ksql or /statement";
             return Err(to_rest_error(Error::other(message)));
         };
-        self.stream_result(&caller, session, StatementResult::Rows(query), form)
+        self.stream_result(&call.user, session, StatementResult::Rows(query), form)
             .await
             .map_err(to_rest_error)
     }
 
     /// Handles `POST /close-query`: terminates a push query.
-    fn close_query(&self, (user, _): &RestCaller, body: &[u8]) -> Result<Response, RestError> {
-        let id = serde_json::from_slice::<Json>(body)
+    async fn close_query(self: Rc<Self>, call: RestRequest) -> Result<Response, RestError> {
+        let id = serde_json::from_slice::<Json>(&call.body)
             .ok()
             .and_then(|body| body["queryId"].as_str().map(str::to_owned));
         let id = id.ok_or_else(|| {
@@ -339,7 +343,7 @@ impl SqlRestServer {
         match self
             .push_queries
             .borrow_mut()
-            .remove(&(user.to_string(), id.clone()))
+            .remove(&(call.user.to_string(), id.clone()))
         {
             Some(_) => Ok(json_response(200, &json!({}))),
             None => Err(RestError::new(

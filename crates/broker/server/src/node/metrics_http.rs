@@ -16,9 +16,14 @@
 
 use super::{StartError, metrics_scrape};
 use apis::Broker;
+use axum::Router;
+use axum::extract::State;
+use axum::http::{Method, header};
+use axum::middleware::{Next, from_fn};
+use axum::response::IntoResponse;
+use axum::routing::get;
 use http_server::{
-    Body, ListenError, Listener, ListenerLimits, ListenerOptions, Request, Response,
-    ResponseWithHeaders, RunningService,
+    Body, ListenError, Listener, ListenerLimits, ListenerOptions, Request, Response, RunningService,
 };
 use log_dirs::RecoveryProgress;
 use node_context::NodeContext;
@@ -70,11 +75,7 @@ pub(super) fn start_metrics_listener(
         }
         error => StartError::Configuration(format!("thalweg.metrics.listen: {error}")),
     })?;
-    let serve = move |listener| {
-        http_server::serve(listener, move |request| {
-            Arc::clone(&observed).respond(request)
-        })
-    };
+    let serve = move |listener| http_server::serve(listener, router(observed));
     RunningService::start("observation", listener.allowing_any_host(), serve)
         .map(Some)
         .map_err(StartError::Threads)
@@ -89,69 +90,107 @@ impl MonitoredNode {
         }
     }
 
-    async fn respond(self: Arc<Self>, mut request: Request) -> ResponseWithHeaders {
-        let services: Vec<ServiceStatus> =
-            self.services.lock().iter().map(|status| status()).collect();
-        let report = |is_ok: bool, summary: &str| {
-            let lines: String = services
-                .iter()
-                .map(|service| format!("\n{service}"))
-                .collect();
-            Response::text(if is_ok { 200 } else { 503 }, &format!("{summary}{lines}"))
-        };
-        let broker = self.broker.get();
-        let response = match request.path.as_str() {
-            _ if request.method != "GET" => Response::text(405, "only GET is supported"),
-            "/metrics" => match request.set_authenticated(None) {
-                Ok(()) => self.metrics_response(&services).await,
-                Err(rejected) => rejected.into(),
-            },
-            "/healthz" => match broker.and_then(|broker| broker.replica_manager.unhealthy_reason())
-            {
-                None => report(true, "ok"),
-                Some(reason) => report(false, &reason),
-            },
-            "/healthz/services" if services.iter().all(|service| service.is_up) => {
-                report(true, "ok")
-            }
-            "/healthz/services" => report(false, "a service is down"),
-            path @ ("/readyz" | "/readyz/in-sync") => match broker {
-                Some(broker) if broker.context.wants_fencing() => {
-                    Response::text(503, "a disk has stalled")
-                }
-                Some(broker) if broker.context.is_ready() => {
-                    match (path != "/readyz")
-                        .then(|| out_of_sync_reason(&broker.context))
-                        .flatten()
-                    {
-                        Some(reason) => Response::text(503, &reason),
-                        None => Response::text(200, "ready"),
-                    }
-                }
-                Some(_) => Response::text(503, "not ready"),
-                None => Response::text(503, &self.recovery_progress.status_line()),
-            },
-            _ => Response::text(
-                404,
-                "try /metrics, /healthz, /healthz/services, /readyz or /readyz/in-sync",
-            ),
-        };
-        ResponseWithHeaders {
-            response,
-            headers: vec![("connection", "close".to_owned())],
-        }
+    fn service_statuses(&self) -> Vec<ServiceStatus> {
+        self.services.lock().iter().map(|status| status()).collect()
     }
 
-    async fn metrics_response(&self, services: &[ServiceStatus]) -> Response {
-        let text = match self.broker.get() {
-            Some(broker) => metrics_scrape::render_all(broker, services).await,
-            None => metrics_scrape::render_metrics(self.recovery_progress.metrics()),
+    /// Returns the broker if it serves clients, and a 503 response otherwise.
+    fn ready_broker(&self) -> Result<&Broker, Response> {
+        let Some(broker) = self.broker.get() else {
+            return Err(Response::text(503, &self.recovery_progress.status_line()));
         };
-        Response {
-            status: 200,
-            content_type: Some("text/plain; version=0.0.4".to_owned()),
-            body: Body::from(text),
+
+        if broker.context.wants_fencing() {
+            return Err(Response::text(503, "a disk has stalled"));
         }
+        if !broker.context.is_ready() {
+            return Err(Response::text(503, "not ready"));
+        }
+
+        Ok(broker)
+    }
+}
+
+fn router(node: Arc<MonitoredNode>) -> Router {
+    let not_found = async || {
+        let paths = "try /metrics, /healthz, /healthz/services, /readyz or /readyz/in-sync";
+        Response::text(404, paths)
+    };
+
+    Router::new()
+        .route("/metrics", get(metrics))
+        .route("/healthz", get(health))
+        .route("/healthz/services", get(service_health))
+        .route("/readyz", get(readiness))
+        .route("/readyz/in-sync", get(in_sync_readiness))
+        .fallback(not_found)
+        .layer(from_fn(serve_one_get))
+        .with_state(node)
+}
+
+/// Rejects all methods but GET, and closes the connection after the response.
+async fn serve_one_get(request: axum::extract::Request, next: Next) -> impl IntoResponse {
+    let response = if request.method() == Method::GET {
+        next.run(request).await
+    } else {
+        Response::text(405, "only GET is supported").into_response()
+    };
+
+    ([(header::CONNECTION, "close")], response)
+}
+
+async fn metrics(State(node): State<Arc<MonitoredNode>>, request: Request) -> Response {
+    if let Err(rejected) = request.set_authenticated(None) {
+        return rejected.into();
+    }
+
+    let text = match node.broker.get() {
+        Some(broker) => metrics_scrape::render_all(broker, &node.service_statuses()).await,
+        None => metrics_scrape::render_metrics(node.recovery_progress.metrics()),
+    };
+
+    Response {
+        status: 200,
+        content_type: Some("text/plain; version=0.0.4".to_owned()),
+        body: Body::from(text),
+    }
+}
+
+async fn health(State(node): State<Arc<MonitoredNode>>) -> Response {
+    let broker = node.broker.get();
+    let problem = broker.and_then(|broker| broker.replica_manager.unhealthy_reason());
+
+    health_report(problem.as_deref(), &node.service_statuses())
+}
+
+async fn service_health(State(node): State<Arc<MonitoredNode>>) -> Response {
+    let services = node.service_statuses();
+    let is_any_down = services.iter().any(|service| !service.is_up);
+
+    health_report(is_any_down.then_some("a service is down"), &services)
+}
+
+fn health_report(problem: Option<&str>, services: &[ServiceStatus]) -> Response {
+    let lines: String = services
+        .iter()
+        .map(|service| format!("\n{service}"))
+        .collect();
+
+    match problem {
+        Some(problem) => Response::text(503, &format!("{problem}{lines}")),
+        None => Response::text(200, &format!("ok{lines}")),
+    }
+}
+
+async fn readiness(State(node): State<Arc<MonitoredNode>>) -> Result<Response, Response> {
+    node.ready_broker()?;
+    Ok(Response::text(200, "ready"))
+}
+
+async fn in_sync_readiness(State(node): State<Arc<MonitoredNode>>) -> Result<Response, Response> {
+    match out_of_sync_reason(&node.ready_broker()?.context) {
+        Some(reason) => Err(Response::text(503, &reason)),
+        None => Ok(Response::text(200, "ready")),
     }
 }
 

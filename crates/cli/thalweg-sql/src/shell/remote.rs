@@ -19,7 +19,7 @@ const LINE_BYTES_MAX: usize = 512 << 20;
 const MAX_DESCRIBED_SOURCES: usize = 50;
 
 /// Returns the value of a client config by name.
-type ConfigLookup = Box<dyn Fn(&str) -> Option<String>>;
+type ConfigLookup = Box<dyn Fn(&str) -> Option<String> + Sync>;
 
 /// Finds a SQL server through the cluster's brokers.
 pub(super) struct ServerDiscovery {

@@ -7,6 +7,7 @@ use crate::request::{BODY_TIMEOUT, REQUEST_BYTES};
 use crate::{
     Body, Listener, ListenerLimits, ListenerOptions, MemoryBudget, Request, Response, serve,
 };
+use axum::Router;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,13 +20,13 @@ const MEMORY_BYTES_PER_CLIENT: usize = 4 << 20;
 
 /// The request handler of the test server. It uses the query string as the user name. `/wait` never responds, and
 /// `/large` sends a response larger than the socket buffers.
-async fn handle_test_request(mut request: Request) -> Response {
-    if !request.query.is_empty()
-        && let Err(rejected) = request.set_authenticated(Some(request.query.as_str().into()))
+async fn handle_test_request(request: Request) -> Response {
+    if !request.query().is_empty()
+        && let Err(rejected) = request.set_authenticated(Some(request.query().into()))
     {
         return rejected.into();
     }
-    match (request.read_body().await, request.path.as_str()) {
+    match (request.read_body().await, request.path()) {
         (Err(rejected), _) => rejected.into(),
         (_, "/wait") => std::future::pending().await,
         (_, "/large") => Response {
@@ -81,7 +82,7 @@ async fn with_server(test: impl AsyncFnOnce(TestServer)) {
         memory,
     };
     let run = async {
-        spawn_local(serve(listener, handle_test_request));
+        spawn_local(serve(listener, Router::new().fallback(handle_test_request)));
         test(server).await;
     };
     LocalSet::new().run_until(run).await;

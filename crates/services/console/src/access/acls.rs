@@ -1,7 +1,7 @@
 //! Changes ACLs, and explains which rule allows or denies an operation.
 
-use crate::UserContext;
-use crate::query::Query;
+use crate::caller::Caller;
+use crate::query::{JsonBody, Query};
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use admin_tools::{ACL_ROLES, AclRole};
 use authorizer::{
@@ -57,8 +57,11 @@ pub(super) fn roles_json() -> Value {
 
 /// Creates the ACLs in `add`, and then deletes exactly those in `remove`. In that order, an edit never leaves a
 /// resource without either ACL.
-pub(super) async fn change_acls(ctx: &UserContext, body: &Value) -> HandlerResult {
-    let (add, remove) = (parse_acls(body, "add")?, parse_acls(body, "remove")?);
+pub(crate) async fn change_acls(
+    Caller { ctx, .. }: Caller,
+    JsonBody(body): JsonBody,
+) -> HandlerResult {
+    let (add, remove) = (parse_acls(&body, "add")?, parse_acls(&body, "remove")?);
     if add.is_empty() && remove.is_empty() {
         return Err(HttpError::bad_request(
             "nothing to change: specify ACLs in `add` or `remove`",
@@ -156,7 +159,10 @@ fn parse_acl(acl: &Value) -> Result<Acl, HttpError> {
 }
 
 /// Returns whether a broker would allow the operation described in `query`, and why.
-pub(super) async fn explain_authorization(ctx: &UserContext, query: &Query) -> HandlerResult {
+pub(crate) async fn explain_authorization(
+    Caller { ctx, .. }: Caller,
+    query: Query,
+) -> HandlerResult {
     let needed = |name: &'static str| {
         query.get(name).ok_or_else(|| {
             HttpError::bad_request(format!("required query parameter `{name}` is missing"))

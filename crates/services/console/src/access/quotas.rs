@@ -1,6 +1,7 @@
 //! Changes client quotas.
 
-use crate::UserContext;
+use crate::caller::Caller;
+use crate::query::JsonBody;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use client::QuotaEntity;
 use serde_json::{Value, json};
@@ -11,7 +12,10 @@ pub(super) fn quota_json((entity, values): &(QuotaEntity, BTreeMap<String, f64>)
 }
 
 /// Sets the quotas in `values` for `entity`. The controller validates the names and values.
-pub(super) async fn change_quotas(ctx: &UserContext, body: &Value) -> HandlerResult {
+pub(crate) async fn change_quotas(
+    Caller { ctx, .. }: Caller,
+    JsonBody(body): JsonBody,
+) -> HandlerResult {
     let entity: BTreeMap<String, Option<String>> = serde_json::from_value(body["entity"].clone())
         .map_err(|_| {
         HttpError::bad_request(

@@ -1,16 +1,22 @@
 //! Creates and deletes SCRAM users, and changes their passwords.
 
 use crate::UserContext;
+use crate::caller::Caller;
+use crate::query::JsonBody;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use auth::{Mechanism, ScramHash};
 use authorizer::AclFilter;
+use axum::extract::Path;
 use serde_json::{Value, json};
 use types::CollectMap;
 
 const ALL_HASHES: [ScramHash; 2] = [ScramHash::Sha256, ScramHash::Sha512];
 const PASSWORD_BYTES_MAX: usize = 1024;
 
-pub(super) async fn create_user(ctx: &UserContext, body: &Value) -> HandlerResult {
+pub(crate) async fn create_user(
+    Caller { ctx, .. }: Caller,
+    JsonBody(body): JsonBody,
+) -> HandlerResult {
     let name = body["name"]
         .as_str()
         .map(|name| name.strip_prefix("User:").unwrap_or(name));
@@ -23,11 +29,15 @@ pub(super) async fn create_user(ctx: &UserContext, body: &Value) -> HandlerResul
             format!("user {name} already exists: change the password instead"),
         ));
     }
-    set_password(ctx, name, body, &[]).await
+    set_password(&ctx, name, &body, &[]).await
 }
 
-pub(super) async fn change_password(ctx: &UserContext, name: &str, body: &Value) -> HandlerResult {
-    set_password(ctx, name, body, &existing_hashes(ctx, name).await?).await
+pub(crate) async fn change_password(
+    Caller { ctx, .. }: Caller,
+    Path(name): Path<String>,
+    JsonBody(body): JsonBody,
+) -> HandlerResult {
+    set_password(&ctx, &name, &body, &existing_hashes(&ctx, &name).await?).await
 }
 
 async fn existing_hashes(ctx: &UserContext, name: &str) -> Result<Vec<ScramHash>, HttpError> {
@@ -79,7 +89,11 @@ async fn set_password(
 }
 
 /// Deletes a user's credentials, and the user's `quotas` and `acls` if those options are true.
-pub(super) async fn delete_user(ctx: &UserContext, name: &str, body: &Value) -> HandlerResult {
+pub(crate) async fn delete_user(
+    Caller { ctx, .. }: Caller,
+    Path(name): Path<String>,
+    JsonBody(body): JsonBody,
+) -> HandlerResult {
     let option = |key: &str| match body[key] {
         Value::Null => Ok(false),
         Value::Bool(is_set) => Ok(is_set),
@@ -88,12 +102,12 @@ pub(super) async fn delete_user(ctx: &UserContext, name: &str, body: &Value) -> 
         ))),
     };
     let (with_quotas, with_acls) = (option("quotas")?, option("acls")?);
-    let hashes = existing_hashes(ctx, name).await?;
+    let hashes = existing_hashes(&ctx, &name).await?;
     if with_quotas {
-        delete_quotas(ctx, name).await?;
+        delete_quotas(&ctx, &name).await?;
     }
     for hash in hashes {
-        ctx.admin.delete_scram_credential(name, hash).await?;
+        ctx.admin.delete_scram_credential(&name, hash).await?;
     }
     // The ACLs go last, because users who delete themselves need them for the other steps.
     if with_acls {

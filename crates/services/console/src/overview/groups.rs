@@ -177,13 +177,20 @@ async fn measure_doubtful_groups(ctx: &UserContext, groups: &mut [Group]) {
         |group: &&mut Group| group.lacks_time_lag() || group.problem().is_some() || is_new(group);
     let mut doubtful: Vec<&mut Group> = groups.iter_mut().filter(is_doubtful).collect();
     doubtful.sort_by_cached_key(|group| (is_new(group), group.problem(), group.lag_order()));
-    let measure = async |group: &mut Group| match consumer_lag::describe_with_lag(
-        ctx,
-        &group.id,
-        &Value::Null,
-    )
-    .await
-    {
+
+    let measurements: Vec<_> = doubtful
+        .into_iter()
+        .take(MAX_MEASURED_GROUPS)
+        .map(|group| measure_lag(ctx, group))
+        .collect();
+    stream::iter(measurements)
+        .buffer_unordered(MAX_CONCURRENT_MEASUREMENTS)
+        .collect::<()>()
+        .await;
+}
+
+async fn measure_lag(ctx: &UserContext, group: &mut Group) {
+    match consumer_lag::describe_with_lag(ctx, &group.id, &Value::Null).await {
         Ok((_, current)) => {
             for field in ["records", "is_upper_bound", "seconds", "trend"] {
                 group.lag[field] = current[field].clone();
@@ -191,11 +198,7 @@ async fn measure_doubtful_groups(ctx: &UserContext, groups: &mut [Group]) {
         }
         // The listed lag remains, for example if the user may list the group but not describe it.
         Err(error) => tracing::debug!(reason = error.message(), "failed to measure a group's lag"),
-    };
-    stream::iter(doubtful)
-        .take(MAX_MEASURED_GROUPS)
-        .for_each_concurrent(MAX_CONCURRENT_MEASUREMENTS, measure)
-        .await;
+    }
 }
 
 #[cfg(test)]

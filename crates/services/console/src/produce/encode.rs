@@ -4,10 +4,12 @@
 //! read plain text. Only `base64` input and `"raw": true` bypass the schema. `thalweg produce` follows the same rules.
 
 use super::decode_input_bytes;
+use crate::caller::Caller;
 use crate::records::OwnedRecord;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use crate::{ConsoleService, UserContext, editable_json};
 use authorizer::Operation;
+use axum::extract::Path;
 use record_filter::filter::Headers;
 use schema_formats::registry::{RegistryState, SchemaVersion};
 use schema_formats::rest::RequiredPermission;
@@ -133,8 +135,8 @@ impl<'a> TopicEncoder<'a> {
     ) -> Result<Option<Vec<u8>>, HttpError> {
         let latest = self.latest(field);
         let source = original.and_then(|original| original.field(field));
-        let source_id = source
-            .and_then(|(bytes, header)| self.service.reader.borrow().schema_id(bytes, header));
+        let source_id =
+            source.and_then(|(bytes, header)| self.service.reader.lock().schema_id(bytes, header));
         // Any version of the topic's subject is acceptable, so that an edited copy keeps the schema of its original.
         let fits_topic = latest.is_none_or(|latest| {
             self.state
@@ -159,7 +161,7 @@ impl<'a> TopicEncoder<'a> {
         let keeps_schema = source_id.is_some() && fits_topic && input["message"].is_null();
         if let (Some(text), Some((bytes, header)), true) = (json, source, keeps_schema) {
             let edited = editable_json::encode_edited_json(
-                &mut self.service.reader.borrow_mut(),
+                &mut self.service.reader.lock(),
                 text,
                 bytes,
                 header,
@@ -260,12 +262,15 @@ fn mismatch_error(field: &str, schema: &SchemaVersion, reason: &str) -> HttpErro
 
 /// Responds with the schemas that encode new keys and values of `topic`, each with samples.
 pub(crate) async fn describe_topic_schemas(
-    service: &ConsoleService,
-    ctx: &UserContext,
-    client_ip: IpAddr,
-    topic: &str,
+    Caller {
+        service,
+        ctx,
+        client_ip,
+        ..
+    }: Caller,
+    Path(topic): Path<String>,
 ) -> HandlerResult {
-    let encoder = TopicEncoder::new(service, ctx, client_ip, topic).await?;
+    let encoder = TopicEncoder::new(&service, &ctx, client_ip, &topic).await?;
     let (key, value) = (
         encoder.describe("key").await?,
         encoder.describe("value").await?,

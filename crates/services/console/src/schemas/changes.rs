@@ -4,8 +4,9 @@
 //! implementations do not take part in that fencing, so the console never writes to their topic.
 
 use super::{RestCall, SchemaRequest};
-use crate::query::Query;
-use crate::response::HttpError;
+use crate::query::{JsonBody, Query};
+use crate::response::{HandlerResult, HttpError, ok_json_response};
+use axum::extract::Path;
 use schema_formats::registry::{NewSchema, RegistryChange};
 use schema_formats::rest::{RouteOutcome, route_request};
 use schema_registry::SchemaStore;
@@ -17,52 +18,61 @@ pub(super) const FOREIGN_REGISTRY: &str = "Another schema registry manages the _
     change it. Make changes through that registry. If you have replaced it with Thalweg's registry, make one change \
     there or with `thalweg schema` first.";
 
-impl SchemaRequest<'_> {
-    pub(super) async fn check_compatibility(
-        &self,
-        subject: &str,
-        body: &Value,
-    ) -> Result<Value, HttpError> {
-        let schema = parse_schema(body)?;
+impl SchemaRequest {
+    pub(crate) async fn check_compatibility(
+        self,
+        Path(subject): Path<String>,
+        JsonBody(body): JsonBody,
+    ) -> HandlerResult {
+        let schema = parse_schema(&body)?;
         self.authorize(&RestCall::new(
             "POST",
-            &["compatibility", "subjects", subject, "versions"],
-            body,
+            &["compatibility", "subjects", &subject, "versions"],
+            &body,
         ))
         .await?;
         let conflict = self
             .state
-            .test_compatibility(subject, None, &schema, false)?;
-        let subject = self.state.resolve_alias(subject);
+            .test_compatibility(&subject, None, &schema, false)?;
+        let subject = self.state.resolve_alias(&subject);
         let conflict = conflict.map(
             |found| json!({"version": found.version.version, "reasons": found.readable_messages()}),
         );
-        Ok(json!({
+        Ok(ok_json_response(&json!({
             "compatibility": self.state.compatibility_level(Some(&subject)).name(),
             "latest": self.state.live_versions(&subject).next_back().map(|latest| latest.version),
             "conflict": conflict,
-        }))
+        })))
     }
 
-    pub(super) async fn register(&self, subject: &str, body: &Value) -> Result<Value, HttpError> {
-        parse_schema(body)?;
+    pub(crate) async fn register(
+        self,
+        Path(subject): Path<String>,
+        JsonBody(body): JsonBody,
+    ) -> HandlerResult {
+        parse_schema(&body)?;
         let registered = self
             .apply(RestCall::new(
                 "POST",
-                &["subjects", subject, "versions"],
-                body,
+                &["subjects", &subject, "versions"],
+                &body,
             ))
             .await?;
-        Ok(json!({"id": registered["id"], "version": registered["version"]}))
+        Ok(ok_json_response(
+            &json!({"id": registered["id"], "version": registered["version"]}),
+        ))
     }
 
     /// Sets the level of a subject, or the global level. A null level deletes the settings.
-    pub(super) async fn set_compatibility(
-        &self,
-        subject: Option<&str>,
-        body: &Value,
-    ) -> Result<Value, HttpError> {
-        let path: Vec<&str> = std::iter::once("config").chain(subject).collect();
+    pub(crate) async fn set_compatibility(
+        self,
+        subject: Option<Path<String>>,
+        JsonBody(body): JsonBody,
+    ) -> HandlerResult {
+        let path = match &subject {
+            Some(Path(subject)) => vec!["config", subject.as_str()],
+            None => vec!["config"],
+        };
         let call = match body.get("compatibility") {
             Some(Value::Null) => RestCall::new("DELETE", &path, &Value::Null),
             Some(level) => RestCall::new("PUT", &path, &json!({"compatibility": level})),
@@ -72,27 +82,40 @@ impl SchemaRequest<'_> {
                 ));
             }
         };
-        self.apply(call).await.map(|_| json!({}))
+
+        self.apply(call).await?;
+        Ok(ok_json_response(&json!({})))
     }
 
-    /// Deletes a subject, or one version if `version` holds the path segments `versions` and a number.
-    pub(super) async fn delete(
-        &self,
-        subject: &str,
-        version: &[&str],
-        query: &Query,
-    ) -> Result<Value, HttpError> {
-        let call = RestCall::new(
-            "DELETE",
-            &[&["subjects", subject], version].concat(),
-            &Value::Null,
-        );
+    pub(crate) async fn delete_subject(
+        self,
+        Path(subject): Path<String>,
+        query: Query,
+        _: JsonBody,
+    ) -> HandlerResult {
+        self.delete(&["subjects", &subject], &query).await
+    }
+
+    pub(crate) async fn delete_version(
+        self,
+        Path((subject, version)): Path<(String, String)>,
+        query: Query,
+        _: JsonBody,
+    ) -> HandlerResult {
+        self.delete(&["subjects", &subject, "versions", &version], &query)
+            .await
+    }
+
+    async fn delete(&self, path: &[&str], query: &Query) -> HandlerResult {
+        let call = RestCall::new("DELETE", path, &Value::Null);
         let query = if query.get_parsed("permanent")? == Some(true) {
             "permanent=true"
         } else {
             ""
         };
-        Ok(json!({"deleted": self.apply(RestCall { query, ..call }).await?}))
+
+        let deleted = self.apply(RestCall { query, ..call }).await?;
+        Ok(ok_json_response(&json!({"deleted": deleted})))
     }
 
     async fn apply(&self, call: RestCall) -> Result<Value, HttpError> {

@@ -3,9 +3,10 @@
 use super::changes::FOREIGN_REGISTRY;
 use super::{RestCall, SchemaRequest, has_permissions};
 use crate::query::Query;
-use crate::response::{HttpError, json_integer};
+use crate::response::{HandlerResult, HttpError, json_integer, ok_json_response};
 use crate::{ConsoleService, UserContext};
 use authorizer::Operation;
+use axum::extract::Path;
 use client::Admin;
 use client::protocol::mirror::MIRROR_NAME_CONFIG;
 use schema_formats::registry::{Reference, SchemaVersion, VersionSelector, topic_of};
@@ -19,9 +20,9 @@ const MAX_REFERENCING_VERSIONS: usize = 500;
 /// Maximum number of subjects that are considered for a record's schema.
 const MAX_SUBJECTS_PER_ID: usize = 20;
 
-impl SchemaRequest<'_> {
+impl SchemaRequest {
     /// Lists all subjects for a user who may describe the cluster. Other users get the subjects of their topics.
-    pub(super) async fn list_subjects(&self) -> Result<Value, HttpError> {
+    pub(crate) async fn list_subjects(self) -> HandlerResult {
         let state = &self.state;
         let is_complete = self.is_allowed("GET", &["subjects"]).await?;
         if is_complete {
@@ -45,14 +46,14 @@ impl SchemaRequest<'_> {
                 "topics": users.get(name).cloned().unwrap_or_default(),
             }))
         };
-        Ok(json!({
+        Ok(ok_json_response(&json!({
             "subjects": state.subject_names().filter(is_visible).filter_map(row).collect::<Vec<_>>(),
             "is_complete": is_complete,
             "compatibility": state.compatibility_level(None).name(),
             "mode": state.mode(None).name(),
             "foreign_registry": self.foreign_registry().await?,
             "can_configure": self.is_allowed("PUT", &["config"]).await?,
-        }))
+        })))
     }
 
     /// Returns an explanation if another registry owns the schemas, on this cluster or at a mirror's source.
@@ -97,18 +98,18 @@ impl SchemaRequest<'_> {
         Ok((topics, users))
     }
 
-    pub(super) async fn describe_subject(
-        &self,
-        subject: &str,
-        query: &Query,
-    ) -> Result<Value, HttpError> {
+    pub(crate) async fn describe_subject(
+        self,
+        Path(subject): Path<String>,
+        query: Query,
+    ) -> HandlerResult {
         self.authorize(&RestCall::new(
             "GET",
-            &["subjects", subject, "versions"],
+            &["subjects", &subject, "versions"],
             &Value::Null,
         ))
         .await?;
-        let find = |which, deleted_too| self.state.find_version(subject, which, deleted_too);
+        let find = |which, deleted_too| self.state.find_version(&subject, which, deleted_too);
         let shown = match query.get_parsed("version")? {
             Some(number) => find(VersionSelector::Number(number), true),
             None => find(VersionSelector::Latest, false)
@@ -116,7 +117,7 @@ impl SchemaRequest<'_> {
         }?;
         let (state, name) = (&self.state, shown.subject.as_str());
         let (referenced_by, unlisted) = self.referencing_versions(name).await?;
-        Ok(json!({
+        Ok(ok_json_response(&json!({
             "name": name,
             "version": shown.version,
             "text": shown.pretty_text(),
@@ -131,7 +132,7 @@ impl SchemaRequest<'_> {
             "can_register": self.is_allowed("POST", &["subjects", name, "versions"]).await?,
             "can_configure": self.is_allowed("PUT", &["config", name]).await?,
             "can_delete": self.is_allowed("DELETE", &["subjects", name]).await?,
-        }))
+        })))
     }
 
     /// Returns the visible versions that reference the subject, and the number of other such versions.
@@ -157,10 +158,10 @@ impl SchemaRequest<'_> {
         Ok((listed, unlisted))
     }
 
-    pub(super) async fn diff(&self, subject: &str, query: &Query) -> Result<Value, HttpError> {
+    pub(crate) async fn diff(self, Path(subject): Path<String>, query: Query) -> HandlerResult {
         self.authorize(&RestCall::new(
             "GET",
-            &["subjects", subject, "versions"],
+            &["subjects", &subject, "versions"],
             &Value::Null,
         ))
         .await?;
@@ -169,17 +170,17 @@ impl SchemaRequest<'_> {
                 .get_parsed(name)?
                 .ok_or_else(|| HttpError::bad_request(format!("`{name}` is required")));
             Ok::<_, HttpError>(self.state.find_version(
-                subject,
+                &subject,
                 VersionSelector::Number(number?),
                 true,
             )?)
         };
         let (old, new) = (find("from")?, find("to")?);
         let diff = self.state.diff_versions(old, new)?;
-        Ok(json!({
+        Ok(ok_json_response(&json!({
             "from": old.version, "to": new.version, "lines": diff.lines,
             "backward": diff.backward, "forward": diff.forward,
-        }))
+        })))
     }
 }
 
@@ -199,7 +200,7 @@ pub(crate) async fn describe_record_schema(
     (topic, field): (&str, &str),
     id: i32,
 ) -> Result<Value, HttpError> {
-    let state = service.reader.borrow().state().clone();
+    let state = service.reader.lock().state().clone();
     let kind = state.schema_by_id(id, None)?.kind.name();
     let own = state.subject_for_topic(topic, field);
     let mut uses = state.subject_versions_with_id(id, None, true)?;

@@ -2,16 +2,19 @@
 //! accepts or as CSV.
 
 use super::{STALL_TIMEOUT, SearchAbortReason, SearchCriteria};
+use crate::caller::Caller;
 use crate::query::Query;
 use crate::render::RecordRenderer;
-use crate::response::{HandlerResult, HttpError, NDJSON_CONTENT_TYPE};
+use crate::response::{HttpError, NDJSON_CONTENT_TYPE};
 use crate::{ConsoleService, UserContext};
+use axum::extract::Path;
+use axum::http::header::CONTENT_DISPOSITION;
+use axum::response::IntoResponse;
 use client::{Consumer, ConsumerOptions, PartitionRecords, Start};
-use http_server::{Body, BodySender, Response, ResponseWithHeaders};
+use http_server::{Body, BodySender, Response};
 use record::RecordView;
 use serde_json::{Value, json};
 use std::ops::{ControlFlow, Range};
-use std::rc::Rc;
 use tokio::time::Duration;
 
 const CSV_CONTENT_TYPE: &str = "text/csv; charset=utf-8";
@@ -25,12 +28,11 @@ enum Format {
 
 /// Starts a download. Without `limit`, it includes all matching records.
 pub(crate) async fn download(
-    service: &Rc<ConsoleService>,
-    ctx: Rc<UserContext>,
-    topic: &str,
-    query: &Query,
-) -> HandlerResult {
-    let criteria = SearchCriteria::from_query(query)?;
+    Caller { service, ctx, .. }: Caller,
+    Path(topic): Path<String>,
+    query: Query,
+) -> Result<impl IntoResponse, HttpError> {
+    let criteria = SearchCriteria::from_query(&query)?;
     let remaining_records = query.get_parsed::<u64>("limit")?.unwrap_or(u64::MAX);
     let (format, ending, content_type) = match query.get("as") {
         None | Some("jsonl") => (Format::JsonLines, "jsonl", NDJSON_CONTENT_TYPE),
@@ -41,10 +43,10 @@ pub(crate) async fn download(
             )));
         }
     };
-    let ranges = criteria.offset_ranges(&ctx.client, topic).await?;
+    let ranges = criteria.offset_ranges(&ctx.client, &topic).await?;
     service.refresh_schemas().await;
     let (chunks, body) = Body::streamed();
-    let (service, name) = (Rc::clone(service), topic.to_owned());
+    let name = topic.clone();
     tokio::task::spawn_local(async move {
         let mut file = DownloadWriter {
             format,
@@ -80,10 +82,7 @@ pub(crate) async fn download(
         .filter(|c| c.is_ascii_alphanumeric() || "._-".contains(*c))
         .collect();
     let disposition = format!("attachment; filename=\"{safe}.{ending}\"");
-    Ok(ResponseWithHeaders {
-        response,
-        headers: vec![("content-disposition", disposition)],
-    })
+    Ok(([(CONTENT_DISPOSITION, disposition)], response))
 }
 
 struct DownloadWriter<'a> {

@@ -1,13 +1,12 @@
 //! The SQL catalog and the persistent queries, as far as the user may see them.
 
 use super::{SqlRequest, executor};
+use crate::UserContext;
+use crate::caller::Caller;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use crate::topics::is_internal_topic;
-use crate::{ConsoleService, UserContext};
-use auth::Credentials;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use types::CollectMap;
 
 /// The response to these statements has the layout that [`Catalog`] expects.
@@ -17,16 +16,12 @@ const STATEMENTS: &str = "SHOW STREAMS; SHOW TABLES; SHOW QUERIES;";
 pub(super) struct Catalog(Value);
 
 impl Catalog {
-    pub(super) async fn load(
-        service: &ConsoleService,
-        ctx: &UserContext,
-        credentials: Option<Credentials>,
-        host: IpAddr,
-    ) -> Result<Catalog, HttpError> {
+    pub(super) async fn load(caller: &Caller) -> Result<Catalog, HttpError> {
+        let Caller { service, ctx, .. } = caller;
         let request = SqlRequest {
             principal: ctx.user.to_string(),
-            credentials,
-            host,
+            credentials: caller.credentials.clone(),
+            host: caller.client_ip,
             client: ctx.client.clone(),
             statement: STATEMENTS.to_owned(),
             is_read_only: true,

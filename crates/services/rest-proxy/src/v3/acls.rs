@@ -18,48 +18,42 @@ const ACL_ATTRIBUTES: [&str; 7] = [
     "permission",
 ];
 
-impl V3Request<'_> {
-    pub(super) async fn route_acls(&self) -> HandlerResult {
-        let admin = &self.proxy.admin;
-        match self.method {
-            "GET" => {
-                let acls = admin
-                    .acls(&parse_acl_filter(&self.parse_acl_query()?)?)
-                    .await?;
-                let query = if self.query.is_empty() {
-                    String::new()
-                } else {
-                    format!("?{}", self.query)
-                };
-                let path = self.cluster_path(&format!("/acls{query}"));
-                Ok(Reply::ok(self.list_json(
-                    "KafkaAclList",
-                    &path,
-                    acls.iter().map(|acl| self.acl_json(acl)).collect(),
-                )))
-            }
-            "POST" => {
-                admin.create_acls(&[self.new_acl()?]).await?;
-                Ok(Reply {
-                    status: 201,
-                    ..Reply::no_content()
-                })
-            }
-            "DELETE" => {
-                let attributes = self.parse_acl_query()?;
-                if attributes.is_empty() {
-                    return Err(ProxyError::new(
-                        400,
-                        "specify at least one attribute to select the ACLs to delete",
-                    ));
-                }
-                let deleted = admin.delete_acls(&parse_acl_filter(&attributes)?).await?;
-                Ok(Reply::ok(
-                    json!({"data": deleted.iter().map(|acl| self.acl_json(acl)).collect::<Vec<_>>()}),
-                ))
-            }
-            _ => Err(ProxyError::method_not_allowed()),
+impl V3Request {
+    pub(crate) async fn list_acls(self) -> HandlerResult {
+        let filter = parse_acl_filter(&self.parse_acl_query()?)?;
+        let acls = self.proxy.admin.acls(&filter).await?;
+
+        let path = match self.http.query() {
+            "" => "/acls".to_owned(),
+            query => format!("/acls?{query}"),
+        };
+        let acls = acls.iter().map(|acl| self.acl_json(acl));
+        Ok(self.list_reply("KafkaAclList", &path, acls))
+    }
+
+    pub(crate) async fn create_acl(self) -> HandlerResult {
+        self.proxy.admin.create_acls(&[self.new_acl()?]).await?;
+
+        Ok(Reply {
+            status: 201,
+            ..Reply::no_content()
+        })
+    }
+
+    pub(crate) async fn delete_acls(self) -> HandlerResult {
+        let attributes = self.parse_acl_query()?;
+        if attributes.is_empty() {
+            return Err(ProxyError::new(
+                400,
+                "specify at least one attribute to select the ACLs to delete",
+            ));
         }
+
+        let filter = parse_acl_filter(&attributes)?;
+        let deleted = self.proxy.admin.delete_acls(&filter).await?;
+
+        let deleted: Vec<Value> = deleted.iter().map(|acl| self.acl_json(acl)).collect();
+        Ok(Reply::ok(json!({"data": deleted})))
     }
 
     /// Parses the ACL attributes in the query string.
@@ -78,7 +72,8 @@ impl V3Request<'_> {
             })?;
             Ok((name, percent_decode(&value.replace('+', " "))))
         };
-        self.query
+        self.http
+            .query()
             .split('&')
             .filter(|part| !part.is_empty())
             .map(pair)

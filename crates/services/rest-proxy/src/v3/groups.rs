@@ -2,6 +2,7 @@
 
 use super::{HandlerResult, V3Request};
 use crate::reply::{ProxyError, Reply};
+use axum::extract::Path;
 use client::{GroupMember, Isolation, ListedGroup};
 use serde_json::{Value, json};
 
@@ -21,79 +22,119 @@ impl PartitionLag<'_> {
     }
 }
 
-impl V3Request<'_> {
-    pub(super) async fn route_groups(&self, path: &[&str]) -> HandlerResult {
-        if self.method != "GET" {
-            return Err(ProxyError::method_not_allowed());
+impl V3Request {
+    pub(crate) async fn list_groups(self) -> HandlerResult {
+        let mut groups = Vec::new();
+        for group in self.proxy.admin.list_groups(&[], &[]).await? {
+            groups.push(self.group_json(&group).await?);
         }
-        let groups = self.proxy.admin.list_groups(&[], &[]).await?;
-        let [id, rest @ ..] = path else {
-            let mut rendered = Vec::with_capacity(groups.len());
-            for group in &groups {
-                rendered.push(self.group_json(group).await?);
-            }
-            return Ok(Reply::ok(self.list_json(
-                "KafkaConsumerGroupList",
-                &self.cluster_path("/consumer-groups"),
-                rendered,
-            )));
-        };
-        let group = groups
+
+        Ok(self.list_reply(
+            "KafkaConsumerGroupList",
+            "/consumer-groups",
+            groups.into_iter(),
+        ))
+    }
+
+    pub(crate) async fn get_group(
+        self,
+        Path((_cluster, group)): Path<(String, String)>,
+    ) -> HandlerResult {
+        let group = self.find_group(&group).await?;
+
+        Ok(Reply::ok(self.group_json(&group).await?))
+    }
+
+    pub(crate) async fn list_consumers(
+        self,
+        Path((_cluster, group)): Path<(String, String)>,
+    ) -> HandlerResult {
+        let members = self.members(&group).await?;
+
+        let path = format!("/consumer-groups/{group}/consumers");
+        let consumers = members
             .iter()
-            .find(|group| group.id == *id)
+            .map(|member| self.consumer_json(&group, member));
+        Ok(self.list_reply("KafkaConsumerList", &path, consumers))
+    }
+
+    pub(crate) async fn get_consumer(
+        self,
+        Path((_cluster, group, consumer)): Path<(String, String, String)>,
+    ) -> HandlerResult {
+        let member = self.find_member(&group, &consumer).await?;
+
+        Ok(Reply::ok(self.consumer_json(&group, &member)))
+    }
+
+    pub(crate) async fn list_assignments(
+        self,
+        Path((_cluster, group, consumer)): Path<(String, String, String)>,
+    ) -> HandlerResult {
+        let member = self.find_member(&group, &consumer).await?;
+
+        Ok(Reply::ok(self.assignments_json(&group, &member)))
+    }
+
+    pub(crate) async fn list_lags(
+        self,
+        Path((_cluster, group)): Path<(String, String)>,
+    ) -> HandlerResult {
+        let members = self.members(&group).await?;
+        let lags = self.lags(&group, &members).await?;
+
+        let path = format!("/consumer-groups/{group}/lags");
+        let lags = lags.iter().map(|lag| self.lag_json(&group, lag));
+        Ok(self.list_reply("KafkaConsumerLagList", &path, lags))
+    }
+
+    pub(crate) async fn get_lag(
+        self,
+        Path((_cluster, group, topic, partition)): Path<(String, String, String, String)>,
+    ) -> HandlerResult {
+        let members = self.members(&group).await?;
+        let lags = self.lags(&group, &members).await?;
+        let lag = lags
+            .iter()
+            .find(|lag| lag.topic == topic && lag.partition.to_string() == partition)
             .ok_or_else(ProxyError::not_found)?;
-        if rest.is_empty() {
-            return Ok(Reply::ok(self.group_json(group).await?));
-        }
-        let members = self.proxy.admin.describe_group(id, false).await?.members;
-        let location = format!("/consumer-groups/{id}");
-        Ok(Reply::ok(match rest {
-            ["consumers"] => {
-                let consumers = members
-                    .iter()
-                    .map(|member| self.consumer_json(id, member))
-                    .collect();
-                self.list_json(
-                    "KafkaConsumerList",
-                    &self.cluster_path(&format!("{location}/consumers")),
-                    consumers,
-                )
-            }
-            ["consumers", member, rest @ ..] => {
-                let member = members
-                    .iter()
-                    .find(|known| known.id == *member)
-                    .ok_or_else(ProxyError::not_found)?;
-                match rest {
-                    [] => self.consumer_json(id, member),
-                    ["assignments"] => self.assignments_json(id, member),
-                    _ => return Err(ProxyError::not_found()),
-                }
-            }
-            ["lags"] => {
-                let lags = self.lags(id, &members).await?;
-                let lags = lags.iter().map(|lag| self.lag_json(id, lag)).collect();
-                self.list_json(
-                    "KafkaConsumerLagList",
-                    &self.cluster_path(&format!("{location}/lags")),
-                    lags,
-                )
-            }
-            ["lags", topic, "partitions", partition] => {
-                let lags = self.lags(id, &members).await?;
-                let is_match = |lag: &&PartitionLag<'_>| {
-                    lag.topic == *topic && lag.partition.to_string() == **partition
-                };
-                self.lag_json(
-                    id,
-                    lags.iter()
-                        .find(is_match)
-                        .ok_or_else(ProxyError::not_found)?,
-                )
-            }
-            ["lag-summary"] => self.lag_summary_json(id, &self.lags(id, &members).await?)?,
-            _ => return Err(ProxyError::not_found()),
-        }))
+
+        Ok(Reply::ok(self.lag_json(&group, lag)))
+    }
+
+    pub(crate) async fn get_lag_summary(
+        self,
+        Path((_cluster, group)): Path<(String, String)>,
+    ) -> HandlerResult {
+        let members = self.members(&group).await?;
+        let lags = self.lags(&group, &members).await?;
+
+        Ok(Reply::ok(self.lag_summary_json(&group, &lags)?))
+    }
+
+    async fn find_group(&self, id: &str) -> Result<ListedGroup, ProxyError> {
+        let groups = self.proxy.admin.list_groups(&[], &[]).await?;
+
+        groups
+            .into_iter()
+            .find(|group| group.id == id)
+            .ok_or_else(ProxyError::not_found)
+    }
+
+    /// Returns the members of a group, or 404 if the brokers do not list it.
+    async fn members(&self, group: &str) -> Result<Vec<GroupMember>, ProxyError> {
+        self.find_group(group).await?;
+
+        Ok(self.proxy.admin.describe_group(group, false).await?.members)
+    }
+
+    async fn find_member(&self, group: &str, id: &str) -> Result<GroupMember, ProxyError> {
+        let members = self.members(group).await?;
+
+        members
+            .into_iter()
+            .find(|member| member.id == id)
+            .ok_or_else(ProxyError::not_found)
     }
 
     async fn group_json(&self, group: &ListedGroup) -> Result<Value, ProxyError> {

@@ -2,15 +2,19 @@
 
 use super::{HandlerResult, V3Request};
 use crate::reply::{ProxyError, Reply};
+use axum::extract::Path;
 use client::Reassignment;
 use serde_json::{Value, json};
 
 /// The path wildcard for all topics or partitions.
 const WILDCARD: &str = "-";
 
-impl V3Request<'_> {
+impl V3Request {
     /// Returns the reassignments of one partition, one topic, or all topics.
-    pub(super) async fn list_reassignments(&self, topic: &str, partition: &str) -> HandlerResult {
+    pub(crate) async fn list_reassignments(
+        self,
+        Path((_cluster, topic, partition)): Path<(String, String, String)>,
+    ) -> HandlerResult {
         let is_match = |found: &Reassignment| {
             (topic == WILDCARD || found.topic == topic)
                 && (partition == WILDCARD || found.partition.to_string() == partition)
@@ -18,16 +22,9 @@ impl V3Request<'_> {
         let mut moves = self.proxy.admin.reassignments().await?;
         moves.retain(is_match);
         if partition == WILDCARD {
-            let path = self.cluster_path(&format!("/topics/{topic}/partitions/-/reassignment"));
-            let moves = moves
-                .iter()
-                .map(|found| self.reassignment_json(found))
-                .collect();
-            return Ok(Reply::ok(self.list_json(
-                "KafkaReassignmentList",
-                &path,
-                moves,
-            )));
+            let path = format!("/topics/{topic}/partitions/-/reassignment");
+            let moves = moves.iter().map(|found| self.reassignment_json(found));
+            return Ok(self.list_reply("KafkaReassignmentList", &path, moves));
         }
         moves
             .first()

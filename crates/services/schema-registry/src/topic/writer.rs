@@ -6,7 +6,7 @@ use crate::topic::{SCHEMAS_TOPIC, SchemasTopic};
 use client::{Error, ErrorCode, Producer, ProducerOptions, ProducerRecord, TransactionOptions};
 use schema_formats::registry::{Record, RegistryChange, RegistryError, RegistryState};
 use serde_json::Value as Json;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -33,7 +33,7 @@ pub(crate) struct QueuedChange {
 }
 
 /// Writes queued changes until all senders are dropped.
-pub(crate) async fn run(topic: Rc<SchemasTopic>, mut queue: mpsc::Receiver<QueuedChange>) {
+pub(crate) async fn run(topic: Arc<SchemasTopic>, mut queue: mpsc::Receiver<QueuedChange>) {
     let mut writer = Writer {
         topic,
         producer: None,
@@ -66,7 +66,7 @@ fn drain_batch<T>(first: T, queue: &mut mpsc::Receiver<T>) -> Vec<T> {
 }
 
 struct Writer {
-    topic: Rc<SchemasTopic>,
+    topic: Arc<SchemasTopic>,
     /// The transactional producer. It is reused until another registry instance fences it.
     producer: Option<Producer>,
     /// Set when the outcome of a transaction commit is unknown. Holds the transaction's last offset, and the responses

@@ -1,13 +1,14 @@
 //! `POST /statement`: runs one statement of any kind, and the task that streams a result for any endpoint.
 
 use super::rows::{ResultHeader, RowOutputFormat, RowResponseWriter};
-use super::{RestCaller, RestError, SqlRestServer, StatementRequestBody};
+use super::{RestError, RestRequest, SqlRestServer, StatementRequestBody};
 use crate::error::Error;
 use crate::query_feed::RowSink;
 use crate::session::{Session, StatementResult};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http_server::Response;
+use schema_registry::User;
 use serde_json::{Value as Json, json};
 use sql_planner::{Type, Value};
 use std::rc::Rc;
@@ -17,11 +18,10 @@ impl SqlRestServer {
     /// Handles `POST /statement`.
     pub(super) async fn execute_one(
         self: Rc<Self>,
-        caller: RestCaller,
-        body: &[u8],
+        call: RestRequest,
     ) -> Result<Response, RestError> {
-        let request = StatementRequestBody::parse(body)?;
-        let mut session = self.session(&caller);
+        let request = StatementRequestBody::parse(&call.body)?;
+        let mut session = self.session(&call);
         request.apply_to_session(&mut session);
         let to_rest_error =
             |error: Error| RestError::for_statement(&error, &request.statement, Vec::new());
@@ -32,7 +32,7 @@ impl SqlRestServer {
         let format = RowOutputFormat::Statement {
             has_text_cells: request.has_text_cells,
         };
-        self.stream_result(&caller, session, result, format)
+        self.stream_result(&call.user, session, result, format)
             .await
             .map_err(to_rest_error)
     }
@@ -41,7 +41,7 @@ impl SqlRestServer {
     /// as streaming has started, without waiting for the query to finish.
     pub(super) async fn stream_result(
         self: Rc<Self>,
-        (user, _): &RestCaller,
+        user: &User,
         session: Session,
         result: StatementResult,
         format: RowOutputFormat,
