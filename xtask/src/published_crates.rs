@@ -5,22 +5,27 @@ use crate::steps::{LOW_PRIORITY, StepRunner};
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// The crates that can be published: the client and streams libraries and their dependencies. `cargo package` fails if
-/// one of them depends on a workspace crate that is not listed here, such as a part of the broker.
-const PUBLISHED_CRATES: [&str; 13] = [
+/// The published crates that the starter project uses: the client and streams libraries and their dependencies.
+const STARTER_PROJECT_CRATES: [&str; 12] = [
     "thalweg-auth",
     "thalweg-authorizer",
     "thalweg-blocking-calls",
     "thalweg-channel",
     "thalweg-client",
     "thalweg-config",
-    "thalweg-kerberos",
     "thalweg-protocol",
     "thalweg-record",
     "thalweg-streams",
     "thalweg-streams-dsl",
     "thalweg-tls",
     "thalweg-types",
+];
+/// The other published crates. `cargo package` fails if a published crate depends on a workspace crate that is in
+/// neither list, such as a part of the broker.
+const OPTIONAL_CRATES: [&str; 3] = [
+    "thalweg-kerberos",
+    "thalweg-schema-client",
+    "thalweg-schema-formats",
 ];
 
 /// The guide page whose first `toml` block and first `rust` block make up the starter project.
@@ -50,7 +55,12 @@ pub(crate) fn check(steps: &StepRunner<'_>) -> Result<BTreeSet<String>, String> 
     ];
     steps.run(
         "library packages",
-        &[&package[..], &package_options()].concat(),
+        &[
+            &package[..],
+            &package_options(&STARTER_PROJECT_CRATES),
+            &package_options(&OPTIONAL_CRATES),
+        ]
+        .concat(),
     )?;
 
     let dir = std::env::temp_dir().join(format!("thalweg-starter-{}", std::process::id()));
@@ -61,11 +71,8 @@ pub(crate) fn check(steps: &StepRunner<'_>) -> Result<BTreeSet<String>, String> 
     checked
 }
 
-fn package_options() -> Vec<&'static str> {
-    PUBLISHED_CRATES
-        .iter()
-        .flat_map(|name| ["--package", name])
-        .collect()
+fn package_options(crates: &[&'static str]) -> Vec<&'static str> {
+    crates.iter().flat_map(|name| ["--package", name]).collect()
 }
 
 /// Creates the guide's starter project in `dir`, with the workspace's dependency versions.
@@ -131,7 +138,7 @@ fn check_starter_project(steps: &StepRunner<'_>, dir: &Path) -> Result<BTreeSet<
             &ONE_OFF_BUILD_ENV,
             &doc,
             &project,
-            &package_options(),
+            &package_options(&STARTER_PROJECT_CRATES),
         ]
         .concat(),
     )?;

@@ -1,15 +1,18 @@
 //! Surge pricing: a ride costs more where demand is high and few drivers are free.
 //!
 //! The topology reads ride requests and driver locations, counts both for each grid cell of the city, and writes a
-//! price whenever either count changes. [`City`] generates the input for the demo and for tests.
+//! price whenever either count changes. [`City`] generates the input for the demo and for tests, and [`router`]
+//! serves the prices over HTTP.
 
 mod city;
+mod http;
 
 pub use city::{City, Event};
+pub use http::router;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use streams::Json;
-use streams::dsl::{StreamsBuilder, TimeWindows, Windowed};
+use streams::dsl::{Materialized, StreamsBuilder, TimeWindows, Windowed};
 
 /// The SQL version of the topology. Each query writes a topic that the next one reads.
 pub const TOPOLOGY_SQL: &str = include_str!("surge.sql");
@@ -72,11 +75,12 @@ pub fn grid_cell(lat: f64, lon: f64) -> String {
 /// Adds the surge pricing topology to `builder`.
 pub fn build_topology(builder: &StreamsBuilder) {
     let minute = TimeWindows::of_size(Duration::from_secs(60)).grace(Duration::from_secs(10));
+    let last_hour = Materialized::from("demand").with_retention(Duration::from_secs(3_600));
     let demand = builder
         .stream::<String, Json<Ride>>("ride-requests")
         .group_by(|_, ride| grid_cell(ride.lat, ride.lon))
         .windowed_by(minute)
-        .count("demand")
+        .count(last_hour)
         .to_stream()
         .select_key(|window: Option<&Windowed<String>>, _| window.map(|window| window.key.clone()))
         .to_table("newest-demand");
@@ -89,6 +93,7 @@ pub fn build_topology(builder: &StreamsBuilder) {
         .left_join(&supply, |requests, drivers| {
             Json(Price::from_demand(*requests, drivers.copied().unwrap_or(0)))
         })
+        .materialized("current-prices")
         .to_stream()
         .to("prices");
 }

@@ -22,4 +22,10 @@ pub enum TaskError {
     /// An output record cannot be written. No state was changed.
     #[error("cannot write an output record: {0}")]
     Result(String),
+    /// A serde's service is unavailable. The caller must abort the task, and process the record again later.
+    #[error("a serde is temporarily unavailable: {0}")]
+    SerdeUnavailable(String),
+    /// A serde cannot work for any record, so the record must not be skipped.
+    #[error("a serde is misconfigured: {0}")]
+    SerdeMisconfigured(String),
 }

@@ -9,6 +9,8 @@ pub(crate) mod ktable;
 pub(crate) mod ordered_repartition;
 pub(crate) mod processor;
 pub(crate) mod raw_events;
+pub(crate) mod serde_source;
+pub(crate) mod sink;
 pub(crate) mod stream_join;
 pub(crate) mod stream_table_join;
 pub(crate) mod suppress;

@@ -6,15 +6,20 @@
 use crate::Headers;
 use crate::error::TaskError;
 use crate::skipped::{SkipReason, Skipped};
+use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 use types::{PartitionId, Timestamp};
+
+/// The entry of [`crate::Topology::topics`] that stands for the topics of all dynamic sinks. No topic can have this name.
+pub(crate) const DYNAMIC_TOPIC: &str = "<dynamic>";
 
 /// The records to write, in order.
 #[derive(Debug, Default)]
 pub struct Output {
     bytes: Vec<u8>,
     entries: Vec<OutputEntry>,
+    pending_routes: Vec<PendingRoute>,
     skipped: Option<Skipped>,
     size_max_bytes: Option<usize>,
 }
@@ -22,6 +27,7 @@ pub struct Output {
 #[derive(Debug)]
 struct OutputEntry {
     topic: usize,
+    dynamic_topic: Option<Arc<str>>,
     key: Option<Range<usize>>,
     value: Option<Range<usize>>,
     timestamp: Timestamp,
@@ -29,11 +35,41 @@ struct OutputEntry {
     partition: Option<PartitionId>,
 }
 
+/// A record whose destination is not final until its topic has been looked up.
+#[derive(Debug)]
+struct PendingRoute {
+    /// The record's index in [`Output::entries`].
+    entry: usize,
+    partitioner: Option<DeferredPartitioner>,
+}
+
+type ChoosePartition = dyn Fn(&str, i32) -> Option<i32> + Send + Sync;
+
+/// A sink's partitioner, bound to one record. It takes the topic's name and partition count.
+pub(crate) struct DeferredPartitioner(pub(crate) Box<ChoosePartition>);
+
+impl fmt::Debug for DeferredPartitioner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("DeferredPartitioner")
+    }
+}
+
+/// A topic whose partition count [`crate::Task::route_output`] needs.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SinkTopic {
+    /// The topic's name.
+    pub name: Arc<str>,
+    /// Whether a record chose the topic. If so, the topic must not be created automatically.
+    pub is_dynamic: bool,
+}
+
 /// A record to write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutputRecord<'a> {
     /// The topic's index in [`crate::Topology::topics`].
     pub topic: usize,
+    /// The topic that a dynamic sink chose. If it is set, `topic` refers to a placeholder.
+    pub dynamic_topic: Option<&'a str>,
     /// The partition, or `None` to partition by key.
     pub partition: Option<PartitionId>,
     /// The key.
@@ -56,10 +92,12 @@ pub(crate) struct RecordEnvelope<'a> {
 }
 
 impl Output {
-    /// Returns the records to write.
+    /// Returns the records to write. Call [`crate::Task::route_output`] first if the topology has a sink with a
+    /// partitioner or with dynamic topics.
     pub fn records(&self) -> impl ExactSizeIterator<Item = OutputRecord<'_>> {
         self.entries.iter().map(|entry| OutputRecord {
             topic: entry.topic,
+            dynamic_topic: entry.dynamic_topic.as_deref(),
             partition: entry.partition,
             key: entry.key.clone().map(|range| &self.bytes[range]),
             value: entry.value.clone().map(|range| &self.bytes[range]),
@@ -72,6 +110,7 @@ impl Output {
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.entries.clear();
+        self.pending_routes.clear();
     }
 
     /// Returns the skips that operators have reported since the last call, or `None` if there were none.
@@ -127,6 +166,7 @@ impl Output {
         } = envelope;
         self.entries.push(OutputEntry {
             topic,
+            dynamic_topic: None,
             key,
             value: value.clone(),
             timestamp,
@@ -136,9 +176,70 @@ impl Output {
         value.map(|range| &self.bytes[range])
     }
 
+    /// Marks the last record as needing [`Output::route`].
+    pub(crate) fn defer_route(
+        &mut self,
+        dynamic_topic: Option<Arc<str>>,
+        partitioner: Option<DeferredPartitioner>,
+    ) {
+        let entry = self.entries.len() - 1;
+
+        self.entries[entry].dynamic_topic = dynamic_topic;
+        self.pending_routes
+            .push(PendingRoute { entry, partitioner });
+    }
+
+    /// Returns the topic of each record that needs [`Output::route`]. `topics` holds the topology's topic names.
+    pub(crate) fn unrouted_topics(&self, topics: &[Arc<str>]) -> impl Iterator<Item = SinkTopic> {
+        self.pending_routes.iter().map(|route| {
+            let entry = &self.entries[route.entry];
+
+            SinkTopic {
+                name: Arc::clone(entry.topic_name(topics)),
+                is_dynamic: entry.dynamic_topic.is_some(),
+            }
+        })
+    }
+
+    /// Calls the partitioners of the unrouted records.
+    pub(crate) fn route(
+        &mut self,
+        topics: &[Arc<str>],
+        partition_count: impl Fn(&str) -> i32,
+    ) -> Result<(), TaskError> {
+        for route in &self.pending_routes {
+            let entry = &mut self.entries[route.entry];
+            let topic = entry.topic_name(topics);
+            let count = partition_count(topic);
+
+            let partition = match &route.partitioner {
+                Some(DeferredPartitioner(choose)) => choose(topic, count),
+                None => None,
+            };
+            if let Some(partition) = partition
+                && !(0..count).contains(&partition)
+            {
+                return Err(TaskError::Result(format!(
+                    "the partitioner chose partition {partition}, but topic {topic} has {count} partitions"
+                )));
+            }
+
+            entry.partition = partition.map(PartitionId);
+        }
+
+        self.pending_routes.clear();
+        Ok(())
+    }
+
     fn append_bytes(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> Range<usize> {
         let start = self.bytes.len();
         write(&mut self.bytes);
         start..self.bytes.len()
+    }
+}
+
+impl OutputEntry {
+    fn topic_name<'a>(&'a self, topics: &'a [Arc<str>]) -> &'a Arc<str> {
+        self.dynamic_topic.as_ref().unwrap_or(&topics[self.topic])
     }
 }

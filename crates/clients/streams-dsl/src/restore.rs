@@ -42,7 +42,7 @@ pub(crate) fn restore_changelog_record(
                     let (before, [end, start]) = split_windowed_key(key)?;
                     (before, end, start.to_be_bytes().to_vec())
                 }
-                WindowChangelogFormat::Windows | WindowChangelogFormat::Events { .. } => {
+                WindowChangelogFormat::Windows { .. } | WindowChangelogFormat::Events { .. } => {
                     let short = || {
                         DeserializationError(
                             "window key is too short: missing sequence number".to_owned(),
@@ -62,7 +62,7 @@ pub(crate) fn restore_changelog_record(
             if value.is_some() {
                 segments.observe_timestamp(clocks, time_of_row);
             }
-            let before = if matches!(form, WindowChangelogFormat::Windows) {
+            let before = if matches!(form, WindowChangelogFormat::Windows { .. }) {
                 &time[..]
             } else {
                 &[]

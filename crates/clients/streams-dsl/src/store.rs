@@ -140,6 +140,10 @@ impl TransactionalStore {
         }
     }
 
+    pub(crate) fn committed(&self) -> &dyn StateStore {
+        &*self.committed
+    }
+
     pub(crate) fn get(&self, key: &[u8]) -> Option<Cow<'_, [u8]>> {
         if key < &self.changes.deleted_below[..] {
             return None;

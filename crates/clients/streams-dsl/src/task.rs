@@ -8,7 +8,7 @@ use crate::Topology;
 use crate::datum::DeserializationError;
 use crate::error::TaskError;
 use crate::operators::suppress;
-use crate::output::Output;
+use crate::output::{Output, SinkTopic};
 use crate::restore::restore_changelog_record;
 use crate::runtime::cache::{RecordCache, flush_cached_changes};
 use crate::runtime::context::{
@@ -19,7 +19,7 @@ use crate::runtime::graph::{NodeRole, PunctuatedNode};
 use crate::runtime::source::{InputRecord, SourceOperator};
 use crate::store::{StateStore, TransactionalStore};
 use crate::window::TIMESTAMP_MAX;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::{Offset, PartitionId, Timestamp};
 
@@ -332,6 +332,44 @@ impl Task {
     /// Returns the output records that have accumulated since the last call to [`Output::clear`].
     pub fn output(&mut self) -> &mut Output {
         &mut self.output
+    }
+
+    /// Returns the topics whose partition counts [`Task::route_output`] needs.
+    #[must_use]
+    pub fn unrouted_topics(&self) -> BTreeSet<SinkTopic> {
+        let mut topics = BTreeSet::new();
+        topics.extend(self.output.unrouted_topics(&self.topology.topics));
+
+        topics
+    }
+
+    /// Completes the destinations of the output of sinks with a partitioner or with dynamic topics. `partition_count`
+    /// is called for the topics in [`Task::unrouted_topics`].
+    ///
+    /// # Errors
+    ///
+    /// Returns [`TaskError::Result`] if a record cannot be written to its destination. The caller must then abort the
+    /// task.
+    pub fn route_output(&mut self, partition_count: impl Fn(&str) -> i32) -> Result<(), TaskError> {
+        for SinkTopic { name, .. } in self.unrouted_topics() {
+            let index = self.topology.topic_index(&name);
+
+            // A foreign record in a changelog would corrupt its store at the next restoration.
+            if index.is_some_and(|index| self.topology.is_internal(index)) {
+                return Err(TaskError::Result(format!(
+                    "a sink must not write to the internal topic {name}"
+                )));
+            }
+        }
+
+        self.output.route(&self.topology.topics, partition_count)
+    }
+
+    /// Returns the committed rows of the store at this index, or `None` if it belongs to another subtopology.
+    pub(crate) fn committed_store(&self, index: usize) -> Option<&dyn StateStore> {
+        self.stores[index]
+            .as_ref()
+            .map(TransactionalStore::committed)
     }
 
     /// Enables the record cache: only a row's latest change is emitted, and only in [`Task::flush`].

@@ -7,6 +7,7 @@ use crate::datum::{Datum, DeserializationError, Value};
 use crate::error::TaskError;
 use crate::murmur3::hash128;
 use crate::partition_group::PartitionGroup;
+use crate::query::{QueryError, QueryPage, QueryableStore};
 use crate::record::Headers;
 use crate::runtime::source::InputRecord;
 use crate::store::{MemoryStore, StateStore};
@@ -14,6 +15,7 @@ use crate::task::{GlobalStores, Task};
 use crate::topology::Topology;
 use crate::window::{Windowed, split_windowed_key};
 use std::collections::BTreeMap;
+use std::ops::{RangeBounds, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
 use types::{Offset, PartitionId, Timestamp};
@@ -62,8 +64,8 @@ pub struct TestDriver {
     global_stores: GlobalStores,
     pending_records: PartitionGroup<TopicIndexAndPartition, (Offset, TestRecord)>,
     end_offsets: BTreeMap<TopicIndexAndPartition, Offset>,
-    /// Output records not yet read by the test, in order.
-    unread_output: BTreeMap<usize, Vec<TestRecord>>,
+    /// Output records not yet read by the test, in order, by topic name.
+    unread_output: BTreeMap<Arc<str>, Vec<(PartitionId, TestRecord)>>,
     /// All records written to the changelogs.
     changelogs: BTreeMap<TopicIndexAndPartition, Vec<TestRecord>>,
     now: Timestamp,
@@ -226,23 +228,18 @@ impl TestDriver {
     ///
     /// # Errors
     ///
-    /// Fails if the topology cannot decode the record.
+    /// Fails if the topology cannot decode the record, or cannot write a result.
     ///
     /// # Panics
     ///
     /// Panics if the topology does not read the topic.
     pub fn pipe_record(&mut self, topic: &str, record: TestRecord) -> Result<(), TaskError> {
-        let id = self
-            .topology
-            .topics()
-            .iter()
-            .position(|name| **name == *topic);
+        let id = self.topology.topic_index(topic);
         let id = id.filter(|id| self.subtopology_by_topic.contains_key(id));
-        self.append_to_topic(
-            id.unwrap_or_else(|| panic!("the topology does not read the topic {topic}")),
-            None,
-            record,
-        )?;
+        let id = id.unwrap_or_else(|| panic!("the topology does not read the topic {topic}"));
+
+        let partition = self.partition_for_key(record.key.as_deref());
+        self.append_to_topic(id, partition, record)?;
         self.process_pending()
     }
 
@@ -305,25 +302,79 @@ impl TestDriver {
     /// Returns the records written to a topic since it was last read. Also works for changelogs and other internal
     /// topics.
     pub fn read_records(&mut self, topic: &str) -> Vec<TestRecord> {
-        let id = self
-            .topology
-            .topics()
-            .iter()
-            .position(|name| **name == *topic);
-        id.and_then(|id| self.unread_output.remove(&id))
-            .unwrap_or_default()
+        let records = self.unread_output.remove(topic).unwrap_or_default();
+
+        records.into_iter().map(|(_, record)| record).collect()
+    }
+
+    /// Returns the partitions, keys and values written to a topic since it was last read. Use this to test a sink's
+    /// partitioner. The driver's own choice for a key differs from Kafka's.
+    ///
+    /// # Panics
+    ///
+    /// Panics if they cannot be decoded as `K` and `V`.
+    pub fn read_partitioned<K: Value, V: Value>(&mut self, topic: &str) -> Vec<(i32, K, V)> {
+        let decode = |(partition, record): (PartitionId, TestRecord)| {
+            let key = decode_or_panic(topic, record.key.as_deref());
+            let value = decode_or_panic(topic, record.value.as_deref());
+            (partition.0, key, value)
+        };
+
+        let records = self.unread_output.remove(topic).unwrap_or_default();
+        records.into_iter().map(decode).collect()
     }
 
     /// Returns the sorted names of the topics that have unread records.
     #[must_use]
     pub fn topics_with_output(&self) -> Vec<Arc<str>> {
-        let mut topics: Vec<Arc<str>> = self
-            .unread_output
-            .keys()
-            .map(|&topic| self.topology.topics()[topic].clone())
-            .collect();
-        topics.sort();
-        topics
+        self.unread_output.keys().cloned().collect()
+    }
+
+    /// Returns the first `limit` rows of a key-value store whose keys are in `keys`.
+    ///
+    /// # Errors
+    ///
+    /// See [`QueryableStore::range`].
+    pub fn range<K: Datum, V: Datum>(
+        &self,
+        store: &str,
+        keys: impl RangeBounds<K>,
+        limit: usize,
+    ) -> Result<QueryPage<K, V>, QueryError> {
+        let store = QueryableStore::find(&self.topology, store)?;
+
+        if let Some(global) = &self.global_stores.stores[store.index] {
+            return store.range([global.committed()], keys, limit);
+        }
+
+        let partitions = self
+            .tasks
+            .values()
+            .filter_map(|task| task.committed_store(store.index));
+        store.range(partitions, keys, limit)
+    }
+
+    /// Returns the first `limit` windows of `key` that start in `times_ms`, or its sessions that overlap `times_ms`.
+    ///
+    /// # Errors
+    ///
+    /// See [`QueryableStore::windows`].
+    pub fn windows<K: Datum, V: Datum>(
+        &self,
+        store: &str,
+        key: &K,
+        times_ms: RangeInclusive<i64>,
+        limit: usize,
+    ) -> Result<QueryPage<Windowed<K>, V>, QueryError> {
+        let queryable = QueryableStore::find(&self.topology, store)?;
+        let partition = self.partition_for_key(encode_nullable(key).as_deref());
+
+        // The store of a global table has no task.
+        let task = self.tasks.get(&(queryable.subtopology(), partition));
+        let rows = task.and_then(|task| task.committed_store(queryable.index));
+        let rows = rows.ok_or_else(|| QueryError::NotWindowed(store.to_owned()))?;
+
+        queryable.windows(rows, key, times_ms, limit)
     }
 
     /// Returns the number of records dropped because they were late or lacked a required key.
@@ -336,10 +387,9 @@ impl TestDriver {
     fn append_to_topic(
         &mut self,
         topic: usize,
-        partition: Option<PartitionId>,
+        partition: PartitionId,
         record: TestRecord,
     ) -> Result<(), TaskError> {
-        let partition = partition.unwrap_or_else(|| self.partition_for_key(record.key.as_deref()));
         let end = self.end_offsets.entry((topic, partition)).or_default();
         let offset = *end;
         *end = offset.plus(1);
@@ -410,11 +460,22 @@ impl TestDriver {
                 value,
                 headers,
             };
+
+            let process = |task: &mut Task| {
+                let outcome = task.process(&self.global_stores, topic, incoming, self.now);
+
+                // Only a record that could not be decoded is known to have left no changes behind.
+                if !matches!(outcome, Ok(()) | Err(TaskError::Record(_))) {
+                    task.abort();
+                }
+                outcome
+            };
+
             if self.should_abort_first_attempt {
-                task.process(&self.global_stores, topic, incoming, self.now)?;
+                process(task)?;
                 task.abort();
             }
-            task.process(&self.global_stores, topic, incoming, self.now)?;
+            process(task)?;
             self.commit(id)?;
         }
         Ok(())
@@ -423,34 +484,41 @@ impl TestDriver {
     /// Collects a task's output and commits its state.
     fn commit(&mut self, id: (usize, PartitionId)) -> Result<(), TaskError> {
         let task = self.tasks.get_mut(&id).expect("tasks are never removed");
-        task.flush(&self.global_stores, self.now)?;
-        let owned = |bytes: Option<&[u8]>| bytes.map(<[u8]>::to_vec);
-        let produced = task.output().records().map(|record| {
-            let (key, value, headers) = (
-                owned(record.key),
-                owned(record.value),
-                record.headers.clone(),
-            );
-            (
-                record.topic,
-                record.partition,
-                TestRecord {
-                    key,
-                    value,
-                    timestamp: record.timestamp,
-                    headers,
-                },
-            )
-        });
-        let produced: Vec<_> = produced.collect();
-        task.output().clear();
-        for (topic, partition, record) in produced {
+
+        let flushed = task.flush(&self.global_stores, self.now);
+        let routed = flushed.and_then(|()| task.route_output(|_| self.partitions));
+        if routed.is_err() {
+            task.abort();
+            return routed;
+        }
+
+        let output = std::mem::take(task.output());
+        for written in output.records() {
+            let topic = match written.dynamic_topic {
+                Some(name) => Arc::from(name),
+                None => Arc::clone(&self.topology.topics()[written.topic]),
+            };
+            let partition = written
+                .partition
+                .unwrap_or_else(|| self.partition_for_key(written.key));
+            let record = TestRecord {
+                key: written.key.map(<[u8]>::to_vec),
+                value: written.value.map(<[u8]>::to_vec),
+                timestamp: written.timestamp,
+                headers: written.headers.clone(),
+            };
+
+            let index = self.topology.topic_index(&topic);
             self.unread_output
                 .entry(topic)
                 .or_default()
-                .push(record.clone());
-            self.append_to_topic(topic, partition, record)?;
+                .push((partition, record.clone()));
+
+            if let Some(index) = index {
+                self.append_to_topic(index, partition, record)?;
+            }
         }
+
         self.commit_task(id);
         Ok(())
     }

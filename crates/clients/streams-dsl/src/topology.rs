@@ -2,6 +2,7 @@
 
 use crate::datum::DeserializationError;
 use crate::operators::builder::pattern_topic_name;
+use crate::output::DYNAMIC_TOPIC;
 use crate::runtime::event_time::{EventTimeClocks, ReorderBuffer};
 use crate::runtime::graph::{
     Invalid, NodeRole, OperatorGraph, ProcessorNode, PunctuatedNode, StoreKind, StoreSpec,
@@ -204,11 +205,21 @@ impl Topology {
     }
 
     /// Returns the names of all topics in the topology. Other methods identify a topic by its index in this list. A
-    /// pattern subscription is listed as `/pattern/`. Use [`Topology::subtopologies`] to see which topics are read and
-    /// which are written.
+    /// pattern subscription is listed as `/pattern/`, and the topics of dynamic sinks as `<dynamic>`. Use
+    /// [`Topology::subtopologies`] to see which topics are read and which are written.
     #[must_use]
     pub fn topics(&self) -> &[Arc<str>] {
         &self.topics
+    }
+
+    pub(crate) fn topic_index(&self, name: &str) -> Option<usize> {
+        self.topics.iter().position(|topic| **topic == *name)
+    }
+
+    /// Returns whether this index stands for a pattern subscription or for dynamic sinks, instead of one topic.
+    #[must_use]
+    pub fn is_placeholder(&self, topic: usize) -> bool {
+        self.source_patterns.contains_key(&topic) || *self.topics[topic] == *DYNAMIC_TOPIC
     }
 
     /// Returns whether the topic at this index is an internal topic of the application.
@@ -328,6 +339,12 @@ fn resolve_extractors(
 }
 
 fn check_stores(graph: &OperatorGraph) -> Result<(), Invalid> {
+    if let Some(store) = graph.unapplied_retentions_ms.keys().next() {
+        return Err(Invalid(format!(
+            "store {store} has a retention but no windows; remove `with_retention`"
+        )));
+    }
+
     let mut names = BTreeSet::new();
     match graph.stores.iter().find(|store| !names.insert(&store.name)) {
         Some(twice) => Err(Invalid(format!(

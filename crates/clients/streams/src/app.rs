@@ -1,5 +1,6 @@
 //! A streams application: its topology, its ID, and the setup needed before it runs.
 
+use crate::app_state::AppState;
 use crate::error::Error;
 use crate::options::{GroupProtocol, StateStorage, StreamsOptions};
 use crate::pattern_subscriptions::PatternResolver;
@@ -69,6 +70,19 @@ impl App {
         })
     }
 
+    /// Calls `listener` with the old and the new state whenever the state changes, like `KafkaStreams.StateListener`.
+    ///
+    /// The calls come in order and one at a time, from the thread that caused the change. That thread waits, so the
+    /// listener must not block. It may use a [`Handle`].
+    #[must_use]
+    pub fn with_state_listener(
+        self,
+        listener: impl FnMut(AppState, AppState) + Send + 'static,
+    ) -> App {
+        self.handle.state_tracker.set_listener(Box::new(listener));
+        self
+    }
+
     /// Returns a handle for querying and controlling the running application.
     #[must_use]
     pub fn handle(&self) -> Handle {
@@ -105,9 +119,18 @@ impl App {
     ///
     /// See [`App::run`].
     pub async fn run_until(self, stop: impl Future<Output = ()>) -> Result<(), Error> {
-        let client = Client::connect(&self.options.bootstrap, self.options.client.clone()).await?;
-        self.run_with_restarts(&client, stop, run_on_dedicated_threads)
-            .await
+        let guard = self.handle.state_tracker.start(self.options.threads.max(1));
+
+        let connected = Client::connect(&self.options.bootstrap, self.options.client.clone()).await;
+        let outcome = match connected {
+            Ok(client) => {
+                self.run_with_restarts(&client, stop, run_on_dedicated_threads)
+                    .await
+            }
+            Err(error) => Err(error.into()),
+        };
+
+        guard.finish(outcome)
     }
 
     /// Runs on the calling thread until `stop` completes, so that many applications can share one thread. Must be
@@ -126,9 +149,13 @@ impl App {
         if self.options.group_protocol == GroupProtocol::Auto {
             self.options.group_protocol = GroupProtocol::Classic;
         }
+
+        let guard = self.handle.state_tracker.start(1);
         let run =
             async |shared, stopping| run_on_this_thread(shared, client.clone(), stopping).await;
-        self.run_with_restarts(&client, stop, run).await
+        let outcome = self.run_with_restarts(&client, stop, run).await;
+
+        guard.finish(outcome)
     }
 
     /// Runs the application by calling `run`. Whenever the set of topics matching the source patterns changes, stops
@@ -173,11 +200,17 @@ impl App {
                 () = &mut stop => true,
                 () = patterns.wait_for_change(&running) => false,
             };
+
+            if is_last {
+                handle.state_tracker.on_shutdown();
+            }
             stopping.send_replace(true);
             work.await?;
             if is_last {
                 return Ok(());
             }
+
+            handle.state_tracker.on_restart();
             // Flush the stores before restarting. They are normally flushed when they are closed, but a `Handle` may
             // keep them open a little longer.
             state.stores.flush();
@@ -191,9 +224,8 @@ impl App {
         state: &LocalState,
     ) -> Result<SharedAppState, Error> {
         let (topology, client) = (patterns.resolve().await?, patterns.client);
-        let is_topic = |index: &usize| topology.patterns().all(|pattern| pattern != *index);
         let topics: Vec<&str> = (0..topology.topics().len())
-            .filter(is_topic)
+            .filter(|index| !topology.is_placeholder(*index))
             .map(|at| &*topology.topics()[at])
             .collect();
         let known = client.refresh_topics(&topics).await?;
@@ -236,6 +268,7 @@ impl App {
             running_tasks: Mutex::default(),
             remote_queries: options.serve_remote_queries.then(RemoteQueryChannel::new),
             options,
+            state_tracker: self.handle.state_tracker.clone(),
             counters: self.handle.counters.clone(),
             paused_rx: self.handle.subscribe_to_pause_state(),
             state_dir: state.state_dir.clone(),

@@ -1,7 +1,7 @@
 //! Errors of a streams application. Each error message is a single sentence that gives the cause and the fix.
 
 use crate::task_id::TaskId;
-use streams_dsl::{Invalid, TaskError};
+use streams_dsl::{Invalid, QueryError, TaskError};
 use types::ErrorCode;
 
 /// An error of an application.
@@ -25,7 +25,7 @@ pub enum Error {
         /// The reason.
         message: String,
     },
-    /// A stored row cannot be decoded.
+    /// A task cannot continue, for example because a stored row cannot be decoded.
     #[error("task {task}: {cause}")]
     Task {
         /// The task.
@@ -47,6 +47,9 @@ pub enum Error {
         /// The task that owns the rows.
         task: TaskId,
     },
+    /// A range or window query is invalid.
+    #[error(transparent)]
+    Query(#[from] QueryError),
     /// The state on disk cannot be read or written.
     #[error("{0}")]
     State(String),
@@ -91,8 +94,18 @@ impl Error {
         }
     }
 
+    pub(crate) fn is_serde_outage(&self) -> bool {
+        matches!(
+            self,
+            Error::Task {
+                cause: TaskError::SerdeUnavailable(_),
+                ..
+            }
+        )
+    }
+
     /// Returns whether the application can recover from this error by resuming from its last commit. That is the case
-    /// if the application was fenced, its transaction was aborted, or a broker timed out.
+    /// if the application was fenced, its transaction was aborted, or a broker or a serde timed out.
     pub(crate) fn is_recoverable(&self) -> bool {
         use ErrorCode::{
             FencedInstanceId, FencedMemberEpoch, IllegalGeneration, InvalidProducerEpoch,
@@ -101,7 +114,7 @@ impl Error {
             TransactionCoordinatorFenced, UnknownMemberId, UnknownProducerId,
         };
         let Error::Client(error) = self else {
-            return false;
+            return self.is_serde_outage();
         };
         let is_replaced = matches!(
             error.code(),

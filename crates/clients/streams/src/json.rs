@@ -1,12 +1,15 @@
 //! JSON serialization of user-defined types for topics and stores.
 
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use std::ops::Deref;
 use streams_dsl::{Datum, DeserializationError};
 
 /// A value that is stored as JSON in topics and stores. Dereferences to the inner value.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+#[serde(transparent)]
 pub struct Json<T>(pub T);
 
 impl<T> Deref for Json<T> {

@@ -36,6 +36,7 @@
 
 mod active_task;
 mod app;
+mod app_state;
 mod assignor;
 mod dead_letters;
 mod error;
@@ -57,6 +58,7 @@ mod topics;
 mod worker;
 
 pub use app::App;
+pub use app_state::AppState;
 pub use dead_letters::{DeadLetterOptions, ErrorPolicy, InternalValueFormatter};
 pub use error::Error;
 pub use json::Json;

@@ -86,7 +86,8 @@ pub struct StreamsOptions {
     /// read them. If `None`, the application starts at the earliest record, and fails if records are deleted before it
     /// reads them.
     pub start: Option<Start>,
-    /// `metadata.max.age.ms`: how often an application with a source pattern checks for matching topics.
+    /// `metadata.max.age.ms`: how often an application with a source pattern checks for matching topics, and how long
+    /// a sink's partitioner can be given an old partition count.
     pub metadata_max_age: Duration,
     /// `session.timeout.ms`: the time without heartbeats after which a process's tasks are reassigned.
     pub session_timeout: Duration,

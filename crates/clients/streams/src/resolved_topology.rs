@@ -170,6 +170,10 @@ impl ResolvedTopology {
         let subtopology = self.subtopologies.iter().position(has)?;
         Some((subtopology, usize::try_from(self.tasks[subtopology]).ok()?))
     }
+
+    pub(crate) fn task_count(&self, subtopology: usize) -> i32 {
+        self.tasks[subtopology]
+    }
 }
 
 /// The partition count of each source topic.

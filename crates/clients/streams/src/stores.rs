@@ -19,7 +19,6 @@ pub(crate) use disk::StateDatabase;
 use disk::{DiskStores, OpenStore};
 use parking_lot::Mutex;
 use shared_store::SharedStore;
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -134,21 +133,15 @@ impl StoreManager {
         }
     }
 
-    /// Returns the committed value of `key` in the named store of a running task.
-    pub(crate) fn read_committed_row(
-        &self,
-        task: TaskId,
-        store: &str,
-        key: &[u8],
-    ) -> Option<Vec<u8>> {
+    /// Returns the committed rows of a task's store, or `None` if the store is not open.
+    pub(crate) fn committed_rows(&self, task: TaskId, store: &str) -> Option<Box<dyn StateStore>> {
         match &self.backend {
-            StoreBackend::Disk(disk) => disk.read_committed_row(&format!("{task}/{store}"), key),
+            StoreBackend::Disk(disk) => disk.committed_rows(&format!("{task}/{store}")),
             StoreBackend::Memory(stores) => {
-                let existing = stores
-                    .lock()
-                    .get(&(task, store.to_owned()))
-                    .map(|(_, store)| store.clone());
-                existing.and_then(|store| store.get(key).map(Cow::into_owned))
+                let stores = stores.lock();
+                let (_, rows) = stores.get(&(task, store.to_owned()))?;
+
+                Some(Box::new(rows.clone()))
             }
         }
     }
@@ -188,10 +181,10 @@ impl GlobalStore {
         }
     }
 
-    pub(crate) fn read(&self, key: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn rows(&self) -> &dyn StateStore {
         match &self.0 {
-            GlobalStoreBackend::Disk(store) => store.get(key).map(Cow::into_owned),
-            GlobalStoreBackend::Memory(store) => store.get(key).map(Cow::into_owned),
+            GlobalStoreBackend::Disk(store) => store,
+            GlobalStoreBackend::Memory(store) => store,
         }
     }
 }

@@ -34,6 +34,9 @@ pub(crate) async fn run_on_dedicated_threads(
     drop(ended);
     let mut outcome = Ok(());
     while let Some(end) = ends.recv().await {
+        if end.is_err() {
+            shared.state_tracker.on_shutdown();
+        }
         outcome = outcome.and(end);
         stopping.send_replace(true);
     }

@@ -14,11 +14,13 @@ mod membership;
 mod open;
 pub(crate) mod remote_queries;
 mod restore;
+mod sink_topics;
 mod standbys;
 mod streams_group;
 mod timestamp_limits;
 
 use crate::active_task::{ActiveTask, PENDING_OUTPUT_BYTES_MAX};
+use crate::app_state::StateTracker;
 use crate::assignor::{SubscriptionInfo, TaskAssignor};
 use crate::error::Error;
 use crate::metrics::MetricCounters;
@@ -53,6 +55,9 @@ const MAX_BUFFERED_RECORDS: usize = 10_000;
 const WALL_CLOCK_INTERVAL: Duration = Duration::from_millis(100);
 /// Backoff after a recoverable error, before rejoining the group.
 pub(crate) const RECOVERY_BACKOFF: Duration = Duration::from_millis(100);
+/// Backoff after a serde's service has failed. Such an outage is longer than a change of leader, and each attempt
+/// rejoins the group.
+const SERDE_OUTAGE_BACKOFF: Duration = Duration::from_secs(1);
 /// The maximum time that stores buffer changes before flushing them to disk. This must be much shorter than the
 /// changelog's `delete.retention.ms` (one day). Otherwise compaction could remove a tombstone before the deletion was
 /// flushed, and a restart could not replay it.
@@ -79,6 +84,7 @@ pub(crate) struct SharedAppState {
     /// `None` unless [`StreamsOptions::serve_remote_queries`] is set.
     pub(crate) remote_queries: Option<RemoteQueryChannel>,
     pub(crate) counters: Arc<MetricCounters>,
+    pub(crate) state_tracker: Arc<StateTracker>,
     pub(crate) paused_rx: watch::Receiver<bool>,
     /// The state directory, which identifies this process across restarts.
     pub(crate) state_dir: Arc<StateDir>,
@@ -159,6 +165,7 @@ pub(crate) struct Worker {
     /// `None` unless a task of the application waits for a watermark.
     event_time: Option<Box<event_time::EventTimeProgress>>,
     timestamp_limits: timestamp_limits::TimestampLimits,
+    sink_topics: sink_topics::SinkTopics,
 }
 
 impl Worker {
@@ -204,6 +211,7 @@ impl Worker {
             stores_flushed_at: Instant::now(),
             event_time: None,
             timestamp_limits: timestamp_limits::TimestampLimits::default(),
+            sink_topics: sink_topics::SinkTopics::default(),
             shared,
             thread_index,
             client,
@@ -217,15 +225,27 @@ impl Worker {
     ) -> Result<(), Error> {
         loop {
             match self.join_and_process(&mut stop).await {
-                Ok(ExitReason::Rebalance) => {}
+                Ok(ExitReason::Rebalance) => self
+                    .shared
+                    .state_tracker
+                    .on_thread_rebalancing(self.thread_index),
                 Ok(ExitReason::Stopped) => return Box::pin(self.membership.leave()).await,
                 Err(error) if self.failure_tracker.can_recover_from(&error) => {
                     tracing::warn!(%error, "thread {} is resuming from its last commit", self.thread_index);
+                    self.shared
+                        .state_tracker
+                        .on_thread_rebalancing(self.thread_index);
                     self.drop_tasks();
                     self.membership.recover_if_fenced(&error);
                     self.shared.counters.recoveries.add(1);
                     self.is_producer_broken = true;
-                    tokio::time::sleep(RECOVERY_BACKOFF).await;
+
+                    let backoff = if error.is_serde_outage() {
+                        SERDE_OUTAGE_BACKOFF
+                    } else {
+                        RECOVERY_BACKOFF
+                    };
+                    tokio::time::sleep(backoff).await;
                 }
                 Err(error) => {
                     if let Err(error) = Box::pin(self.abort_and_leave()).await {
@@ -293,6 +313,9 @@ impl Worker {
             });
         }
         self.shared.running_tasks.lock().extend(self.tasks.keys());
+        self.shared
+            .state_tracker
+            .on_thread_running(self.thread_index);
         let left = self.run_poll_loop(stop).await?;
         Box::pin(self.commit()).await?;
         self.drop_tasks();

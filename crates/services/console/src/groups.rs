@@ -1,10 +1,10 @@
 //! Group pages: the list of groups with their lag, and one group's members, offsets and rebalances.
 
 use crate::caller::Caller;
+use crate::consumer_lag;
 use crate::consumer_lag::parse_coordinator_json;
 use crate::query::{JsonBody, Query};
 use crate::response::{HandlerResult, HttpError, ok_json_response};
-use crate::consumer_lag;
 use axum::extract::Path;
 use client::{GroupDescription, ListedGroup};
 use serde_json::{Value, json};

@@ -5,8 +5,7 @@ use crate::cluster::value_or_error_json;
 use crate::query::JsonBody;
 use crate::response::{HandlerResult, HttpError, json_integer, ok_json_response};
 use crate::{
-    EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext, configs, consumer_lag,
-    remote_segments,
+    EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, UserContext, configs, consumer_lag, remote_segments,
 };
 use axum::extract::Path;
 use client::{ConfigResource, Error, ErrorCode, Isolation, PartitionMetadata, TopicMetadata};

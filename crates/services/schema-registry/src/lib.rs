@@ -7,7 +7,6 @@
 
 mod documented_router;
 mod follower;
-mod http_client;
 mod response_cache;
 mod topic;
 mod users;
@@ -18,10 +17,10 @@ use axum::{Extension, Router};
 use client::{Client, ClientOptions};
 pub use documented_router::DocumentedRouter;
 pub use follower::SchemaCache;
-pub use http_client::RegistryClient;
 use http_server::{Listener, Request, Response};
 use network::ClientSecurity;
 use response_cache::ResponseCache;
+pub use schema_client::RegistryClient;
 use schema_formats::registry::{RegistryChange, RegistryError, RegistryState};
 use schema_formats::rest::{self, RequiredPermission, RouteOutcome};
 use serde_json::Value as Json;

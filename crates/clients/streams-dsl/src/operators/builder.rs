@@ -51,6 +51,7 @@ pub struct StreamsBuilder {
 pub struct Materialized {
     name: Option<String>,
     count_skips_name_index: bool,
+    retention_ms: Option<i64>,
 }
 
 impl Materialized {
@@ -67,16 +68,37 @@ impl Materialized {
     #[must_use]
     pub fn with_serdes() -> Materialized {
         Materialized {
-            name: None,
             count_skips_name_index: true,
+            ..Materialized::default()
+        }
+    }
+
+    /// Keeps closed windows available for queries until stream time is `retention` past their start, or past their end
+    /// for sessions. By default, a store keeps its windows only while they can change.
+    ///
+    /// The topology is invalid if `retention` is shorter than that default, or if the store has no windows.
+    #[must_use]
+    pub fn with_retention(self, retention: Duration) -> Materialized {
+        Materialized {
+            retention_ms: Some(to_clamped_millis(retention)),
+            ..self
         }
     }
 
     /// Returns the explicit store name, or generates one from `prefix`.
     pub(crate) fn name_or_generate(&self, graph: &mut OperatorGraph, prefix: &str) -> String {
-        self.name
-            .clone()
-            .unwrap_or_else(|| graph.generate_name(&format!("{prefix}STATE-STORE-")))
+        let name = match &self.name {
+            Some(name) => name.clone(),
+            None => graph.generate_name(&format!("{prefix}STATE-STORE-")),
+        };
+
+        if let Some(retention_ms) = self.retention_ms {
+            graph
+                .unapplied_retentions_ms
+                .insert(name.clone(), retention_ms);
+        }
+
+        name
     }
 
     /// Returns the store name for a `count` operator. May skip a number in the sequence of generated names, as Kafka
@@ -97,7 +119,7 @@ impl From<&str> for Materialized {
     fn from(name: &str) -> Materialized {
         Materialized {
             name: Some(name.to_owned()),
-            count_skips_name_index: false,
+            ..Materialized::default()
         }
     }
 }
@@ -106,7 +128,7 @@ impl From<String> for Materialized {
     fn from(name: String) -> Materialized {
         Materialized {
             name: Some(name),
-            count_skips_name_index: false,
+            ..Materialized::default()
         }
     }
 }

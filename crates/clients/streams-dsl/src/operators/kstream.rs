@@ -453,7 +453,7 @@ impl<K: 'static, V: Send + Sync + 'static> BranchedKStream<K, V> {
 }
 
 impl<K: Key, V: Value> KStream<K, V> {
-    /// Writes the events to a topic, partitioned by key.
+    /// Writes the events to a topic, partitioned by key. For more options, see [`KStream::sink`].
     pub fn to(&self, topic: &str) {
         let mut graph = self.graph.borrow_mut();
         let (name, topic) = (

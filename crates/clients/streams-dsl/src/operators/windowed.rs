@@ -340,10 +340,16 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
                 (gap_ms + grace_ms, gap_ms + grace_ms)
             }
         };
-        let (has_sessions, form) = match windowing {
-            WindowDefinition::Fixed(_) => (false, WindowChangelogFormat::Windows),
-            WindowDefinition::Sessions(..) => (true, WindowChangelogFormat::Sessions),
+        let form = match windowing {
+            WindowDefinition::Fixed(Windows::Time(TimeWindows { size_ms, .. })) => {
+                WindowChangelogFormat::Windows { size_ms }
+            }
+            WindowDefinition::Fixed(Windows::Sliding(windows)) => WindowChangelogFormat::Windows {
+                size_ms: windows.difference_ms,
+            },
+            WindowDefinition::Sessions(..) => WindowChangelogFormat::Sessions,
         };
+        let has_sessions = matches!(form, WindowChangelogFormat::Sessions);
         let rows = SegmentedStore::new(graph, store, retention_ms, form);
         let view = Arc::new(WindowView {
             rows,
@@ -437,7 +443,7 @@ impl<K: Key, A: Datum> WindowTable<K, A> {
                     }
                 }
             });
-            writer.follow_watermark(rows.retention_ms());
+            writer.follow_watermark(rows.retention_min_ms());
         })
     }
 

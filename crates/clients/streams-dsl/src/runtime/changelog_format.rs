@@ -25,7 +25,7 @@ pub(crate) enum ChangelogFormat {
 pub(crate) enum WindowChangelogFormat {
     /// The changelog key ends with the window start and a sequence number of 0. The stored value is prefixed with the
     /// record's timestamp.
-    Windows,
+    Windows { size_ms: i64 },
     /// The changelog key ends with the session's end time followed by its start time.
     Sessions,
     /// The changelog key ends with the event's timestamp and a sequence number. `sequence_clock` is the index of the
@@ -47,7 +47,7 @@ pub(crate) fn to_changelog_record<'r>(
             let key = [key, &time.to_be_bytes(), rest].concat();
             (
                 key,
-                if matches!(form, WindowChangelogFormat::Windows) {
+                if matches!(form, WindowChangelogFormat::Windows { .. }) {
                     value.map(after_time)
                 } else {
                     value

@@ -97,6 +97,8 @@ pub(crate) struct OperatorGraph {
     pub(crate) source_patterns: BTreeMap<usize, Regex>,
     /// Timestamp extractors by topic name or pattern, as the user gave it.
     pub(crate) timestamp_extractors: BTreeMap<String, TimestampExtractor>,
+    /// The retention that the user set for each store, until the windowed aggregation that owns the store takes it.
+    pub(crate) unapplied_retentions_ms: BTreeMap<String, i64>,
     /// The length of `TaskContext::operator_clocks`, which holds the timestamps and counters that a task's operators
     /// keep outside their stores.
     pub(crate) clock_count: usize,
@@ -131,6 +133,7 @@ impl OperatorGraph {
             topics: Vec::new(),
             source_patterns: BTreeMap::new(),
             timestamp_extractors: BTreeMap::new(),
+            unapplied_retentions_ms: BTreeMap::new(),
             clock_count: crate::runtime::context::STREAM_TIME + 1,
             copartition_groups: Vec::new(),
             lookup_topics: None,
@@ -450,7 +453,8 @@ impl NodeWriter<'_> {
         if self.nodes.iter().any(is_duplicate) {
             let topic = &self.graph.topics[topic].name;
             self.set_invalid(format!(
-                "topic {topic} is read as both a stream and a table, or as two tables; read it once and reuse the result"
+                "topic {topic} is read as both a stream and a table, as two tables, or with different serdes; read it \
+                 once and reuse the result"
             ));
         }
     }

@@ -74,15 +74,7 @@ impl<K: 'static, V: Value> SourceOperator for TypedSource<K, V> {
             .map(V::NonNull::decode)
             .transpose()
             .map_err(unreadable)?;
-        let null = || {
-            DeserializationError(
-                "the value is null; use an Option value type to read nulls from the topic"
-                    .to_owned(),
-            )
-        };
-        let value = V::from_nullable(value)
-            .ok_or_else(null)
-            .map_err(unreadable)?;
+        let value = check_null::<V>(value)?;
         self.next.forward(
             context,
             Record {
@@ -93,4 +85,12 @@ impl<K: 'static, V: Value> SourceOperator for TypedSource<K, V> {
             },
         )
     }
+}
+
+/// Converts a value from a topic to the stream's type. Fails if it is null and that type is not nullable.
+pub(crate) fn check_null<V: Value>(value: Option<V::NonNull>) -> Result<V, TaskError> {
+    V::from_nullable(value).ok_or_else(|| {
+        let reason = "the value is null; use an Option value type to read nulls from the topic";
+        TaskError::Record(DeserializationError(reason.to_owned()))
+    })
 }

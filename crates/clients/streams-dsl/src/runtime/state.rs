@@ -196,6 +196,8 @@ pub(crate) struct SegmentedStore {
     /// The retention period in milliseconds, measured back from the highest timestamp in the store. Older entries can
     /// no longer be read.
     retention_ms: i64,
+    /// How long rows can change, in milliseconds.
+    retention_min_ms: i64,
     interval_ms: i64,
 }
 
@@ -206,24 +208,34 @@ const MAX_PROBED_SEGMENTS: i64 = 4;
 
 impl SegmentedStore {
     /// Creates a segmented store and registers it in `graph` under `name`. `windows` selects its changelog format.
+    /// `retention_min_ms` is the retention that its operator needs, which the user may have extended.
     pub(crate) fn new(
         graph: &mut OperatorGraph,
         name: &str,
-        retention_ms: i64,
+        retention_min_ms: i64,
         windows: WindowChangelogFormat,
     ) -> SegmentedStore {
+        let requested_ms = graph.unapplied_retentions_ms.remove(name);
+        let retention_ms = requested_ms.unwrap_or(retention_min_ms);
+        if retention_ms < retention_min_ms {
+            graph.set_invalid(format!(
+                "store {name} has a retention of {retention_ms} ms, but its windows can change for \
+                 {retention_min_ms} ms; increase the retention"
+            ));
+        }
+
         let store = graph.register_store(name, StoreKind::Windowed { retention_ms });
-        let (changelog, max_timestamp_clock) =
-            (graph.stores[store].changelog, graph.allocate_clock());
-        // Each segment covers half of the retention period, so two or three segments exist at a time, as in Kafka
-        // Streams.
         let segments = SegmentedStore {
             store,
-            changelog,
-            max_timestamp_clock,
+            changelog: graph.stores[store].changelog,
+            max_timestamp_clock: graph.allocate_clock(),
             retention_ms,
-            interval_ms: (retention_ms / 2).max(1),
+            retention_min_ms,
+            // Row keys contain the segment number. The interval ignores the user's retention, so that the rows on disk
+            // stay readable when it changes.
+            interval_ms: (retention_min_ms / 2).max(1),
         };
+
         graph.stores[store].changelog_format = ChangelogFormat::Segments(segments, windows);
         segments
     }
@@ -255,6 +267,11 @@ impl SegmentedStore {
         time.max(0) / self.interval_ms
     }
 
+    /// Returns the earliest timestamp in a segment.
+    pub(crate) fn segment_start(self, segment: i64) -> i64 {
+        segment.saturating_mul(self.interval_ms)
+    }
+
     fn segment_prefix(self, time: i64) -> [u8; 8] {
         self.segment_of(time).to_be_bytes()
     }
@@ -273,9 +290,9 @@ impl SegmentedStore {
         (now - self.retention_ms + 1).max(0)
     }
 
-    /// Returns the retention period in milliseconds.
-    pub(crate) fn retention_ms(self) -> i64 {
-        self.retention_ms
+    /// Returns how long rows can change, in milliseconds.
+    pub(crate) fn retention_min_ms(self) -> i64 {
+        self.retention_min_ms
     }
 
     pub(crate) fn get(

@@ -4,5 +4,7 @@ mod cache;
 mod oracle;
 mod partitions;
 mod processors;
+mod queries;
 mod records;
+mod sinks;
 mod topologies;

@@ -21,7 +21,8 @@ fn topic_cannot_be_both_stream_and_table() {
     });
     assert_eq!(
         reason,
-        "topic rides is read as both a stream and a table, or as two tables; read it once and reuse the result"
+        "topic rides is read as both a stream and a table, as two tables, or with different serdes; read it once and \
+         reuse the result"
     );
 }
 

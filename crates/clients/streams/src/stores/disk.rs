@@ -150,14 +150,12 @@ impl DiskStores {
         })
     }
 
-    /// Returns the committed value of `key` in the named store, if that store is open.
-    pub(super) fn read_committed_row(&self, name: &str, key: &[u8]) -> Option<Vec<u8>> {
-        let store = self
-            .open
-            .lock()
-            .get(&format!("{}{name}", self.prefix))?
-            .upgrade()?;
-        store.get(key).map(Cow::into_owned)
+    /// Returns the committed rows of the named store, if that store is open.
+    pub(super) fn committed_rows(&self, name: &str) -> Option<Box<dyn StateStore>> {
+        let name = format!("{}{name}", self.prefix);
+        let store = self.open.lock().get(&name)?.upgrade()?;
+
+        Some(Box::new(store))
     }
 
     /// Flushes the buffered changes of all open stores.

@@ -283,7 +283,7 @@ fn global_store_tracks_offset_per_partition() {
         .open_global("rows", Uuid::ONE, &[CHANGELOG_END_OFFSET, Offset(2)])
         .expect("the store should open");
     assert_eq!(
-        (table.resume_offset(0), table.read(b"a")),
+        (table.resume_offset(0), table.rows().get(b"a")),
         (Offset(0), None)
     );
 }

@@ -71,6 +71,7 @@ impl Worker {
         }
         // Check for disk errors before sending, because the output may have been computed from a failed store read.
         self.shared.stores.check_disk_error()?;
+        self.route_task_output(id).await?;
         self.begin_txn_if_needed()?;
         self.send_dead_letters(id).await?;
         let Some(task) = self.tasks.get_mut(&id) else {
@@ -78,6 +79,7 @@ impl Worker {
         };
         let (topics, now) = (self.shared.topology.topics(), time::now());
         for record in task.task.output().records() {
+            let topic = record.dynamic_topic.unwrap_or(&topics[record.topic]);
             let headers = record.headers.0.iter().map(|(key, value)| Header {
                 key,
                 value: value.as_deref(),
@@ -86,13 +88,7 @@ impl Worker {
             let timestamp = match record.timestamp {
                 Timestamp(..0) => now,
                 ahead if ahead > now && self.shared.options.accepts_future_timestamps => {
-                    Box::pin(self.timestamp_limits.apply(
-                        &self.client,
-                        &topics[record.topic],
-                        ahead,
-                        now,
-                    ))
-                    .await
+                    Box::pin(self.timestamp_limits.apply(&self.client, topic, ahead, now)).await
                 }
                 timestamp => timestamp,
             };
@@ -103,7 +99,7 @@ impl Worker {
                 headers: &headers,
                 timestamp_ms: Some(timestamp.0),
             };
-            let delivery = self.producer.send(&topics[record.topic], &to_send).await?;
+            let delivery = self.producer.send(topic, &to_send).await?;
             if self
                 .shared
                 .resolved_topology

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use streams_dsl::{GlobalStores, InputRecord, Topology};
+use streams_dsl::{GlobalStores, InputRecord, StateStore, Topology};
 use tokio::sync::watch;
 use types::Offset;
 
@@ -93,9 +93,9 @@ impl GlobalTables {
         self.stores_for_partition(topology, 0)
     }
 
-    /// Returns a committed row. The outer `None` means that no global table has a store with this name.
-    pub(crate) fn read_committed_row(&self, store: &str, key: &[u8]) -> Option<Option<Vec<u8>>> {
-        Some(self.tables.get(store)?.store.read(key))
+    /// Returns the rows of the global table whose store has this name, if there is one.
+    pub(crate) fn rows(&self, store: &str) -> Option<&dyn StateStore> {
+        Some(self.tables.get(store)?.store.rows())
     }
 
     /// Returns the global stores, set up to apply records from the given partition of their topics.

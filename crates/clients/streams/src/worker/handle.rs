@@ -1,13 +1,16 @@
 //! Queries and controls a running application from anywhere in its process.
 
+use crate::app_state::{AppState, StateTracker};
 use crate::error::Error;
 use crate::metrics::{MetricCounters, Metrics};
 use crate::task_id::TaskId;
 use crate::worker::SharedAppState;
 use client::partition_for_key;
 use parking_lot::Mutex;
+use std::borrow::Cow;
+use std::ops::{RangeBounds, RangeInclusive};
 use std::sync::{Arc, Weak};
-use streams_dsl::Datum;
+use streams_dsl::{Datum, QueryError, QueryPage, QueryableStore, StateStore, Windowed};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Duration, Instant};
 
@@ -15,7 +18,9 @@ use tokio::time::{Duration, Instant};
 /// owns the key is moving to another instance.
 const QUERY_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A handle to a running application. Cheap to clone.
+/// A handle to a running application. Cheap to clone, and usable from any thread.
+///
+/// Local queries see only committed state. They run on the calling thread, and may read from disk.
 ///
 /// # Examples
 ///
@@ -53,6 +58,7 @@ pub struct Handle {
     /// application stops.
     running_app: Arc<Mutex<Weak<SharedAppState>>>,
     pub(crate) counters: Arc<MetricCounters>,
+    pub(crate) state_tracker: Arc<StateTracker>,
     paused_tx: watch::Sender<bool>,
     started_tx: watch::Sender<bool>,
 }
@@ -62,6 +68,7 @@ impl Handle {
         Handle {
             running_app: Arc::default(),
             counters: Arc::default(),
+            state_tracker: Arc::default(),
             paused_tx: watch::Sender::new(false),
             started_tx: watch::Sender::new(false),
         }
@@ -83,6 +90,12 @@ impl Handle {
             .wait_for(|started_rx| *started_rx)
             .await
             .expect("self owns the sender");
+    }
+
+    /// Returns the application's current state.
+    #[must_use]
+    pub fn state(&self) -> AppState {
+        self.state_tracker.current()
     }
 
     /// Stops processing records until [`Handle::resume`]. The process stays in the group and keeps its tasks.
@@ -124,11 +137,76 @@ impl Handle {
     pub fn get<K: Datum, V: Datum>(&self, store: &str, key: &K) -> Result<Option<V>, Error> {
         let shared = self.running_app()?;
         let bytes = encode_key(key);
-        let row = match shared.global_tables.read_committed_row(store, &bytes) {
-            Some(row) => shared.stores.check_disk_error().map(|()| row)?,
+
+        let row = match shared.global_tables.rows(store) {
+            Some(rows) => rows.get(&bytes).map(Cow::into_owned),
             None => read_committed_row(&shared, store, &bytes)?,
         };
+        shared.stores.check_disk_error()?;
+
         decode_row(store, row)
+    }
+
+    /// Returns the first `limit` rows of a key-value store whose keys are in `keys`, in the order of their serialized
+    /// bytes. Commits continue during the query, so the rows are not a snapshot.
+    ///
+    /// Only the tasks in this process are read. [`QueryPage::missing_partitions`] lists the others.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the application is not running, there is no such key-value store, or a row has a different type.
+    pub fn range<K: Datum, V: Datum>(
+        &self,
+        store: &str,
+        keys: impl RangeBounds<K>,
+        limit: usize,
+    ) -> Result<QueryPage<K, V>, Error> {
+        let shared = self.running_app()?;
+        let queryable = QueryableStore::find(&shared.topology, store)?;
+
+        let page = match shared.global_tables.rows(store) {
+            Some(rows) => queryable.range([rows], keys, limit)?,
+            None => range_of_local_tasks(&shared, store, queryable, keys, limit)?,
+        };
+        shared.stores.check_disk_error()?;
+
+        Ok(page)
+    }
+
+    /// Returns the first `limit` windows of `key` that start in `times_ms`, or its first `limit` sessions that overlap
+    /// `times_ms`, in time order. Times are in milliseconds since the Unix epoch.
+    ///
+    /// To query windows that have closed, see [`streams_dsl::Materialized::with_retention`].
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::TaskNotLocal`] if the key belongs to another process or is not assigned yet. Also fails if the
+    /// store does not belong to a windowed aggregation, or a value has a different type.
+    pub fn windows<K: Datum, V: Datum>(
+        &self,
+        store: &str,
+        key: &K,
+        times_ms: RangeInclusive<i64>,
+        limit: usize,
+    ) -> Result<QueryPage<Windowed<K>, V>, Error> {
+        let shared = self.running_app()?;
+        let queryable = QueryableStore::find(&shared.topology, store)?;
+        if shared.global_tables.rows(store).is_some() {
+            return Err(QueryError::NotWindowed(store.to_owned()).into());
+        }
+
+        let subtopology = queryable.subtopology();
+        let task_count = shared.resolved_topology.task_count(subtopology);
+        let task = TaskId {
+            subtopology,
+            partition: partition_for_key(&encode_key(key), task_count.unsigned_abs() as usize),
+        };
+        let rows = local_rows(&shared, task, store).ok_or(Error::TaskNotLocal { task })?;
+
+        let page = queryable.windows(&*rows, key, times_ms, limit)?;
+        shared.stores.check_disk_error()?;
+
+        Ok(page)
     }
 
     /// Looks up a key like [`Handle::get`], but also works if another instance owns the key. The query is then sent to
@@ -220,11 +298,53 @@ pub(crate) fn read_committed_row(
         subtopology,
         partition: partition_for_key(key, partitions),
     };
-    if !shared.running_tasks.lock().contains(&task) {
-        return Err(Error::TaskNotLocal { task });
-    }
-    let row = shared.stores.read_committed_row(task, store, key);
+    let rows = local_rows(shared, task, store).ok_or(Error::TaskNotLocal { task })?;
+
+    let row = rows.get(key).map(Cow::into_owned);
     shared.stores.check_disk_error().map(|()| row)
+}
+
+fn range_of_local_tasks<K: Datum, V: Datum>(
+    shared: &SharedAppState,
+    store: &str,
+    queryable: QueryableStore<'_>,
+    keys: impl RangeBounds<K>,
+    limit: usize,
+) -> Result<QueryPage<K, V>, QueryError> {
+    let subtopology = queryable.subtopology();
+
+    let mut local = Vec::new();
+    let mut missing_partitions = Vec::new();
+    for partition in 0..shared.resolved_topology.task_count(subtopology) {
+        match local_rows(
+            shared,
+            TaskId {
+                subtopology,
+                partition,
+            },
+            store,
+        ) {
+            Some(rows) => local.push(rows),
+            None => missing_partitions.push(partition),
+        }
+    }
+
+    let partitions = local.iter().map(|rows| -> &dyn StateStore { &**rows });
+    let mut page = queryable.range(partitions, keys, limit)?;
+    page.missing_partitions = missing_partitions;
+
+    Ok(page)
+}
+
+/// Returns the committed rows of a task's store, or `None` unless the task is running in this process.
+fn local_rows(shared: &SharedAppState, task: TaskId, store: &str) -> Option<Box<dyn StateStore>> {
+    // With the lock held, the task cannot be closed and reopened with a store that is still being restored.
+    let running_tasks = shared.running_tasks.lock();
+    if !running_tasks.contains(&task) {
+        return None;
+    }
+
+    shared.stores.committed_rows(task, store)
 }
 
 /// A query from this process to another instance.

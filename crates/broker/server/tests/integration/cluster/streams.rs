@@ -1,6 +1,9 @@
 //! Tests of streams applications against a running node. They check that each record is processed exactly once despite
 //! failures.
 
+mod queries;
+mod sinks;
+
 use super::nodes::{Cluster, wait_until};
 use crate::cluster::{WAIT_TIMEOUT, connect_client};
 use client::{
@@ -14,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use streams::dsl::{StreamsBuilder, TimeWindows};
-use streams::{App, Error, ErrorPolicy, GroupProtocol, Handle, StreamsOptions};
+use streams::{App, AppState, Error, ErrorPolicy, GroupProtocol, Handle, StreamsOptions};
 use test_util::TempDir;
 
 #[path = "../../../../../clients/streams/examples/word_count.rs"]
@@ -557,12 +560,10 @@ async fn panic_in_one_thread_stops_the_application() {
             ..streams_options(&cluster, &dir)
         },
     );
-    let died = tokio::time::timeout(
-        WAIT_TIMEOUT,
-        app.expect("the topology should be valid")
-            .run_until(std::future::pending()),
-    )
-    .await;
+    let app = app.expect("the topology should be valid");
+    let handle = app.handle();
+    let died = tokio::time::timeout(WAIT_TIMEOUT, app.run_until(std::future::pending())).await;
+    assert_eq!(handle.state(), AppState::Failed);
     assert!(
         matches!(&died, Ok(Err(Error::State(reason))) if reason.contains("panicked")),
         "{died:?}"

@@ -12,7 +12,7 @@ use types::Timestamp;
 pub type WindowIndexContext<'c, 't> = ProcessorContext<'c, 't, Vec<u8>, Infallible>;
 
 /// Reports when the entries of a window can be deleted. Windows expire in segments, which are consecutively numbered
-/// ranges of time. Each segment covers half of the retention period.
+/// ranges of time. Each segment covers half of the default retention period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WindowSegments {
     /// The segment of the window that is being updated. A session moves to later segments as it grows.

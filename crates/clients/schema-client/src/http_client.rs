@@ -2,11 +2,11 @@
 //!
 //! Each request opens a new connection, since there is only about one request per schema.
 
+use crate::in_memory::InMemoryRegistry;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
 use hyper::{Request, StatusCode, Uri};
-use network::{TlsClient, TlsSettings};
 use schema_formats::registry::{Guid, VersionSelector};
 use schema_formats::rest::percent_encode;
 use schema_formats::{ReferencedSchema, Schema, SchemaType};
@@ -14,6 +14,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::sync::Arc;
+use tls::{TlsClient, TlsSettings};
 
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 /// Maximum number of direct and transitive references of a schema. The limit also prevents endless fetching when
@@ -26,13 +27,15 @@ pub struct RegistryClient {
     urls: Vec<Uri>,
     tls: Option<Arc<TlsClient>>,
     authorization: Option<String>,
+    /// If set, this registry handles all requests.
+    in_memory: Option<Arc<InMemoryRegistry>>,
 }
 
 /// A registry response that describes a schema. Each endpoint fills in only some of the fields.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct SchemaResponse {
-    id: Option<i32>,
+pub(crate) struct SchemaResponse {
+    pub(crate) id: Option<i32>,
     schema: Option<String>,
     schema_type: Option<String>,
     #[serde(default)]
@@ -94,7 +97,17 @@ impl RegistryClient {
             urls,
             tls,
             authorization,
+            in_memory: None,
         })
+    }
+
+    pub(crate) fn in_memory() -> RegistryClient {
+        RegistryClient {
+            urls: Vec::new(),
+            tls: None,
+            authorization: None,
+            in_memory: Some(Arc::default()),
+        }
     }
 
     /// Registers a schema under `subject` unless it is there already, and returns its ID.
@@ -176,6 +189,16 @@ impl RegistryClient {
         let Some(version) = self.send_request(path, None).await? else {
             return Ok(None);
         };
+
+        self.parse_schema(path, version).await.map(Some)
+    }
+
+    /// Parses the schema in the response for `path`, after fetching its references.
+    pub(crate) async fn parse_schema(
+        &self,
+        path: &str,
+        version: SchemaResponse,
+    ) -> Result<Schema, String> {
         let (mut imports, mut left) = (Vec::new(), MAX_REFERENCES);
         self.fetch_references(&version.references, &mut imports, &mut left)
             .await?;
@@ -183,9 +206,7 @@ impl RegistryClient {
         let (kind, text) = kind
             .zip(version.schema)
             .ok_or_else(|| self.error_message(path, "the response contains no schema"))?;
-        Schema::parse(kind, &text, &imports)
-            .map(Some)
-            .map_err(|invalid| self.error_message(path, invalid))
+        Schema::parse(kind, &text, &imports).map_err(|invalid| self.error_message(path, invalid))
     }
 
     /// Fetches the referenced schemas and appends each to `imports` after its own dependencies.
@@ -283,12 +304,16 @@ impl RegistryClient {
     }
 
     /// Returns the status and body of the first instance that responds.
-    async fn exchange(
+    pub(crate) async fn exchange(
         &self,
         method: &str,
         path: &str,
         body: Option<&Value>,
     ) -> Result<(StatusCode, Vec<u8>), String> {
+        if let Some(registry) = &self.in_memory {
+            return Ok(registry.respond(method, path, body));
+        }
+
         let mut response = Err(String::new());
         for url in &self.urls {
             // Repeating a deletion of `latest` would delete two versions, so send it only to an instance that responds.
@@ -326,13 +351,13 @@ impl RegistryClient {
             .body(body.map(Value::to_string).unwrap_or_default())
             .map_err(|error| error.to_string())?;
         let tls = self.tls.clone().filter(|_| is_https(url));
-        let response = network::fetch(tls, request, MAX_RESPONSE_BYTES)
+        let response = channel::fetch(tls, request, MAX_RESPONSE_BYTES)
             .await
             .map_err(|error| error.to_string())?;
         Ok((response.status(), response.into_body().into()))
     }
 
-    fn parse_response<T: DeserializeOwned>(
+    pub(crate) fn parse_response<T: DeserializeOwned>(
         &self,
         path: &str,
         status: StatusCode,
@@ -368,7 +393,7 @@ impl RegistryClient {
         }
     }
 
-    fn error_message(&self, path: &str, reason: impl std::fmt::Display) -> String {
+    pub(crate) fn error_message(&self, path: &str, reason: impl std::fmt::Display) -> String {
         let urls: Vec<String> = self
             .urls
             .iter()

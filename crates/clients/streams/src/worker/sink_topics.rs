@@ -1,0 +1,96 @@
+//! Looks up the topics of sinks with a partitioner or with dynamic topics, and routes their records.
+
+use super::Worker;
+use crate::error::Error;
+use crate::task_id::TaskId;
+use client::Client;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use streams_dsl::{SinkTopic, TaskError};
+use tokio::time::{Duration, Instant};
+use types::ErrorCode;
+
+/// The number of topics whose partition counts a thread caches.
+const CACHED_TOPICS_MAX: usize = 10_000;
+
+/// The partition counts of existing topics.
+#[derive(Default)]
+pub(super) struct SinkTopics {
+    topics: BTreeMap<Arc<str>, CachedTopic>,
+}
+
+struct CachedTopic {
+    partition_count: i32,
+    fetched_at: Instant,
+}
+
+impl SinkTopics {
+    /// Returns a partition count that is at most `max_age` old, or `None` if the topic does not exist.
+    async fn partition_count(
+        &mut self,
+        client: &Client,
+        topic: &SinkTopic,
+        max_age: Duration,
+    ) -> Result<Option<i32>, Error> {
+        if let Some(cached) = self.topics.get(&topic.name)
+            && cached.fetched_at.elapsed() < max_age
+        {
+            return Ok(Some(cached.partition_count));
+        }
+
+        // The broker may create a topic that the topology names, as it does for a sink without a partitioner.
+        let may_create = !topic.is_dynamic;
+        let metadata = match client.refresh_topic(&topic.name, may_create).await {
+            Ok(metadata) => metadata,
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+                return Ok(None);
+            }
+            Err(error) => return Err(error.into()),
+        };
+        let partition_count = i32::try_from(metadata.partitions.len())
+            .expect("a response has fewer than 2^31 partitions");
+
+        if self.topics.len() == CACHED_TOPICS_MAX {
+            self.topics.pop_first();
+        }
+        let cached = CachedTopic {
+            partition_count,
+            fetched_at: Instant::now(),
+        };
+        self.topics.insert(Arc::clone(&topic.name), cached);
+
+        Ok(Some(partition_count))
+    }
+}
+
+impl Worker {
+    /// Completes the destinations of a task's output. It runs before any of that output is sent, so that a record
+    /// without a valid destination causes no duplicates.
+    pub(super) async fn route_task_output(&mut self, id: TaskId) -> Result<(), Error> {
+        let Some(task) = self.tasks.get_mut(&id) else {
+            return Ok(());
+        };
+        let max_age = self.shared.options.metadata_max_age;
+
+        let mut counts = BTreeMap::new();
+        for topic in task.task.unrouted_topics() {
+            // Boxed, because few applications need this large future.
+            let lookup = Box::pin(
+                self.sink_topics
+                    .partition_count(&self.client, &topic, max_age),
+            );
+
+            // One missing topic fails the whole output, so the rest need no requests.
+            let Some(count) = lookup.await? else {
+                let reason = format!("topic {} does not exist; create it", topic.name);
+                return Err(task.task_error(TaskError::Result(reason)));
+            };
+            counts.insert(topic.name, count);
+        }
+
+        self.failure_tracker.catch_panic(id, || {
+            let routed = task.task.route_output(|topic| counts[topic]);
+            routed.map_err(|error| task.task_error(error))
+        })
+    }
+}
