@@ -69,9 +69,13 @@ pub(crate) async fn run(arguments: Arguments<'_>) -> Result<(), Failure> {
 
 /// Connects as soon as the broker is running. Some scenarios kill it while a member starts.
 async fn connect(address: &str) -> Result<Client, Failure> {
+    let mut attempts = tokio::time::interval(CONNECT_BACKOFF);
+
     loop {
+        attempts.tick().await;
+
         match Client::connect(address, ClientOptions::default()).await {
-            Err(error) if error.is_retriable() => tokio::time::sleep(CONNECT_BACKOFF).await,
+            Err(error) if error.is_retriable() => {}
             connected => return Ok(connected?),
         }
     }

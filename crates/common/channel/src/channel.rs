@@ -7,26 +7,27 @@
 
 mod impersonation;
 mod peer_transport_relay;
-mod progress;
 mod response_buffer;
+mod sasl;
 mod task;
 mod versions;
 
+use crate::body::{EncodedBody, ResponseBody};
 use crate::channel::task::{CompletionSender, ConnectionState, ConnectionTask, SendCommand};
 use crate::client_security::ClientSecurity;
 use crate::dial::{DialOptions, dial, split_address};
 use crate::name_cache::NameCache;
-use crate::peers::{PeerAddress, PeerRequest, PeerTransport};
+use crate::peer_transport::{PeerAddress, PeerRequest, PeerTransport};
+use crate::progress::ProgressCallback;
 use crate::socket::Socket;
 use crate::spawner::Spawner;
 pub use impersonation::ImpersonatedUser;
-pub use progress::ProgressCallback;
-use protocol::wire::{DecodeError, Encode, EncodeError, Reader, Request, Sink};
+use protocol::wire::{DecodeError, Encode, EncodeError, Reader, Request};
 use protocol::{ApiKey, frame};
 use std::fmt;
 use std::marker::PhantomData;
 use std::net::SocketAddr;
-use std::ops::{Deref, RangeInclusive};
+use std::ops::RangeInclusive;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -284,8 +285,8 @@ impl Channel {
             .map_err(|error| failed(error.to_string()))?
             .fetch_api_versions()
             .await?;
-        if let Some(security) = security
-            && let Some(lifetime) = security.authenticate(&channel, host).await?
+        if let Some(login) = security.and_then(|security| security.sasl_login())
+            && let Some(lifetime) = sasl::authenticate(&channel, &login, host).await?
         {
             channel.limit_session_end(tokio::time::Instant::now() + lifetime);
         }
@@ -632,16 +633,6 @@ struct RequestFrame {
     bytes: Vec<u8>,
 }
 
-/// A body that is already encoded.
-pub(crate) struct EncodedBody<'b>(pub(crate) &'b [u8]);
-
-impl Encode for EncodedBody<'_> {
-    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
-        sink.put(self.0);
-        Ok(())
-    }
-}
-
 /// An in-flight request of any type.
 pub struct RawInFlightRequest {
     channel: Channel,
@@ -662,7 +653,7 @@ impl RawInFlightRequest {
         loop {
             if let Ok(received) = tokio::time::timeout_at(self.deadline, &mut self.response).await {
                 let bytes = received.map_err(|_| self.channel.closed_error())?;
-                return ResponseBody::new(bytes, self.key, self.version, self.correlation_id);
+                return split_off_header(bytes, self.key, self.version, self.correlation_id);
             }
             match self
                 .channel
@@ -689,51 +680,27 @@ impl RawInFlightRequest {
     }
 }
 
-/// The bytes of a response after its header.
-#[derive(Debug)]
-pub struct ResponseBody {
+/// Checks the header of a response frame, which starts with its size, and returns its body.
+fn split_off_header(
     bytes: Vec<u8>,
-    body_offset: usize,
-}
-
-impl ResponseBody {
-    fn new(
-        bytes: Vec<u8>,
-        key: ApiKey,
-        version: i16,
-        correlation_id: i32,
-    ) -> Result<Self, ChannelError> {
-        let mut reader = Reader::new(&bytes[response_buffer::SIZE_BYTES..]);
-        let read = frame::decode_response_header(&mut reader, key, version).map_err(|error| {
-            ChannelError::Decode {
-                api: key.name(),
-                error,
-            }
-        })?;
-        assert_eq!(
-            read, correlation_id,
-            "the connection task should match responses to requests"
-        );
-        let body_offset = bytes.len() - reader.remaining();
-        Ok(Self { bytes, body_offset })
-    }
-}
-
-impl From<Vec<u8>> for ResponseBody {
-    fn from(bytes: Vec<u8>) -> Self {
-        Self {
-            bytes,
-            body_offset: 0,
+    key: ApiKey,
+    version: i16,
+    correlation_id: i32,
+) -> Result<ResponseBody, ChannelError> {
+    let mut reader = Reader::new(&bytes[response_buffer::SIZE_BYTES..]);
+    let read = frame::decode_response_header(&mut reader, key, version).map_err(|error| {
+        ChannelError::Decode {
+            api: key.name(),
+            error,
         }
-    }
-}
+    })?;
+    assert_eq!(
+        read, correlation_id,
+        "the connection task should match responses to requests"
+    );
 
-impl Deref for ResponseBody {
-    type Target = [u8];
-
-    fn deref(&self) -> &[u8] {
-        &self.bytes[self.body_offset..]
-    }
+    let body_offset = bytes.len() - reader.remaining();
+    Ok(ResponseBody { bytes, body_offset })
 }
 
 /// An in-flight request of type `R`.

@@ -5,14 +5,10 @@ mod gssapi;
 #[cfg(feature = "tls")]
 mod token_endpoint;
 
-use crate::channel::{Channel, ChannelError};
 use crate::socket::Socket;
 use arc_swap::ArcSwap;
-use auth::{Credentials, Mechanism, SaslClient, Secret, parse_login_module};
-use protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
-use protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
+use auth::{Credentials, Mechanism, Secret, parse_login_module};
 use ring::rand::{SecureRandom, SystemRandom};
-use std::borrow::Cow;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,12 +17,7 @@ use tls::{TlsClient, TlsSettings};
 #[cfg(feature = "tls")]
 use token_endpoint::TokenEndpoint;
 use tokio::net::TcpStream;
-use tokio::time::Duration;
-use types::{ConfigError, ErrorCode};
-
-/// The fraction of a SASL session's lifetime after which the connection is replaced, so that the session does not
-/// expire during a request.
-const SESSION_SHARE: f64 = 0.85;
+use types::ConfigError;
 
 /// The TLS and SASL settings of a client's connections.
 #[derive(Debug)]
@@ -36,18 +27,18 @@ pub struct ClientSecurity(ArcSwap<SecuritySettings>);
 struct SecuritySettings {
     #[cfg(feature = "tls")]
     tls: Option<TlsClient>,
-    login: Option<SaslLogin>,
+    login: Option<Arc<SaslLogin>>,
 }
 
 #[derive(Debug)]
-struct SaslLogin {
-    mechanism: Mechanism,
-    credentials: CredentialSource,
+pub(crate) struct SaslLogin {
+    pub(crate) mechanism: Mechanism,
+    pub(crate) credentials: CredentialSource,
 }
 
 /// The source of a login's credentials.
 #[derive(Debug)]
-enum CredentialSource {
+pub(crate) enum CredentialSource {
     /// The configuration.
     Static(Credentials),
     /// A token file that is renewed externally.
@@ -104,7 +95,7 @@ impl ClientSecurity {
         let settings = SecuritySettings {
             #[cfg(feature = "tls")]
             tls: has_tls.then(|| tls_client(get_config)).transpose()?,
-            login: has_login.then(login).transpose()?,
+            login: has_login.then(login).transpose()?.map(Arc::new),
         };
         Ok(Some(Arc::new(ClientSecurity(ArcSwap::from_pointee(
             settings,
@@ -160,16 +151,8 @@ impl ClientSecurity {
         Ok(Socket::Plain(stream))
     }
 
-    /// Authenticates to the broker on `host` with SASL, if configured, and returns how long the session may be used.
-    pub(crate) async fn authenticate(
-        &self,
-        channel: &Channel,
-        host: &str,
-    ) -> Result<Option<Duration>, ChannelError> {
-        match &self.0.load_full().login {
-            None => Ok(None),
-            Some(login) => login.authenticate(channel, host).await,
-        }
+    pub(crate) fn sasl_login(&self) -> Option<Arc<SaslLogin>> {
+        self.0.load().login.clone()
     }
 }
 
@@ -273,7 +256,7 @@ impl SaslLogin {
     }
 
     /// Returns the password or token, or `None` for Kerberos, whose tickets are specific to a broker.
-    async fn current_credentials(&self) -> Result<Option<Credentials>, String> {
+    pub(crate) async fn current_credentials(&self) -> Result<Option<Credentials>, String> {
         match &self.credentials {
             CredentialSource::Static(credentials) => Ok(Some(credentials.clone())),
             CredentialSource::TokenFile(path) => {
@@ -289,101 +272,6 @@ impl SaslLogin {
             #[cfg(feature = "kerberos")]
             CredentialSource::Kerberos(_) => Ok(None),
         }
-    }
-
-    #[cfg_attr(
-        not(feature = "kerberos"),
-        expect(unused_variables, reason = "only Kerberos needs the host")
-    )]
-    async fn authenticate(
-        &self,
-        channel: &Channel,
-        host: &str,
-    ) -> Result<Option<Duration>, ChannelError> {
-        #[cfg(feature = "kerberos")]
-        if let CredentialSource::Kerberos(initiator) = &self.credentials {
-            self.send_sasl_handshake(channel).await?;
-            return gssapi::authenticate(channel, initiator, host).await;
-        }
-
-        let failed = |reason: &str| authentication_failed(channel, reason);
-        let credentials = self
-            .current_credentials()
-            .await
-            .map_err(|reason| failed(&reason))?;
-        let credentials = credentials.expect("every login except Kerberos has a password or token");
-        let mut login = SaslClient::new(self.mechanism, &credentials, &random_hex())
-            .map_err(|error| failed(&error))?;
-        self.send_sasl_handshake(channel).await?;
-        let mut message = login.first_message();
-        loop {
-            let (challenge, lifetime) = exchange_message(channel, &message).await?;
-            match login.respond(&challenge).map_err(|error| failed(&error))? {
-                Some(next) => message = next,
-                None => return Ok(lifetime),
-            }
-        }
-    }
-
-    async fn send_sasl_handshake(&self, channel: &Channel) -> Result<(), ChannelError> {
-        // Require SaslHandshake version 1 or later, because after version 0 the SASL messages are not wrapped in Kafka
-        // requests. Every broker since Kafka 1.0 supports version 1.
-        let version = channel.negotiate_version::<SaslHandshakeRequest<'_>>(1..=i16::MAX)?;
-        let mechanism = Cow::Borrowed(self.mechanism.name());
-        let frame = channel
-            .send(&SaslHandshakeRequest { mechanism }, version)
-            .await?;
-        let response = frame.decode()?;
-        if response.error_code == ErrorCode::None.code() {
-            return Ok(());
-        }
-        let reason = match response.mechanisms.is_empty() {
-            true => format!(
-                "SaslHandshake failed with {}",
-                error_name(response.error_code)
-            ),
-            false => format!(
-                "the broker does not support SASL mechanism {}; enabled mechanisms: {}",
-                self.mechanism,
-                response.mechanisms.join(", ")
-            ),
-        };
-        Err(authentication_failed(channel, &reason))
-    }
-}
-
-/// Sends a SASL message. Returns the broker's message, and how long the session may be used if the exchange ends here.
-async fn exchange_message(
-    channel: &Channel,
-    message: &[u8],
-) -> Result<(Vec<u8>, Option<Duration>), ChannelError> {
-    let version = channel.negotiate_version::<SaslAuthenticateRequest<'_>>(0..=i16::MAX)?;
-    let request = SaslAuthenticateRequest {
-        auth_bytes: Cow::Borrowed(message),
-        ..SaslAuthenticateRequest::default()
-    };
-    let frame = channel.send(&request, version).await?;
-    let response = frame.decode()?;
-    if response.error_code != ErrorCode::None.code() {
-        let reason = response
-            .error_message
-            .as_deref()
-            .unwrap_or_else(|| error_name(response.error_code));
-        return Err(authentication_failed(channel, reason));
-    }
-    let lifetime = u64::try_from(response.session_lifetime_ms)
-        .ok()
-        .filter(|millis| *millis > 0);
-    Ok((
-        response.auth_bytes.to_vec(),
-        lifetime.map(|millis| Duration::from_millis(millis).mul_f64(SESSION_SHARE)),
-    ))
-}
-
-fn authentication_failed(channel: &Channel, reason: &str) -> ChannelError {
-    ChannelError::AuthenticationFailed {
-        address: channel.address(),
-        reason: Arc::from(reason),
     }
 }
 
@@ -431,10 +319,6 @@ fn tls_client(get_config: &dyn Fn(&str) -> Option<String>) -> Result<TlsClient, 
 #[cfg(not(all(feature = "kerberos", feature = "tls")))]
 fn missing_feature(setting: &str, feature: &str) -> ConfigError {
     format!("{setting} needs the Cargo feature `{feature}` of thalweg-client, which this program was built without").into()
-}
-
-fn error_name(code: i16) -> &'static str {
-    ErrorCode::from_code(code).map_or("an unknown error", ErrorCode::name)
 }
 
 /// Returns an unguessable, unique string of 32 hexadecimal digits.

@@ -8,19 +8,23 @@
 //! - Name lookups and Kerberos calls never block the runtime.
 //! - Nothing needs Linux, except the Cargo feature `kerberos`.
 
+mod body;
 mod channel;
 mod client_security;
 mod dial;
 #[cfg(feature = "tls")]
 mod http_client;
 mod name_cache;
+mod peer_transport;
 mod peers;
+mod progress;
 mod socket;
 mod spawner;
 
+pub use body::ResponseBody;
 pub use channel::{
-    Channel, ChannelError, ChannelOptions, ImpersonatedUser, InFlightRequest, ProgressCallback,
-    RawInFlightRequest, ResponseBody, ResponseFrame, VersionRange,
+    Channel, ChannelError, ChannelOptions, ImpersonatedUser, InFlightRequest, RawInFlightRequest,
+    ResponseFrame, VersionRange,
 };
 pub use client_security::{
     ClientSecurity, ConfigValues, UserLoginConfig, random_bytes, random_hex,
@@ -28,9 +32,11 @@ pub use client_security::{
 #[cfg(feature = "tls")]
 pub use http_client::{HttpClient, HttpError, PostForm, fetch, fetch_from_identity_provider};
 pub use name_cache::NameCache;
-pub use peers::{
-    ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerOptions, PeerRequest,
-    PeerTransport, PeerWatchEvent, PendingResponse, ResponseCallback, SocketPeerTransport,
+pub use peer_transport::{
+    ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerRequest, PeerTransport,
+    PeerWatchEvent, PendingResponse, ResponseCallback,
 };
+pub use peers::{PeerOptions, SocketPeerTransport};
+pub use progress::ProgressCallback;
 #[cfg(feature = "tls")]
 pub use tls::{TlsClient, TlsSettings};

@@ -16,6 +16,9 @@ use std::sync::Arc;
 use tokio::time::{Duration, Instant};
 use types::CollectMap;
 
+/// A group whose time lag is at least this many seconds needs attention, whatever its trend.
+pub(crate) const FAR_BEHIND_SECONDS: f64 = 300.0;
+
 /// The lag of a `read_committed` consumer in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Lag {

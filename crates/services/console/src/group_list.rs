@@ -2,7 +2,6 @@
 
 use crate::caller::Caller;
 use crate::listing::{ListRequest, Snapshot, SortKey};
-use crate::overview::groups::FAR_BEHIND_SECONDS;
 use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use crate::{UserContext, consumer_lag};
@@ -87,7 +86,7 @@ impl GroupRow {
     fn status(&self) -> &str {
         let is_far_behind = self.lag["seconds"]
             .as_f64()
-            .is_some_and(|seconds| seconds >= FAR_BEHIND_SECONDS);
+            .is_some_and(|seconds| seconds >= consumer_lag::FAR_BEHIND_SECONDS);
         match self.trend() {
             _ if self.lag["records"] == 0 => "caught_up",
             None | Some("steady") if is_far_behind => "far_behind",

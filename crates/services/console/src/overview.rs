@@ -1,7 +1,7 @@
 //! The overview page: problems that need attention, each with a suggested action, the brokers, the groups with the most
 //! lag, and the history of the cluster's traffic.
 
-pub(crate) mod groups;
+mod groups;
 mod history;
 
 use crate::caller::Caller;

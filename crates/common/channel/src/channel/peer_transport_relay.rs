@@ -2,8 +2,9 @@
 
 use super::response_buffer::SIZE_BYTES;
 use super::task::{CompletionSender, ConnectionState, SendCommand};
-use crate::channel::{EncodedBody, ProgressCallback};
-use crate::peers::{PeerAddress, PeerError, PeerRequest, PeerTransport};
+use crate::body::{EncodedBody, ResponseBody};
+use crate::peer_transport::{PeerAddress, PeerError, PeerRequest, PeerTransport};
+use crate::progress::ProgressCallback;
 use protocol::wire::{Reader, Writer};
 use protocol::{ApiKey, frame};
 use std::sync::Arc;
@@ -47,7 +48,7 @@ pub(super) async fn relay_requests(
         let version = header.version;
         let state = Arc::clone(&state);
         let on_response =
-            move |response: Result<crate::ResponseBody, PeerError>| match (response, completion) {
+            move |response: Result<ResponseBody, PeerError>| match (response, completion) {
                 (Ok(body), CompletionSender::OnResponse(reply, _)) => {
                     let mut writer = Writer::default();
                     let written = frame::encode_response(

@@ -1,8 +1,8 @@
 //! The task that owns a channel's socket.
 
 use super::ChannelOptions;
-use super::progress::{PROGRESS_INTERVAL, ProgressCallback, UploadMonitor};
 use super::response_buffer::{ResponseBuffer, SIZE_BYTES};
+use crate::progress::{PROGRESS_INTERVAL, ProgressCallback, UploadMonitor};
 use crate::socket::Socket;
 use std::collections::VecDeque;
 use std::future::Future;

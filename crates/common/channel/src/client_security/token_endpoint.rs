@@ -15,7 +15,7 @@ use types::ConfigError;
 const TOKEN_REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
-pub(super) struct TokenEndpoint {
+pub(crate) struct TokenEndpoint {
     url: String,
     tls: Arc<TlsClient>,
     authorization: Secret,

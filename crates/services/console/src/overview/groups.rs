@@ -8,8 +8,6 @@ use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 
-/// A group whose time lag is at least this many seconds needs attention, whatever its trend.
-pub(crate) const FAR_BEHIND_SECONDS: f64 = 300.0;
 /// The maximum number of groups whose current lag is measured for one overview.
 const MAX_MEASURED_GROUPS: usize = 50;
 const MAX_CONCURRENT_MEASUREMENTS: usize = 8;
@@ -52,7 +50,7 @@ impl Group {
     fn problem(&self) -> Option<Problem> {
         let is_far_behind = self.lag["seconds"]
             .as_f64()
-            .is_some_and(|seconds| seconds >= FAR_BEHIND_SECONDS);
+            .is_some_and(|seconds| seconds >= consumer_lag::FAR_BEHIND_SECONDS);
         match self.lag["trend"]["state"].as_str() {
             _ if self.records() == 0 => None,
             Some("stalled") => Some(Problem::Stalled),
