@@ -26,7 +26,7 @@ use http_server::{Request, Response};
 use schema_formats::openapi::{Endpoint, build_document as describe};
 use schema_registry::DocumentedRouter;
 use serde_json::{Value, json};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use tokio::time::Instant;
 
 /// The CSRF protection header. Mutating requests must include it, with any value.
@@ -320,7 +320,9 @@ async fn credentials(
 }
 
 async fn get_openapi_document() -> Response {
-    ok_json_response(&openapi_document())
+    static DOCUMENT: LazyLock<Value> = LazyLock::new(openapi_document);
+
+    ok_json_response(&DOCUMENT)
 }
 
 /// Lists the clusters. Their names are public, because the login page offers the other clusters.

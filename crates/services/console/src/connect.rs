@@ -101,12 +101,13 @@ impl ConnectRequest {
         Path(name): Path<String>,
         JsonBody(body): JsonBody,
     ) -> HandlerResult {
-        let path = self.authorize_change(&name, "AlterConnectorConfig")? + "/config";
+        let connector = self.authorize_change(&name, "AlterConnectorConfig")?;
         self.check_can_configure()?;
 
         let stored = ConnectorConfig::load(&self.workers, &name).await?;
         let config = ConnectorConfig::from_request(&self.workers, &name, &body, &stored).await?;
 
+        let path = format!("{connector}/config");
         self.send(&config, (Method::PUT, &path), Some(&json!(config.values)))
             .await
     }
@@ -128,12 +129,16 @@ impl ConnectRequest {
     }
 
     pub(crate) async fn pause(self, Path(name): Path<String>, _: JsonBody) -> HandlerResult {
-        let path = self.authorize_change(&name, "PauseConnector")? + "/pause";
+        let connector = self.authorize_change(&name, "PauseConnector")?;
+
+        let path = format!("{connector}/pause");
         self.send_command(&name, Method::PUT, &path).await
     }
 
     pub(crate) async fn resume(self, Path(name): Path<String>, _: JsonBody) -> HandlerResult {
-        let path = self.authorize_change(&name, "ResumeConnector")? + "/resume";
+        let connector = self.authorize_change(&name, "ResumeConnector")?;
+
+        let path = format!("{connector}/resume");
         self.send_command(&name, Method::PUT, &path).await
     }
 
@@ -142,7 +147,9 @@ impl ConnectRequest {
         Path(name): Path<String>,
         JsonBody(body): JsonBody,
     ) -> HandlerResult {
-        let path = self.authorize_change(&name, "RestartConnector")? + &restart_suffix(&body)?;
+        let connector = self.authorize_change(&name, "RestartConnector")?;
+
+        let path = connector + &restart_suffix(&body)?;
         self.send_command(&name, Method::POST, &path).await
     }
 

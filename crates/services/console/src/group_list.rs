@@ -131,10 +131,11 @@ pub(crate) async fn list_groups(Caller { ctx, .. }: Caller, query: Query) -> Han
         .collect();
     let mut failure = None;
     if request.sort == Column::Members {
-        failure = load_members(&ctx, &matching).await;
+        failure = load_members(&ctx, &matching).await.err();
     }
     let page = request.page(&matching, |row| row.sort_key(request.sort));
-    let failure = load_members(&ctx, &page).await.or(failure);
+    let failure = load_members(&ctx, &page).await.err().or(failure);
+    let warning = failure.map(|error| format!("Member counts are incomplete: {}", error.message()));
     let row = |row: &&GroupRow| {
         let ListedGroup {
             id,
@@ -152,7 +153,7 @@ pub(crate) async fn list_groups(Caller { ctx, .. }: Caller, query: Query) -> Han
         "rows": page.iter().map(row).collect::<Vec<_>>(),
         "summary": summary(&shown),
         "internal": all.iter().filter(|row| is_internal_group(&row.group)).count(),
-        "warnings": Vec::from_iter(failure),
+        "warnings": Vec::from_iter(warning),
         "age_ms": snapshot.at.elapsed().as_millis(),
     })))
 }
@@ -172,8 +173,8 @@ fn summary(groups: &[&GroupRow]) -> Value {
     })
 }
 
-/// Loads the missing member counts of `groups`. Stops at the first failure of the cluster, and returns its message.
-async fn load_members(ctx: &UserContext, groups: &[&GroupRow]) -> Option<String> {
+/// Loads the missing member counts of `groups`. Stops at the first failure of the cluster.
+async fn load_members(ctx: &UserContext, groups: &[&GroupRow]) -> Result<(), HttpError> {
     let missing = groups.iter().filter(|row| row.members.get().is_none());
 
     // Without `boxed`, the compiler cannot prove that the closures are `Send` for all lifetimes.
@@ -181,30 +182,28 @@ async fn load_members(ctx: &UserContext, groups: &[&GroupRow]) -> Option<String>
         .map(|row| load_member_count(ctx, row))
         .buffer_unordered(MAX_CONCURRENT_DESCRIBES)
         .boxed();
-    while let Some(failure) = results.next().await {
-        if failure.is_some() {
-            return failure;
-        }
+
+    while let Some(result) = results.next().await {
+        result?;
     }
-    None
+    Ok(())
 }
 
-/// Loads the member count of one group. Returns a message if the cluster fails.
-async fn load_member_count(ctx: &UserContext, row: &GroupRow) -> Option<String> {
+async fn load_member_count(ctx: &UserContext, row: &GroupRow) -> Result<(), HttpError> {
     if matches!(row.group.state.as_str(), "Empty" | "Dead") {
         row.members.get_or_init(|| Some(0));
-        return None;
+        return Ok(());
     }
 
     let described = ctx.admin.describe_group(&row.group.id, false).await;
     let count = match described.map_err(HttpError::from) {
         Ok(found) => Some(found.members.len()),
         Err(error) if matches!(error.status(), 403 | 404) => None,
-        Err(error) => return Some(format!("Member counts are incomplete: {}", error.message())),
+        Err(error) => return Err(error),
     };
 
     row.members.get_or_init(|| count);
-    None
+    Ok(())
 }
 
 /// Returns a snapshot of the user's groups that was taken no earlier than `oldest`.

@@ -51,7 +51,8 @@ impl<S: Sync> FromRequestParts<S> for Query {
     }
 }
 
-/// The request body as JSON, which is `null` if the body is empty.
+/// The request body as JSON, which is `null` if the body is empty. A handler that needs no body still takes it, so that
+/// invalid JSON is rejected before anything changes.
 pub(crate) struct JsonBody(pub(crate) Value);
 
 impl<S: Sync> FromRequestParts<S> for JsonBody {
