@@ -49,6 +49,8 @@ pub enum GroupConsumerEvent {
 /// The result of a step that needs requests. It runs as a task, so that a canceled poll does not start it over.
 enum Finished {
     Positioning(Partitions, Result<Positions, Error>),
+    /// The assignment has changed before the start positions of these partitions were found.
+    Superseded(Partitions),
     /// An automatic commit, after which these partitions are released.
     Commit(Partitions, Result<(), Error>),
 }
@@ -174,13 +176,14 @@ impl GroupConsumer {
 
     /// Returns a record of the last poll. Returns `None` if there is none, or a rebalance is waiting for a poll.
     fn take_buffered_record(&mut self) -> Result<Option<ConsumerRecord>, Error> {
-        if self.buffer.is_empty() || self.check_in() {
+        let now = Instant::now();
+        if self.buffer.is_empty() || self.check_in_at(now) {
             return Ok(None);
         }
 
         // The buffer can last long, so commits go on beside it.
         if let Some(session) = &self.session
-            && self.is_commit_due()
+            && self.is_commit_due(now)
         {
             let handoff = Arc::clone(&session.handoff);
 
@@ -197,16 +200,18 @@ impl GroupConsumer {
     /// Restarts `max_poll_interval`, and returns whether a poll would change the assignment. Call this instead of
     /// polling while you work through the records of a long poll.
     pub fn check_in(&self) -> bool {
-        let Some(session) = &self.session else {
-            return false;
-        };
-
-        session.note_poll();
-        session.handoff.borrow().has_change()
+        self.check_in_at(Instant::now())
     }
 
-    fn is_commit_due(&self) -> bool {
-        self.next_commit_at.is_some_and(|at| at <= Instant::now())
+    fn check_in_at(&self, now: Instant) -> bool {
+        match &self.session {
+            Some(session) => session.note_poll(now),
+            None => false,
+        }
+    }
+
+    fn is_commit_due(&self, now: Instant) -> bool {
+        self.next_commit_at.is_some_and(|at| at <= now)
     }
 
     /// Moves the positions back to the records that [`GroupConsumer::next_record`] has not returned.
@@ -271,10 +276,10 @@ impl GroupConsumer {
                 ))))
             }
             Some(Change::Acquire(partitions)) => {
-                self.start_positioning(partitions);
+                self.start_positioning(handoff, partitions);
                 Ok(None)
             }
-            None if self.is_commit_due() => {
+            None if self.is_commit_due(Instant::now()) => {
                 self.start_commit(handoff, Partitions::new());
                 Ok(None)
             }
@@ -299,16 +304,28 @@ impl GroupConsumer {
         }
     }
 
-    fn start_positioning(&mut self, partitions: Partitions) {
+    fn start_positioning(&mut self, handoff: &SharedHandoff, partitions: Partitions) {
         let client = self.client.clone();
+        let handoff = Arc::clone(handoff);
         let options = Arc::clone(&self.options);
         let topic_ids = self.first_topic_ids.clone();
 
         assert!(self.step.is_empty(), "another step is in progress");
         self.step.spawn(async move {
-            let positions =
-                offsets::find_start_positions(&client, &options, &partitions, &topic_ids).await;
-            Finished::Positioning(partitions, positions)
+            let search = offsets::find_start_positions(&client, &options, &partitions, &topic_ids);
+
+            // The search for a deleted topic lasts until its deadline, but the group revokes such a topic sooner.
+            let is_superseded = |handoff: &Handoff| handoff.has_ended() || !handoff.is_released();
+            let found = tokio::select! {
+                biased;
+                positions = search => Some(positions),
+                () = wait_until(&handoff, is_superseded) => None,
+            };
+
+            match found {
+                Some(positions) => Finished::Positioning(partitions, positions),
+                None => Finished::Superseded(partitions),
+            }
         });
     }
 
@@ -377,6 +394,10 @@ impl GroupConsumer {
                 // The next poll is offered the partitions again.
                 handoff.send_modify(|handoff| handoff.release(&partitions));
                 Err(error)
+            }
+            Finished::Superseded(partitions) => {
+                handoff.send_modify(|handoff| handoff.release(&partitions));
+                Ok(None)
             }
             Finished::Commit(released, result) => {
                 handoff.send_modify(|handoff| handoff.release(&released));
@@ -554,22 +575,33 @@ impl GroupConsumer {
 
         let mut positions = Positions::new();
         for (key, &offset) in offsets {
-            // The epoch lets the next reader notice a truncation (KIP-320).
-            let read = self.consumer.read_position(&key.0, key.1);
-            let leader_epoch = read
-                .filter(|read| read.offset >= offset)
-                .map_or(-1, |read| read.leader_epoch);
-
-            let topic_id = read.and_then(|read| read.topic_id).unwrap_or(Uuid::ZERO);
-            let position = LogPosition {
-                offset,
-                leader_epoch,
-                topic_id,
-            };
-            positions.insert(key.clone(), position);
+            positions.insert(key.clone(), self.locate_offset(key, offset));
         }
 
         offsets::commit(&self.client, &session.handoff, &positions).await
+    }
+
+    /// Returns the log that an offset of the application belongs to.
+    fn locate_offset(&self, key: &TopicPartition, offset: i64) -> LogPosition {
+        let (topic, partition) = key;
+
+        let assigned_id = self.assigned.get(key).or(self.first_topic_ids.get(topic));
+        let assigned_id = assigned_id.copied().unwrap_or(Uuid::ZERO);
+
+        match self.consumer.read_position(topic, *partition) {
+            // The epoch lets the next reader notice a truncation (KIP-320).
+            Some(read) if offset <= read.offset => LogPosition {
+                offset,
+                leader_epoch: read.leader_epoch,
+                topic_id: read.topic_id.unwrap_or(assigned_id),
+            },
+            // If the consumer has moved to a recreated topic, an offset that it has not reached is from the old one.
+            _ => LogPosition {
+                offset,
+                leader_epoch: -1,
+                topic_id: assigned_id,
+            },
+        }
     }
 
     /// Makes a last automatic commit, and leaves the group so that other members need not wait for the session timeout.

@@ -152,7 +152,9 @@ impl Producer {
     /// failure.
     pub async fn send(&self, topic: &str, record: &ProducerRecord<'_>) -> Result<Delivery, Error> {
         let shared = &*self.shared;
-        let new_record = record.to_new_record();
+
+        // A loop of sends must not keep the sender from running on this thread.
+        tokio::task::consume_budget().await;
 
         let partition = match (record.partition, &shared.options.partitioner) {
             (None, Some(partitioner)) => {
@@ -163,15 +165,19 @@ impl Producer {
         };
 
         loop {
-            // Listen before looking at the buffer, so that no wakeup is lost.
-            let progress = shared.caller_wakeup.notified();
+            let now = Instant::now();
+            let new_record = record.to_new_record(now);
 
-            let appended = {
+            let (appended, progress) = {
                 let mut accumulator = shared.accumulator.lock();
                 if let Some(transactions) = &shared.transactions {
                     transactions.mark_transaction_started()?;
                 }
-                accumulator.append(Instant::now(), topic, partition, &new_record)?
+                let appended = accumulator.append(now, topic, partition, &new_record)?;
+
+                // Listen before the lock is released, so that no wakeup is lost.
+                let is_full = matches!(appended, Append::BufferFull);
+                (appended, is_full.then(|| shared.caller_wakeup.notified()))
             };
 
             match appended {
@@ -186,7 +192,7 @@ impl Producer {
                 }
                 Append::BufferFull => {
                     shared.sender_wakeup.notify_one();
-                    progress.await;
+                    progress.expect("a full buffer is listened to").await;
                 }
                 Append::NeedsMetadata => Box::pin(self.load_topic(topic, partition)).await?,
             }
@@ -211,7 +217,9 @@ impl Producer {
     /// Requests a topic's metadata for the accumulator, and checks that the topic has `partition`.
     async fn load_topic(&self, topic: &str, partition: Option<i32>) -> Result<(), Error> {
         let client = &self.shared.client;
-        let metadata = client.refresh_topic(topic, true).await?;
+        let metadata = client
+            .refresh_topic(topic, self.shared.options.auto_create_topics)
+            .await?;
 
         let partition = partition.unwrap_or(0);
         if !usize::try_from(partition).is_ok_and(|index| index < metadata.partitions.len()) {

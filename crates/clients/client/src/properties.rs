@@ -168,6 +168,12 @@ impl Properties {
         Ok(self.size(name)?.map(Duration::from_millis))
     }
 
+    fn timeout(&self, name: &str) -> Result<Option<Duration>, Error> {
+        let millis = self.integer(name, 1..=i32::MAX.into())?;
+
+        Ok(millis.map(Duration::from_millis))
+    }
+
     /// Reads a socket buffer size. -1 leaves it to the kernel, which is also the default.
     fn socket_buffer(&self, name: &str) -> Result<Option<usize>, Error> {
         let bytes: Option<i64> = self.integer(name, -1..=i32::MAX.into())?;
@@ -206,18 +212,18 @@ fn client_options(from: &Properties) -> Result<ClientOptions, Error> {
     let mut options = ClientOptions::default();
     set(
         &mut options.api_timeout,
-        from.millis("default.api.timeout.ms")?,
+        from.timeout("default.api.timeout.ms")?,
     );
 
     let channel = &mut options.channel;
     set(&mut channel.client_id, from.text("client.id"));
     set(
         &mut channel.request_timeout,
-        from.millis("request.timeout.ms")?,
+        from.timeout("request.timeout.ms")?,
     );
     set(
         &mut channel.connect_timeout,
-        from.millis("socket.connection.setup.timeout.ms")?,
+        from.timeout("socket.connection.setup.timeout.ms")?,
     );
     channel.idle_max = from.millis("connections.max.idle.ms")?;
     channel.send_buffer_bytes = from.socket_buffer("send.buffer.bytes")?;
@@ -251,11 +257,15 @@ fn producer_options(from: &Properties) -> Result<ProducerOptions, Error> {
     );
     set(
         &mut options.delivery_timeout,
-        from.millis("delivery.timeout.ms")?,
+        from.timeout("delivery.timeout.ms")?,
     );
     set(
         &mut options.metadata_max_age,
         from.millis("metadata.max.age.ms")?,
+    );
+    set(
+        &mut options.auto_create_topics,
+        from.choice("allow.auto.create.topics", BOOLEANS)?,
     );
 
     let codecs = Vec::from_iter(Codec::ALL.iter().map(|codec| (codec.name(), *codec)));
@@ -282,7 +292,7 @@ fn producer_options(from: &Properties) -> Result<ProducerOptions, Error> {
 
     if let Some(id) = from.text("transactional.id") {
         let timeout = from
-            .millis("transaction.timeout.ms")?
+            .timeout("transaction.timeout.ms")?
             .unwrap_or(TRANSACTION_TIMEOUT_DEFAULT);
         options.transactional = Some(TransactionOptions { id, timeout });
     }
@@ -316,11 +326,11 @@ fn group_consumer_options(from: &Properties) -> Result<GroupConsumerOptions, Err
     };
     set(
         &mut options.session_timeout,
-        from.millis("session.timeout.ms")?,
+        from.timeout("session.timeout.ms")?,
     );
     set(
         &mut options.max_poll_interval,
-        from.millis("max.poll.interval.ms")?,
+        from.timeout("max.poll.interval.ms")?,
     );
 
     if from.choice("enable.auto.commit", BOOLEANS)?.unwrap_or(true) {

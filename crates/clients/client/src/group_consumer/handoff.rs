@@ -33,6 +33,8 @@ pub(super) struct Handoff {
     target: Partitions,
     /// The partitions that the application may be reading, or has yet to commit.
     held: Partitions,
+    /// Whether `held` equals `target`. The application asks for every record, so it must not compare the sets.
+    holds_target: bool,
     /// Whether the application has yet to learn of the latest assignment.
     is_assignment_new: bool,
     /// Whether the member is rejoining with partitions that it keeps, so that `member` is about to change.
@@ -52,6 +54,7 @@ impl Handoff {
             member: GroupMetadata::without_members(group),
             target: Partitions::new(),
             held: Partitions::new(),
+            holds_target: true,
             is_assignment_new: false,
             is_rejoining: false,
             polled_at: now,
@@ -64,12 +67,14 @@ impl Handoff {
     /// Takes an assignment from the coordinator.
     pub(super) fn assign(&mut self, target: Partitions) {
         self.target = target;
+        self.holds_target = self.held == self.target;
         self.is_assignment_new = true;
     }
 
     /// Asks the application for all of its partitions.
     pub(super) fn revoke_all(&mut self) {
         self.target.clear();
+        self.holds_target = self.held.is_empty();
         self.is_assignment_new = false;
     }
 
@@ -94,7 +99,7 @@ impl Handoff {
 
     /// Returns whether [`Handoff::take_change`] has anything to return.
     pub(super) fn has_change(&self) -> bool {
-        self.has_ended || self.is_assignment_new || self.held != self.target
+        self.has_ended || self.is_assignment_new || !self.holds_target
     }
 
     /// Returns the application's next step. It must finish that before it takes another.
@@ -111,6 +116,7 @@ impl Handoff {
 
         let added = &self.target - &self.held;
         self.held.clone_from(&self.target);
+        self.holds_target = true;
         self.is_assignment_new = false;
 
         Some(Change::Acquire(added))
@@ -120,6 +126,7 @@ impl Handoff {
     pub(super) fn release(&mut self, partitions: &Partitions) {
         self.held
             .retain(|partition| !partitions.contains(partition));
+        self.holds_target = self.held == self.target;
     }
 }
 

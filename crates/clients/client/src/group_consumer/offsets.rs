@@ -230,7 +230,14 @@ async fn current_topic_ids(
     let mut names = Vec::from_iter(partitions.iter().map(|(topic, _)| topic.as_str()));
     names.dedup();
 
-    let metadata = client.refresh_topics(&names).await?;
+    for (name, code) in client.refresh_metadata(Some(&names), false).await? {
+        if code != ErrorCode::UnknownTopicOrPartition {
+            let context = format!("cannot describe topic {name}");
+            return Err(Error::broker(context, code.code(), None));
+        }
+    }
+
+    let metadata = client.metadata();
     let topics = names.iter().filter_map(|name| metadata.topics.get(*name));
 
     Ok(topics.map(|topic| (topic.name.clone(), topic.id)).collect())

@@ -66,7 +66,9 @@ impl RecordBuffer {
         }
 
         let mut record = self.decoded.pop_front();
-        if let Some(record) = &mut record {
+        if let Some(record) = &mut record
+            && !self.discontinuities.is_empty()
+        {
             let key = (Arc::clone(&record.topic), record.partition);
             record.discontinuity = self.discontinuities.remove(&key);
         }

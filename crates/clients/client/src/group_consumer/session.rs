@@ -29,13 +29,18 @@ impl Session {
         Session { handoff, task }
     }
 
-    /// Notes that the application is polling.
-    pub(super) fn note_poll(&self) {
+    /// Notes that the application is polling, and returns whether it has a step to take.
+    pub(super) fn note_poll(&self, now: Instant) -> bool {
+        let mut has_change = false;
+
         // This happens for every record, so it wakes no one. The task looks at the time when it could have run out.
         self.handoff.send_if_modified(|handoff| {
-            handoff.polled_at = Instant::now();
+            handoff.polled_at = now;
+            has_change = handoff.has_change();
             false
         });
+
+        has_change
     }
 
     /// Returns the application's next step.

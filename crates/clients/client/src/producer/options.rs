@@ -67,6 +67,8 @@ pub struct ProducerOptions {
     pub delivery_timeout: Duration,
     /// `metadata.max.age.ms`: how long the partition count of a topic is used before it is requested again.
     pub metadata_max_age: Duration,
+    /// `allow.auto.create.topics`: whether a broker that is configured to do so may create a missing topic.
+    pub auto_create_topics: bool,
     /// `partitioner.class`: chooses the partition of records that do not name one.
     pub partitioner: Option<Arc<dyn Partitioner>>,
     /// What happens to later records when a batch fails.
@@ -121,6 +123,7 @@ impl Default for ProducerOptions {
             request_bytes_max: 1024 * 1024,
             delivery_timeout: Duration::from_secs(120),
             metadata_max_age: Duration::from_secs(5),
+            auto_create_topics: true,
             partitioner: None,
             on_failure: FailurePolicy::Continue,
             transactional: None,

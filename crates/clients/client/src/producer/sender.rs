@@ -86,7 +86,8 @@ async fn wait_for_work(shared: &Shared, wake_at: Option<Instant>) {
 }
 
 async fn refresh_metadata(shared: Arc<Shared>, topics: Vec<Arc<str>>) {
-    let errors = shared.client.refresh_for_routing(&topics, true).await;
+    let may_create = shared.options.auto_create_topics;
+    let errors = shared.client.refresh_for_routing(&topics, may_create).await;
 
     shared
         .accumulator

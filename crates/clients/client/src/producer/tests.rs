@@ -419,8 +419,18 @@ fn record_without_a_timestamp_gets_the_current_time() {
         ..ProducerRecord::default()
     };
 
-    assert!(ProducerRecord::default().to_new_record().timestamp > start_of_2026);
-    assert_eq!(at_epoch.to_new_record().timestamp, Timestamp(0));
+    assert!(
+        ProducerRecord::default()
+            .to_new_record(tokio::time::Instant::now())
+            .timestamp
+            > start_of_2026
+    );
+    assert_eq!(
+        at_epoch
+            .to_new_record(tokio::time::Instant::now())
+            .timestamp,
+        Timestamp(0)
+    );
 }
 
 #[tokio::test]

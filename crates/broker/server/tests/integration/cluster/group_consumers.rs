@@ -4,8 +4,9 @@ use super::nodes::{Cluster, wait_until};
 use super::{WAIT_TIMEOUT, connect_client, produce};
 use client::{
     Admin, Client, GroupConsumer, GroupConsumerEvent, GroupConsumerOptions, GroupProtocol,
-    Isolation, NewTopic, Producer, ProducerOptions, Start, TopicPartition,
+    Isolation, NewTopic, OffsetResetPolicy, Producer, ProducerOptions, Start, TopicPartition,
 };
+use futures_util::StreamExt;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -313,4 +314,29 @@ async fn position_in_a_deleted_topic_is_not_committed_for_its_successor() {
     member.leave().await.unwrap();
 
     assert_eq!(committed_offset(&client, &options.group).await, None);
+}
+
+#[tokio::test]
+async fn offset_of_a_deleted_topic_is_rejected_after_the_stream_has_moved_to_its_successor() {
+    let (_cluster, client) = start_node("group-successor", "bidirectional").await;
+    let mut options = options(GroupProtocol::ClassicEager);
+    options.consumer.offset_reset = OffsetResetPolicy::Earliest;
+
+    let mut member = GroupConsumer::new(client.clone(), options);
+    for expected in 0..5 {
+        assert_eq!(next_value(&mut member).await, expected);
+    }
+
+    Admin::new(client.clone()).delete_topic("t").await.unwrap();
+    create_topic_with_values(&client, 10..12).await;
+
+    let first = timeout(WAIT_TIMEOUT, member.records().next()).await;
+    let first = first.unwrap().unwrap().unwrap();
+    assert_eq!(first.offset, 0);
+    assert!(first.discontinuity.is_some());
+
+    let commit = async |offset| member.commit(&[(("t".to_owned(), 0), offset)].into()).await;
+    let error = commit(5).await.unwrap_err();
+    assert_eq!(error.code(), Some(client::ErrorCode::UnknownTopicId));
+    commit(1).await.unwrap();
 }
