@@ -14,6 +14,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use tls::{TlsClient, TlsSettings};
 
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
@@ -23,8 +24,10 @@ const MAX_REFERENCES: usize = 100;
 
 /// A client of a schema registry. Its errors are messages for the user.
 pub struct RegistryClient {
-    /// The URLs of the registry's instances, in the order in which a request tries them.
+    /// The URLs of the registry's instances.
     urls: Vec<Uri>,
+    /// The index of the URL that the next request tries first.
+    preferred: AtomicUsize,
     tls: Option<Arc<TlsClient>>,
     authorization: Option<String>,
     /// If set, this registry handles all requests.
@@ -47,6 +50,14 @@ struct SchemaReference {
     name: String,
     subject: String,
     version: i32,
+}
+
+/// The reason why a schema that the registry has could not be loaded.
+pub(crate) enum SchemaError {
+    /// A request for one of its references failed.
+    Request(String),
+    /// This client cannot use the schema.
+    Invalid(String),
 }
 
 fn is_https(url: &Uri) -> bool {
@@ -95,6 +106,7 @@ impl RegistryClient {
         let authorization = login.map(|login| format!("Basic {}", STANDARD.encode(login)));
         Ok(RegistryClient {
             urls,
+            preferred: AtomicUsize::new(0),
             tls,
             authorization,
             in_memory: None,
@@ -104,6 +116,7 @@ impl RegistryClient {
     pub(crate) fn in_memory() -> RegistryClient {
         RegistryClient {
             urls: Vec::new(),
+            preferred: AtomicUsize::new(0),
             tls: None,
             authorization: None,
             in_memory: Some(Arc::default()),
@@ -190,7 +203,10 @@ impl RegistryClient {
             return Ok(None);
         };
 
-        self.parse_schema(path, version).await.map(Some)
+        match self.parse_schema(path, version).await {
+            Ok(schema) => Ok(Some(schema)),
+            Err(SchemaError::Request(reason) | SchemaError::Invalid(reason)) => Err(reason),
+        }
     }
 
     /// Parses the schema in the response for `path`, after fetching its references.
@@ -198,15 +214,26 @@ impl RegistryClient {
         &self,
         path: &str,
         version: SchemaResponse,
-    ) -> Result<Schema, String> {
-        let (mut imports, mut left) = (Vec::new(), MAX_REFERENCES);
+    ) -> Result<Schema, SchemaError> {
+        let kind = SchemaType::from_name(version.schema_type.as_deref().unwrap_or("AVRO"));
+        let Some(text) = version.schema else {
+            return Err(SchemaError::Request(
+                self.error_message(path, "the response contains no schema"),
+            ));
+        };
+        let Some(kind) = kind else {
+            return Err(SchemaError::Invalid(
+                self.error_message(path, "the schema has an unknown type"),
+            ));
+        };
+
+        let mut imports = Vec::new();
+        let mut left = MAX_REFERENCES;
         self.fetch_references(&version.references, &mut imports, &mut left)
             .await?;
-        let kind = SchemaType::from_name(version.schema_type.as_deref().unwrap_or("AVRO"));
-        let (kind, text) = kind
-            .zip(version.schema)
-            .ok_or_else(|| self.error_message(path, "the response contains no schema"))?;
-        Schema::parse(kind, &text, &imports).map_err(|invalid| self.error_message(path, invalid))
+
+        Schema::parse(kind, &text, &imports)
+            .map_err(|invalid| SchemaError::Invalid(self.error_message(path, invalid)))
     }
 
     /// Fetches the referenced schemas and appends each to `imports` after its own dependencies.
@@ -215,7 +242,7 @@ impl RegistryClient {
         references: &[SchemaReference],
         imports: &mut Vec<ReferencedSchema>,
         left: &mut usize,
-    ) -> Result<(), String> {
+    ) -> Result<(), SchemaError> {
         for SchemaReference {
             name,
             subject,
@@ -229,24 +256,27 @@ impl RegistryClient {
                 "/subjects/{}/versions/{version}?deleted=true",
                 percent_encode(subject)
             );
-            let too_many = || {
-                self.error_message(
-                    &path,
-                    format!("a schema has more than {MAX_REFERENCES} references"),
-                )
-            };
-            *left = left.checked_sub(1).ok_or_else(too_many)?;
+
+            if *left == 0 {
+                let reason = format!("a schema has more than {MAX_REFERENCES} references");
+                return Err(SchemaError::Invalid(self.error_message(&path, reason)));
+            }
+            *left -= 1;
+
+            let response = self
+                .send_request(&path, None)
+                .await
+                .map_err(SchemaError::Request)?;
             let Some(SchemaResponse {
                 schema: Some(text),
                 references,
                 ..
-            }) = self.send_request(&path, None).await?
+            }) = response
             else {
-                return Err(self.error_message(
-                    &path,
-                    "a schema references this subject version, which does not exist",
-                ));
+                let reason = "a schema references this subject version, which does not exist";
+                return Err(SchemaError::Request(self.error_message(&path, reason)));
             };
+
             Box::pin(self.fetch_references(&references, imports, left)).await?;
             imports.push(ReferencedSchema {
                 name: name.clone(),
@@ -315,7 +345,14 @@ impl RegistryClient {
         }
 
         let mut response = Err(String::new());
-        for url in &self.urls {
+        let first = self.preferred.load(Ordering::Relaxed);
+        for index in (first..self.urls.len()).chain(0..first) {
+            let url = &self.urls[index];
+
+            // If the caller gives up on this instance, its next request starts with another.
+            self.preferred
+                .store((index + 1) % self.urls.len(), Ordering::Relaxed);
+
             // Repeating a deletion of `latest` would delete two versions, so send it only to an instance that responds.
             let is_deletion = method == "DELETE";
             if is_deletion {
@@ -326,6 +363,7 @@ impl RegistryClient {
             }
             response = self.exchange_with(url, method, path, body).await;
             if response.is_ok() || is_deletion {
+                self.preferred.store(index, Ordering::Relaxed);
                 break;
             }
         }

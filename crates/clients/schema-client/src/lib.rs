@@ -4,8 +4,9 @@
 //! The serdes read and write the same bytes as Confluent's: a zero byte, the schema's ID, and the data. They also read
 //! records that have the schema's GUID in a header instead.
 //!
-//! A record is reported as invalid only if its own bytes are at fault, or the registry itself says that it has no such
-//! schema. Any other failure of a request is an outage, after which the record is processed again.
+//! A record is reported as invalid only if its own bytes are at fault, its schema cannot be parsed, or the registry
+//! itself says that it has no such schema. A denied request stops the application. Any other failure is an outage,
+//! after which the record is processed again.
 //!
 //! # Examples
 //!

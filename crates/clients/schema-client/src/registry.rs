@@ -2,7 +2,7 @@
 //!
 //! Only successes are cached, because a missing schema can be registered at any time.
 
-use crate::http_client::{RegistryClient, SchemaResponse};
+use crate::http_client::{RegistryClient, SchemaError, SchemaResponse};
 use config::Properties;
 use hyper::StatusCode;
 use parking_lot::Mutex;
@@ -12,11 +12,14 @@ use schema_formats::{Schema, SchemaType};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use streams_dsl::SerdeError;
 use types::ConfigError;
 
 /// The number of entries in each cache.
 pub(crate) const CACHE_ENTRIES_MAX: usize = 1_000;
+/// How long a serde waits for the registry. This is half of the transaction timeout of a streams application.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The registry's error code for an unknown schema. A proxy whose registry is down can also respond with status 404.
 const SCHEMA_NOT_FOUND: u64 = 40403;
 
@@ -143,17 +146,17 @@ impl Shared {
             )));
         }
 
-        let version = self
-            .client
-            .parse_response(&path, status, &body)
-            .map_err(SerdeError::Unavailable)?;
-        let schema = self
-            .client
-            .parse_schema(&path, version)
-            .await
-            .map_err(SerdeError::Unavailable)?;
+        let version = match self.client.parse_response(&path, status, &body) {
+            Ok(version) => version,
+            Err(reason) if is_denied(status) => return Err(SerdeError::Misconfigured(reason)),
+            Err(reason) => return Err(SerdeError::Unavailable(reason)),
+        };
 
-        Ok(Arc::new(schema))
+        match self.client.parse_schema(&path, version).await {
+            Ok(schema) => Ok(Arc::new(schema)),
+            Err(SchemaError::Invalid(reason)) => Err(SerdeError::InvalidData(reason)),
+            Err(SchemaError::Request(reason)) => Err(SerdeError::Unavailable(reason)),
+        }
     }
 
     async fn fetch_id(&self, registration: &Registration) -> Result<i32, SerdeError> {
@@ -163,17 +166,25 @@ impl Shared {
             text,
         } = registration;
 
-        let (action, path) = match self.registers_schemas {
-            true => (
-                "register",
-                format!("/subjects/{}/versions", percent_encode(subject)),
-            ),
-            false => ("find", format!("/subjects/{}", percent_encode(subject))),
+        let (action, suffix) = if self.registers_schemas {
+            ("register", "/versions")
+        } else {
+            ("find", "")
         };
+        let path = format!("/subjects/{}{suffix}", percent_encode(subject));
         let request = json!({"schema": &**text, "schemaType": kind.name()});
 
         let response = self.client.exchange("POST", &path, Some(&request)).await;
         let (status, body) = response.map_err(SerdeError::Unavailable)?;
+
+        let reason = match self.client.parse_response(&path, status, &body) {
+            Ok(SchemaResponse { id: Some(id), .. }) => return Ok(id),
+            Ok(_) => self
+                .client
+                .error_message(&path, "the response contains no ID"),
+            Err(reason) => reason,
+        };
+        let message = format!("cannot {action} the schema under subject {subject}: {reason}");
 
         // The schema is missing, incompatible or invalid, so repeating the request would not help.
         let is_rejected = error_code(&body).is_some()
@@ -181,28 +192,16 @@ impl Shared {
                 status,
                 StatusCode::NOT_FOUND | StatusCode::CONFLICT | StatusCode::UNPROCESSABLE_ENTITY
             );
-        let classify = if is_rejected {
-            SerdeError::Misconfigured
-        } else {
-            SerdeError::Unavailable
-        };
-        let failed = |reason| {
-            classify(format!(
-                "cannot {action} the schema under subject {subject}: {reason}"
-            ))
-        };
+        if is_rejected || is_denied(status) {
+            return Err(SerdeError::Misconfigured(message));
+        }
 
-        let version: SchemaResponse = self
-            .client
-            .parse_response(&path, status, &body)
-            .map_err(failed)?;
-        version.id.ok_or_else(|| {
-            failed(
-                self.client
-                    .error_message(&path, "the response contains no ID"),
-            )
-        })
+        Err(SerdeError::Unavailable(message))
     }
+}
+
+fn is_denied(status: StatusCode) -> bool {
+    matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
 }
 
 /// Returns the `error_code` of a response, which only a registry sets.
@@ -226,7 +225,14 @@ fn block_on<T: Send, F: Future<Output = Result<T, SerdeError>>>(
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build();
-        runtime.map_err(unavailable)?.block_on(request())
+        let runtime = runtime.map_err(unavailable)?;
+
+        let finished =
+            runtime.block_on(async { tokio::time::timeout(LOOKUP_TIMEOUT, request()).await });
+        finished.unwrap_or_else(|_| {
+            let reason = format!("the schema registry did not respond within {LOOKUP_TIMEOUT:?}");
+            Err(SerdeError::Unavailable(reason))
+        })
     };
 
     std::thread::scope(|scope| {

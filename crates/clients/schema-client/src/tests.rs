@@ -216,8 +216,9 @@ fn only_the_registry_itself_can_say_that_a_schema_is_missing() {
         (503, "busy"),
         (404, "<html>no backend</html>"),
         (404, r#"{"error_code":404,"message":"HTTP 404 Not Found"}"#),
-        (401, r#"{"error_code":401,"message":"Unauthorized"}"#),
         (200, "<html>sign in</html>"),
+        (401, r#"{"error_code":401,"message":"Unauthorized"}"#),
+        (200, r#"{"schema":"\"no such type\""}"#),
         (404, r#"{"error_code":40403,"message":"Schema not found"}"#),
         (200, r#"{"schema":"\"int\""}"#),
     ];
@@ -226,9 +227,11 @@ fn only_the_registry_itself_can_say_that_a_schema_is_missing() {
         let serde = AvroSerde::new(registry, r#""long""#).unwrap();
         let read_with_id = |id| read::<i64>(&serde, &[0, 0, 0, 0, id, 0x0a]);
 
-        for _ in 0..5 {
+        for _ in 0..4 {
             assert!(matches!(read_with_id(7), Err(SerdeError::Unavailable(_))));
         }
+        assert!(matches!(read_with_id(7), Err(SerdeError::Misconfigured(_))));
+        assert_invalid(read_with_id(7), "no such type");
         assert_invalid(read_with_id(7), "not registered");
         assert_eq!(read_with_id(7), Ok(5));
 

@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use types::{PartitionId, Timestamp};
 
-/// The entry of [`crate::Topology::topics`] that stands for the topics of all dynamic sinks. No topic can have this name.
+/// The entry of [`crate::Topology::topics`] that stands for all topics of dynamic sinks. No topic has this name.
 pub(crate) const DYNAMIC_TOPIC: &str = "<dynamic>";
 
 /// The records to write, in order.
@@ -59,7 +59,7 @@ impl fmt::Debug for DeferredPartitioner {
 pub struct SinkTopic {
     /// The topic's name.
     pub name: Arc<str>,
-    /// Whether a record chose the topic. If so, the topic must not be created automatically.
+    /// Whether a record chose the topic.
     pub is_dynamic: bool,
 }
 

@@ -360,6 +360,12 @@ impl Task {
                     "a sink must not write to the internal topic {name}"
                 )));
             }
+
+            if self.topology.is_read_by_pattern(&name) {
+                return Err(TaskError::Result(format!(
+                    "topic {name} matches a source pattern, so the application would read its own output"
+                )));
+            }
         }
 
         self.output.route(&self.topology.topics, partition_count)

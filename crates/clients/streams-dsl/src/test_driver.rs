@@ -423,8 +423,7 @@ impl TestDriver {
             ) {
                 let time = self
                     .topology
-                    .extract_timestamp(topic, value, timestamp)
-                    .map_err(TaskError::Record)?;
+                    .extract_timestamp(topic, value, headers, timestamp)?;
                 self.pending_records
                     .add((topic, partition), time, (offset, record));
             }

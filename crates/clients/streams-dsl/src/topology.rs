@@ -1,8 +1,9 @@
 //! A built topology: the sources, sinks and stores of its subtopologies, named as in Kafka Streams.
 
-use crate::datum::DeserializationError;
+use crate::error::TaskError;
 use crate::operators::builder::pattern_topic_name;
 use crate::output::DYNAMIC_TOPIC;
+use crate::record::Headers;
 use crate::runtime::event_time::{EventTimeClocks, ReorderBuffer};
 use crate::runtime::graph::{
     Invalid, NodeRole, OperatorGraph, ProcessorNode, PunctuatedNode, StoreKind, StoreSpec,
@@ -175,18 +176,19 @@ impl Topology {
     ///
     /// # Errors
     ///
-    /// Fails if the extractor cannot decode the value.
+    /// Returns [`TaskError::Record`] if the value is invalid. A serde can also return its other errors.
     pub fn extract_timestamp(
         &self,
         topic: usize,
         value: Option<&[u8]>,
+        headers: &Headers,
         timestamp: Timestamp,
-    ) -> Result<Timestamp, DeserializationError> {
+    ) -> Result<Timestamp, TaskError> {
         match (
             self.timestamp_extractors.get(&self.source_index(topic)),
             value,
         ) {
-            (Some(extract), Some(value)) => extract(value, timestamp),
+            (Some(extract), Some(value)) => extract(value, headers, timestamp),
             _ => Ok(timestamp),
         }
     }
@@ -214,6 +216,20 @@ impl Topology {
 
     pub(crate) fn topic_index(&self, name: &str) -> Option<usize> {
         self.topics.iter().position(|topic| **topic == *name)
+    }
+
+    /// Returns whether the topology has a sink whose records choose their topics.
+    #[must_use]
+    pub fn has_dynamic_sink(&self) -> bool {
+        self.topic_index(DYNAMIC_TOPIC).is_some()
+    }
+
+    /// Returns whether a source pattern reads the topic with this name, or will once it exists.
+    pub(crate) fn is_read_by_pattern(&self, name: &str) -> bool {
+        match self.topic_index(name) {
+            Some(index) => self.pattern_by_topic.contains_key(&index),
+            None => self.matching_pattern(name).is_some(),
+        }
     }
 
     /// Returns whether this index stands for a pattern subscription or for dynamic sinks, instead of one topic.
@@ -335,7 +351,19 @@ fn resolve_extractors(
         };
         Ok((found.ok_or_else(unread)?, extractor.clone()))
     };
-    graph.timestamp_extractors.iter().map(to_indexed).collect()
+
+    let mut extractors = Vec::from_iter(&graph.timestamp_extractors);
+    for (topic, extractor) in &graph.serde_sources {
+        // Such an extractor would bypass the serde, and find every value invalid.
+        if graph.timestamp_extractors.contains_key(topic) {
+            return Err(Invalid(format!(
+                "topic {topic} is read with `source`, so set its timestamp extractor on that source"
+            )));
+        }
+        extractors.extend(extractor.as_ref().map(|extractor| (topic, extractor)));
+    }
+
+    extractors.into_iter().map(to_indexed).collect()
 }
 
 fn check_stores(graph: &OperatorGraph) -> Result<(), Invalid> {

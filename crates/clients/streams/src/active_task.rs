@@ -245,24 +245,41 @@ impl ActiveTask {
         let Some(input) = self.inputs.iter_mut().find(|input| input.topic == topic) else {
             return Ok(None);
         };
+
         let mut first_left_out = None;
+        let mut serde_failure = None;
         records.for_each(&mut |record| {
             if *budget_bytes == 0 {
                 first_left_out = Some(record.offset.0);
                 return ControlFlow::Break(());
             }
             *budget_bytes = budget_bytes.saturating_sub(queued_size_bytes(record));
-            let time = topology.extract_timestamp(topic, record.value, record.timestamp);
-            let waiting = QueuedRecord {
-                timestamp_error: time.clone().err().map(Box::new),
-                ..QueuedRecord::new(record)
+
+            let mut waiting = QueuedRecord::new(record);
+            let extracted =
+                topology.extract_timestamp(topic, record.value, &waiting.headers, record.timestamp);
+            let time = match extracted {
+                Ok(time) => time,
+                Err(TaskError::Record(reason)) => {
+                    waiting.timestamp_error = Some(Box::new(reason));
+                    record.timestamp
+                }
+                Err(error) => {
+                    serde_failure = Some(error);
+                    return ControlFlow::Break(());
+                }
             };
+
             input.buffered_records += 1;
             input.buffered_bytes += waiting.bytes.len();
-            self.queue
-                .add(topic, time.unwrap_or(record.timestamp), waiting);
+            self.queue.add(topic, time, waiting);
             ControlFlow::Continue(())
         })?;
+
+        if let Some(error) = serde_failure {
+            return Err(self.task_error(error));
+        }
+
         input.fetch_position = first_left_out.unwrap_or(records.next_offset());
         Ok(first_left_out)
     }

@@ -311,14 +311,15 @@ impl StreamsBuilder {
     /// returns the event time. Both times are in milliseconds since the Unix epoch.
     ///
     /// A record with a null value keeps its timestamp. A negative time or a value of the wrong type is treated as a
-    /// decoding error.
+    /// decoding error. For a source with serdes, use [`Source::timestamp_extractor`](crate::Source::timestamp_extractor).
     pub fn timestamp_extractor<V: Datum>(
         &self,
         topic: &str,
         extract: impl Fn(&V, i64) -> i64 + Send + Sync + 'static,
     ) {
-        let extract = move |value: &[u8], Timestamp(record_time)| {
-            Ok(Timestamp(extract(&V::decode(value)?, record_time)))
+        let extract = move |value: &[u8], _: &crate::Headers, Timestamp(record_time)| {
+            let value = V::decode(value).map_err(crate::TaskError::Record)?;
+            Ok(Timestamp(extract(&value, record_time)))
         };
         self.graph
             .borrow_mut()

@@ -7,10 +7,11 @@ use crate::operators::kstream::KStream;
 use crate::record::Record;
 use crate::runtime::context::{ProcessResult, RecordForwarder, TaskContext};
 use crate::runtime::graph::{OperatorProperties, ROOT_OPERATOR_INDEX};
-use crate::runtime::source::{InputRecord, SourceOperator, check_null};
+use crate::runtime::source::{InputRecord, SourceOperator, TimestampExtractor, check_null};
 use crate::serde::{RecordPart, Serde, SerdeContext, SerdeError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use types::Timestamp;
 
 /// A topic that is about to be read. See [`StreamsBuilder::source`].
 #[must_use = "call `stream` to read the topic"]
@@ -19,7 +20,10 @@ pub struct Source<'b, K, V: Value> {
     topic: String,
     key_serde: Option<Arc<dyn Serde<K>>>,
     value_serde: Option<Arc<dyn Serde<V::NonNull>>>,
+    extract_time: Option<Box<ExtractTime<V::NonNull>>>,
 }
+
+type ExtractTime<T> = dyn Fn(&T, i64) -> i64 + Send + Sync;
 
 impl StreamsBuilder {
     /// Starts to define a source with serdes, like `Consumed` in Kafka Streams. A key or value without a serde is read
@@ -30,6 +34,7 @@ impl StreamsBuilder {
             topic: topic.to_owned(),
             key_serde: None,
             value_serde: None,
+            extract_time: None,
         }
     }
 }
@@ -48,6 +53,15 @@ impl<K: Datum, V: Value> Source<'_, K, V> {
         self
     }
 
+    /// Takes the event time from the value, like [`StreamsBuilder::timestamp_extractor`].
+    pub fn timestamp_extractor(
+        mut self,
+        extract: impl Fn(&V::NonNull, i64) -> i64 + Send + Sync + 'static,
+    ) -> Self {
+        self.extract_time = Some(Box::new(extract));
+        self
+    }
+
     /// Reads the topic as a stream. For a table, use an `Option` as the value type, and call [`KStream::to_table`].
     #[must_use]
     pub fn stream(self) -> KStream<K, V> {
@@ -56,8 +70,14 @@ impl<K: Datum, V: Value> Source<'_, K, V> {
             topic,
             key_serde,
             value_serde,
+            extract_time,
         } = self;
         let repartition_required = key_serde.is_some();
+
+        let extractor =
+            extract_time.map(|extract| with_serde(topic.clone(), value_serde.clone(), extract));
+        let mut graph = builder.graph.borrow_mut();
+        graph.serde_sources.insert(topic.clone(), extractor);
 
         let factory = move |children: &[usize]| -> Box<dyn SourceOperator> {
             Box::new(SerdeSource::<K, V> {
@@ -67,7 +87,6 @@ impl<K: Datum, V: Value> Source<'_, K, V> {
             })
         };
 
-        let mut graph = builder.graph.borrow_mut();
         let name = graph.generate_name("KSTREAM-SOURCE-");
         let topic = graph.register_topic(&topic, false);
 
@@ -88,6 +107,24 @@ impl<K: Datum, V: Value> Source<'_, K, V> {
             repartition_required,
         )
     }
+}
+
+fn with_serde<T: Datum>(
+    topic: String,
+    serde: Option<Arc<dyn Serde<T>>>,
+    extract: Box<ExtractTime<T>>,
+) -> TimestampExtractor {
+    Arc::new(move |bytes, headers, Timestamp(record_time)| {
+        let context = SerdeContext {
+            topic: &topic,
+            part: RecordPart::Value,
+            headers: &mut headers.clone(),
+        };
+        let value = deserialize(serde.as_deref(), context, Some(bytes))?;
+        let value = value.expect("only null is deserialized to null");
+
+        Ok(Timestamp(extract(&value, record_time)))
+    })
 }
 
 struct SerdeSource<K, V: Value> {

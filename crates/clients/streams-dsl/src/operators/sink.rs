@@ -95,7 +95,8 @@ impl<K: Key, V: Value> Sink<K, V> {
     /// Writes each event to the topic that `topic` returns, like `TopicNameExtractor` in Kafka Streams.
     ///
     /// The topics are never created, because the input would then control how many there are. A record fails with
-    /// [`TaskError::Result`] if its topic does not exist, has an invalid name, or is an internal topic of the topology.
+    /// [`TaskError::Result`] if its topic does not exist, has an invalid name, is internal, or matches a source
+    /// pattern. The application's other sink topics are not created automatically either.
     pub fn to_dynamic(self, topic: impl Fn(Record<'_, K, V>) -> String + Send + Sync + 'static) {
         self.add_to_graph(DYNAMIC_TOPIC, Some(Box::new(topic)));
     }
@@ -225,7 +226,7 @@ fn serialize<T: 'static>(
         Some(serde) => {
             bytes = serde
                 .serialize(context, data)
-                .map_err(SerdeError::into_write_error)?
+                .map_err(SerdeError::into_write_error)?;
         }
         None => encode(data, &mut bytes),
     }

@@ -97,6 +97,8 @@ pub(crate) struct OperatorGraph {
     pub(crate) source_patterns: BTreeMap<usize, Regex>,
     /// Timestamp extractors by topic name or pattern, as the user gave it.
     pub(crate) timestamp_extractors: BTreeMap<String, TimestampExtractor>,
+    /// The topics of the sources with serdes, each with its own timestamp extractor if it has one.
+    pub(crate) serde_sources: BTreeMap<String, Option<TimestampExtractor>>,
     /// The retention that the user set for each store, until the windowed aggregation that owns the store takes it.
     pub(crate) unapplied_retentions_ms: BTreeMap<String, i64>,
     /// The length of `TaskContext::operator_clocks`, which holds the timestamps and counters that a task's operators
@@ -133,6 +135,7 @@ impl OperatorGraph {
             topics: Vec::new(),
             source_patterns: BTreeMap::new(),
             timestamp_extractors: BTreeMap::new(),
+            serde_sources: BTreeMap::new(),
             unapplied_retentions_ms: BTreeMap::new(),
             clock_count: crate::runtime::context::STREAM_TIME + 1,
             copartition_groups: Vec::new(),

@@ -23,9 +23,9 @@ pub struct InputRecord<'a> {
     pub headers: &'a Headers,
 }
 
-/// Extracts the event time from a record's value and timestamp.
+/// Extracts the event time from a record's value, headers and timestamp.
 pub(crate) type TimestampExtractor =
-    Arc<dyn Fn(&[u8], Timestamp) -> Result<Timestamp, DeserializationError> + Send + Sync>;
+    Arc<dyn Fn(&[u8], &Headers, Timestamp) -> Result<Timestamp, TaskError> + Send + Sync>;
 
 /// The operator that reads a topic.
 pub(crate) trait SourceOperator: Send {

@@ -193,10 +193,10 @@ pub(crate) struct SegmentedStore {
     changelog: usize,
     /// Index of the entry in `TaskContext::operator_clocks` that holds the highest timestamp of any row in this store.
     max_timestamp_clock: usize,
-    /// The retention period in milliseconds, measured back from the highest timestamp in the store. Older entries can
-    /// no longer be read.
+    /// The retention period in milliseconds, measured back from the highest timestamp in the store. Older entries are
+    /// deleted.
     retention_ms: i64,
-    /// How long rows can change, in milliseconds.
+    /// How long rows can change, in milliseconds. Only queries see older rows, so that no result depends on them.
     retention_min_ms: i64,
     interval_ms: i64,
 }
@@ -276,8 +276,13 @@ impl SegmentedStore {
         self.segment_of(time).to_be_bytes()
     }
 
-    /// Returns the earliest timestamp within the retention period.
+    /// Returns the earliest timestamp that an operator can read.
     pub(crate) fn min_retained_time(self, context: &TaskContext<'_>) -> i64 {
+        self.start_of_period(context, self.retention_min_ms)
+    }
+
+    /// Returns the earliest timestamp within the last `period_ms`.
+    fn start_of_period(self, context: &TaskContext<'_>, period_ms: i64) -> i64 {
         let highest = context.operator_clocks[self.max_timestamp_clock];
         let now = match context.operator_time {
             OperatorTime::Highest => highest,
@@ -287,7 +292,7 @@ impl SegmentedStore {
             // More events can arrive whose timestamp equals the watermark.
             OperatorTime::Watermark(clocks) => context.operator_clocks[clocks.watermark()] - 1,
         };
-        (now - self.retention_ms + 1).max(0)
+        (now - period_ms + 1).max(0)
     }
 
     /// Returns how long rows can change, in milliseconds.
@@ -421,7 +426,9 @@ impl SegmentedStore {
     /// Deletes the segments that are past retention. Keeps any segment that may contain a timestamp of `needed` or
     /// later, even if it has expired.
     pub(crate) fn drop_expired_segments(self, context: &mut TaskContext<'_>, needed: i64) {
-        let floor = self.segment_prefix(self.min_retained_time(context).min(needed));
+        let retained_from = self.start_of_period(context, self.retention_ms);
+
+        let floor = self.segment_prefix(retained_from.min(needed));
         context.store_at_mut(self.store).delete_below(&floor);
     }
 }

@@ -149,3 +149,23 @@ fn retention_must_fit_the_store() {
     });
     assert!(without_windows.is_err_and(|error| error.0.contains("no windows")));
 }
+
+#[test]
+fn retention_does_not_reopen_a_closed_session() {
+    let counts = |store: Materialized| {
+        let topology = Topology::build("app", |builder| {
+            let clicks = builder.stream::<String, String>("clicks").group_by_key();
+            let sessions = clicks.windowed_by_session(SessionWindows::of_inactivity_gap(TEN_MS));
+            let counts = sessions.count(store).to_stream();
+            counts.select_key(|_, _| Some(String::new())).to("counts");
+        });
+
+        let mut driver = TestDriver::new(&topology.unwrap());
+        for (user, time_ms) in [("a", 0), ("b", 15), ("a", 8)] {
+            driver.pipe_input::<String, String>("clicks", user, "/home", time_ms);
+        }
+        driver.read_records("counts")
+    };
+
+    assert_eq!(counts(retained(1_000)), counts("counts".into()));
+}

@@ -59,6 +59,9 @@ fn dynamic_sink_writes_only_to_valid_external_topics() {
         let _counts = events.group_by_key().count("counts");
         events.sink().to_dynamic(|record| record.value.clone());
         builder.stream::<String, String>("loop").to("after-loop");
+        builder
+            .stream_matching::<String, String>("logs-.*")
+            .to("all-logs");
     });
 
     for topic in ["", "..", "a b", &"a".repeat(250)] {
@@ -68,6 +71,8 @@ fn dynamic_sink_writes_only_to_valid_external_topics() {
         pipe(&mut driver, "a", "app-counts-changelog"),
         "internal topic",
     );
+
+    assert_unwritable(pipe(&mut driver, "a", "logs-web"), "source pattern");
 
     pipe(&mut driver, "a", "new").unwrap();
     pipe(&mut driver, "a", "loop").unwrap();
@@ -142,4 +147,26 @@ fn serdes_apply_only_at_the_edges_and_outages_are_not_record_errors() {
         Err(TaskError::SerdeUnavailable(_))
     ));
     assert_unwritable(pipe_value("in-value:bad"), "bad");
+}
+
+#[test]
+fn timestamp_extractor_of_a_source_uses_its_serde() {
+    let mut driver = driver(|builder| {
+        let source = builder.source::<String, String>("in").value_serde(Prefixed);
+        let timed = source.timestamp_extractor(|text, _| text.parse().unwrap());
+        timed.stream().to("out");
+    });
+
+    pipe(&mut driver, "a", "in-value:42").unwrap();
+    assert_eq!(driver.read_records("out")[0].timestamp, Timestamp(42));
+
+    let outage = pipe(&mut driver, "a", "down");
+    assert!(matches!(outage, Err(TaskError::SerdeUnavailable(_))));
+
+    let bypassing = Topology::build("app", |builder| {
+        let source = builder.source::<String, String>("in").value_serde(Prefixed);
+        source.stream().to("out");
+        builder.timestamp_extractor("in", |_: &String, time_ms| time_ms);
+    });
+    assert!(bypassing.is_err());
 }

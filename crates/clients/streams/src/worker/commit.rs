@@ -42,6 +42,7 @@ impl SharedAppState {
             transactional,
             buffer_bytes,
             on_failure: FailurePolicy::Stop,
+            auto_create_topics: !self.topology.has_dynamic_sink(),
             ..ProducerOptions::default()
         };
         Ok(Producer::new(client.clone(), options).await?)

@@ -112,6 +112,11 @@ impl FailureTracker {
             .filter(|_| !self.has_clock_results);
         self.has_clock_results = false;
         match (std::mem::take(&mut self.uncommitted_record_count), last) {
+            // Each retry meets the same outage. Small commits keep it from repeating the output of the other tasks.
+            _ if error.is_serde_outage() => {
+                self.max_records_per_commit = 1;
+                true
+            }
             _ if error.is_recoverable() => true,
             _ if self.stop_on_failure || !error.is_record_error() => false,
             (1, Some(last)) => self.skip_record(last, error),

@@ -1,13 +1,13 @@
 //! Looks up the topics of sinks with a partitioner or with dynamic topics, and routes their records.
 
-use super::Worker;
+use super::{SharedAppState, Worker};
 use crate::error::Error;
 use crate::task_id::TaskId;
 use client::Client;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use streams_dsl::{SinkTopic, TaskError};
-use tokio::time::{Duration, Instant};
+use tokio::time::Instant;
 use types::ErrorCode;
 
 /// The number of topics whose partition counts a thread caches.
@@ -25,26 +25,33 @@ struct CachedTopic {
 }
 
 impl SinkTopics {
-    /// Returns a partition count that is at most `max_age` old, or `None` if the topic does not exist.
+    /// Returns a partition count that is at most `metadata_max_age` old, or `None` if no record can go to the topic.
     async fn partition_count(
         &mut self,
         client: &Client,
+        shared: &SharedAppState,
         topic: &SinkTopic,
-        max_age: Duration,
     ) -> Result<Option<i32>, Error> {
         if let Some(cached) = self.topics.get(&topic.name)
-            && cached.fetched_at.elapsed() < max_age
+            && cached.fetched_at.elapsed() < shared.options.metadata_max_age
         {
             return Ok(Some(cached.partition_count));
         }
 
-        // The broker may create a topic that the topology names, as it does for a sink without a partitioner.
-        let may_create = !topic.is_dynamic;
-        let metadata = match client.refresh_topic(&topic.name, may_create).await {
-            Ok(metadata) => metadata,
-            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
-                return Ok(None);
+        // With ACLs, a broker does not reveal whether a name that a record has made up exists.
+        let is_missing = |error: &client::Error| match error.code() {
+            Some(ErrorCode::UnknownTopicOrPartition) => true,
+            Some(ErrorCode::TopicAuthorizationFailed | ErrorCode::InvalidTopicException) => {
+                topic.is_dynamic
             }
+            _ => false,
+        };
+
+        let may_create = !shared.topology.has_dynamic_sink();
+        let metadata = match client.refresh_topic(&topic.name, may_create).await {
+            Ok(metadata) if metadata.internal => return Ok(None),
+            Ok(metadata) => metadata,
+            Err(error) if is_missing(&error) => return Ok(None),
             Err(error) => return Err(error.into()),
         };
         let partition_count = i32::try_from(metadata.partitions.len())
@@ -70,19 +77,22 @@ impl Worker {
         let Some(task) = self.tasks.get_mut(&id) else {
             return Ok(());
         };
-        let max_age = self.shared.options.metadata_max_age;
 
         let mut counts = BTreeMap::new();
         for topic in task.task.unrouted_topics() {
             // Boxed, because few applications need this large future.
-            let lookup = Box::pin(
-                self.sink_topics
-                    .partition_count(&self.client, &topic, max_age),
-            );
+            let lookup = Box::pin(self.sink_topics.partition_count(
+                &self.client,
+                &self.shared,
+                &topic,
+            ));
 
             // One missing topic fails the whole output, so the rest need no requests.
             let Some(count) = lookup.await? else {
-                let reason = format!("topic {} does not exist; create it", topic.name);
+                let reason = format!(
+                    "topic {} does not exist, or this application may not use it",
+                    topic.name
+                );
                 return Err(task.task_error(TaskError::Result(reason)));
             };
             counts.insert(topic.name, count);
