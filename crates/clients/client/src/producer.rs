@@ -168,33 +168,36 @@ impl Producer {
             let now = Instant::now();
             let new_record = record.to_new_record(now);
 
-            let (appended, progress) = {
+            let free_space = {
                 let mut accumulator = shared.accumulator.lock();
                 if let Some(transactions) = &shared.transactions {
                     transactions.mark_transaction_started()?;
                 }
-                let appended = accumulator.append(now, topic, partition, &new_record)?;
 
-                // Listen before the lock is released, so that no wakeup is lost.
-                let is_full = matches!(appended, Append::BufferFull);
-                (appended, is_full.then(|| shared.caller_wakeup.notified()))
+                match accumulator.append(now, topic, partition, &new_record)? {
+                    Append::Accepted {
+                        delivery,
+                        should_wake_sender,
+                    } => {
+                        drop(accumulator);
+
+                        if should_wake_sender {
+                            shared.sender_wakeup.notify_one();
+                        }
+                        return Ok(delivery);
+                    }
+                    // Listen before the lock is released, so that no wakeup is lost.
+                    Append::BufferFull => Some(shared.caller_wakeup.notified()),
+                    Append::NeedsMetadata => None,
+                }
             };
 
-            match appended {
-                Append::Accepted {
-                    delivery,
-                    should_wake_sender,
-                } => {
-                    if should_wake_sender {
-                        shared.sender_wakeup.notify_one();
-                    }
-                    return Ok(delivery);
-                }
-                Append::BufferFull => {
+            match free_space {
+                Some(free_space) => {
                     shared.sender_wakeup.notify_one();
-                    progress.expect("a full buffer is listened to").await;
+                    free_space.await;
                 }
-                Append::NeedsMetadata => Box::pin(self.load_topic(topic, partition)).await?,
+                None => Box::pin(self.load_topic(topic, partition)).await?,
             }
         }
     }

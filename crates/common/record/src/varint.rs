@@ -21,7 +21,13 @@ pub(crate) fn put_i32(out: &mut Vec<u8>, value: i32) {
 /// Returns the number of bytes that [`put_i64`] appends, from 1 to 10.
 pub(crate) fn len_i64(value: i64) -> usize {
     let zigzag = ((value << 1) ^ (value >> 63)) as u64;
-    (64 - (zigzag | 1).leading_zeros() as usize).div_ceil(7)
+
+    // Most fields of a record are short, and counting leading zeros is slow on some processors.
+    match zigzag {
+        0..0x80 => 1,
+        0x80..0x4000 => 2,
+        _ => (64 - zigzag.leading_zeros() as usize).div_ceil(7),
+    }
 }
 
 /// Reads a zigzag varint of at most 10 bytes. Returns the value and its length, or `None` if it is truncated or too
