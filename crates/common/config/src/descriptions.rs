@@ -407,7 +407,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("super.users", "Users who can perform all operations regardless of ACLs, as a semicolon-separated list of TYPE:NAME, such as User:admin."),
     ("telemetry.max.bytes", "The maximum size in bytes of the metrics in one client push."),
     ("thalweg.audit.log", "A file that records authorization decisions as JSON lines: the user, the operation and whether it was allowed. Empty disables it."),
-    ("thalweg.audit.log.allowed", "Which allowed operations the audit log records: none, changes, or all. Denied operations are always recorded."),
+    ("thalweg.audit.log.allowed", "Which allowed operations the audit log records: none, changes, or all. Denied operations are recorded in any case."),
     ("thalweg.backup.compacted.max.bytes", "The size in bytes up to which a compacted partition is copied into cluster backups. A larger one makes the backup incomplete. 0 excludes all compacted topics except `_schemas`."),
     ("thalweg.backup.interval.ms", "The time in ms between cluster backups to tiered storage. Each backup also uploads the active segments of tiered topics. 0 disables scheduled backups."),
     ("thalweg.balancer.dead.broker.timeout.ms", "The time in ms that a broker must be offline before automatic balancing replaces its replicas. Until then, automatic balancing pauses."),

@@ -349,8 +349,7 @@ pub const NODE_CONFIG_DEFS: &[ConfigDef] = &[
     ConfigDef { name: "ssl.truststore.type", config_type: ConfigType::String, default: Some("JKS"), valid_values_rule: "", update: DynamicUpdateMode::PerBroker, support: ConfigSupport::Implemented },
     ConfigDef { name: "super.users", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "telemetry.max.bytes", config_type: ConfigType::Int, default: Some("1048576"), valid_values_rule: "[1,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
-    // Thalweg-specific: the path of the audit log, and which successfully authorized operations it records. Denied
-    // operations are always recorded.
+    // Thalweg-specific: the path of the audit log, and which successfully authorized operations it records.
     ConfigDef { name: "thalweg.audit.log", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.audit.log.allowed", config_type: ConfigType::String, default: Some("changes"), valid_values_rule: "[none, changes, all]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.backup.compacted.max.bytes", config_type: ConfigType::Long, default: Some("4294967296"), valid_values_rule: "[0,...]", update: DynamicUpdateMode::ClusterWide, support: ConfigSupport::Implemented },

@@ -39,7 +39,7 @@ pub(crate) async fn get_audit_log(
     let is_selected: fn(&Value) -> bool = match query.get("kind") {
         None => |_| true,
         Some("changes") => |line| line["change"].is_string(),
-        Some("denied") => |line| line["allowed"] == false,
+        Some("denied") => |line| line["allowed"] == false || line["omitted_denials"].is_number(),
         Some(kind) => {
             return Err(HttpError::bad_request(format!(
                 "invalid kind `{kind}`: expected changes or denied"

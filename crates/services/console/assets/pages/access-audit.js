@@ -16,6 +16,7 @@ function result(line) {
 
 function description(line) {
   if (line.lost_lines) return `${plural(line.lost_lines, "entry", "entries")} could not be written`;
+  if (line.omitted_denials) return `${plural(line.omitted_denials, "more denial", "more denials")} within one minute`;
   return [
     h("span", { class: line.allowed === false && "bad" }, line.change ?? `${line.allowed ? "" : "Denied: "}${line.operation} ${line.resource}`),
     line.repeats && badge(`${line.repeats} more`, null, "Similar entries within one minute are merged"),
