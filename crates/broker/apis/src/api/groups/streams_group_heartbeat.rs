@@ -2,7 +2,7 @@
 //! requesting member.
 
 use super::{await_submitted_reply, streams_protocol, unexpected_reply_error};
-use crate::api::topics::create_topics::authorize_create;
+use crate::api::topics::create_topics::authorize_topic;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
@@ -101,7 +101,7 @@ async fn create_topics_and_respond(
     } = heartbeat;
     let (topics_to_create, denied): (Vec<_>, Vec<_>) = topics_to_create
         .into_iter()
-        .partition(|topic| authorize_create(caller, &topic.name).is_ok());
+        .partition(|topic| authorize_topic(caller, topic).is_ok());
     let denied: Vec<&str> = denied.iter().map(|topic| &*topic.name).collect();
     let unauthorized = (!denied.is_empty())
         .then(|| format!("Unauthorized to CREATE on topics {}", denied.join(", ")));

@@ -55,7 +55,8 @@ pub(crate) fn handle(
     )
 }
 
-fn authorize_topic(caller: &Caller, topic: &CreatableTopic<'_>) -> Result<(), ApiError> {
+/// Checks that the caller may create this topic with its configs. Every request that carries configs must use this.
+pub(crate) fn authorize_topic(caller: &Caller, topic: &CreatableTopic<'_>) -> Result<(), ApiError> {
     authorize_create(caller, &topic.name)?;
     // The cluster takes no backups while any topic is marked as being restored from one.
     let mut sources = topic

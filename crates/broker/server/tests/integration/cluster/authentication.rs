@@ -6,7 +6,9 @@ use super::nodes::Cluster;
 use crate::cluster::{WAIT_TIMEOUT, consume_values, create_topic, produce};
 use auth::{Credentials, Mechanism, SaslClient, ScramHash, Secret};
 use client::acl::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
-use client::{Admin, Client, ClientOptions, ConfigResource, PoolId, Producer, ProducerOptions};
+use client::{
+    Admin, Client, ClientOptions, ConfigResource, NewTopic, PoolId, Producer, ProducerOptions,
+};
 use network::{Channel, ChannelError, ChannelOptions, ClientSecurity};
 use protocol::frame;
 use protocol::messages::alter_user_scram_credentials_request::{
@@ -16,6 +18,9 @@ use protocol::messages::metadata_request::MetadataRequest;
 use protocol::messages::restore_metadata_request::RestoreMetadataRequest;
 use protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
+use protocol::messages::streams_group_heartbeat_request::{
+    KeyValue, StreamsGroupHeartbeatRequest, Subtopology, TopicInfo, Topology,
+};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
@@ -547,6 +552,95 @@ async fn restoring_passwords_needs_alter_on_the_cluster() {
     allow(Operation::Alter).await;
     super::nodes::wait_until("alice may restore", async || {
         alice.restore_metadata(&request).await.is_ok()
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn streams_group_cannot_create_a_topic_that_stops_backups() {
+    let extra = [
+        (
+            "authorizer.class.name",
+            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        ),
+        ("super.users", "User:node;User:ANONYMOUS"),
+        ("offsets.topic.num.partitions", "1"),
+        ("offsets.topic.replication.factor", "1"),
+    ];
+    let cluster = Cluster::start_with(
+        "streams-restore-source",
+        1,
+        1,
+        &[SASL_PLAINTEXT_CONFIGS, &extra].concat(),
+    );
+    cluster.wait_ready().await;
+
+    let connect = async |user: &str| {
+        let security = client_security("SASL_PLAINTEXT", "PLAIN", user, &format!("{user}-secret"));
+        Client::connect(&cluster.bootstrap_servers(), client_options(security))
+            .await
+            .unwrap()
+    };
+    let node = Admin::new(connect("node").await);
+    let alice = connect("alice").await;
+
+    let acls = [ResourceType::Topic, ResourceType::Group].map(|kind| {
+        let codes = [
+            kind.code(),
+            PatternType::Prefixed.code(),
+            Operation::All.code(),
+            Permission::Allow.code(),
+        ];
+        Acl::from_codes(codes, "a-", "User:alice", "*").unwrap()
+    });
+    node.create_acls(&acls).await.unwrap();
+
+    let input = NewTopic {
+        name: "a-in".to_owned(),
+        ..NewTopic::default()
+    };
+    node.create_topic(&input, false).await.unwrap();
+    node.group_offsets("a-app", client::Isolation::ReadUncommitted)
+        .await
+        .unwrap();
+
+    let changelog = TopicInfo {
+        name: "a-changelog".into(),
+        topic_configs: vec![KeyValue {
+            key: "thalweg.remote.log.restore.source".into(),
+            value: "backup:MkU3OEVBNTcwNTJENDM2Qg@1".into(),
+            ..KeyValue::default()
+        }],
+        ..TopicInfo::default()
+    };
+    let subtopology = Subtopology {
+        subtopology_id: "0".into(),
+        source_topics: vec!["a-in".into()],
+        state_changelog_topics: vec![changelog],
+        ..Subtopology::default()
+    };
+    let join = StreamsGroupHeartbeatRequest {
+        group_id: "a-app".into(),
+        member_id: "member".into(),
+        rebalance_timeout_ms: 60_000,
+        topology: Some(Topology {
+            subtopologies: vec![subtopology],
+            ..Topology::default()
+        }),
+        active_tasks: Some(Vec::new()),
+        standby_tasks: Some(Vec::new()),
+        warmup_tasks: Some(Vec::new()),
+        process_id: Some("process".into()),
+        client_tags: Some(Vec::new()),
+        ..StreamsGroupHeartbeatRequest::default()
+    };
+
+    let channel = alice.any_channel().await.unwrap();
+    super::nodes::wait_until("the creation is refused", async || {
+        let frame = channel.send(&join, 0).await.unwrap();
+        let mut statuses = frame.decode().unwrap().status.into_iter().flatten();
+
+        statuses.any(|status| status.status_detail.contains("Unauthorized"))
     })
     .await;
 }
