@@ -31,7 +31,7 @@ use topic::SchemasTopic;
 pub use topic::{SCHEMAS_TOPIC, SchemaSnapshot, load_schemas};
 pub use users::{
     AnonymousPolicy, AuditCallback, AuthConfig, AuthenticatedUsers, AuthzDecision, LoginConfig,
-    User,
+    User, log_failed_login,
 };
 
 /// Backoff between attempts to connect to the cluster.

@@ -33,6 +33,8 @@ const MAX_CACHED_PERMISSIONS: usize = 10_000;
 /// The number of characters from the end of a bearer token that are included in the login key, to tell different tokens
 /// apart.
 const TOKEN_SUFFIX_LEN: usize = 16;
+/// The logged length of a user name that has not been verified.
+const LOGGED_USER_BYTES_MAX: usize = 256;
 
 /// How a service authenticates its users, and how it connects to the cluster for them.
 #[derive(Clone)]
@@ -237,9 +239,15 @@ impl AuthenticatedUsers {
             (None, AnonymousPolicy::Client(cluster)) => Ok(Some(cluster.clone())),
             (None, AnonymousPolicy::ServicePermissions) => Ok(None),
         };
-        if cluster.as_ref().is_err_and(|error| error.code == 401) && remembered(false).is_some() {
+
+        let is_rejected = cluster.as_ref().is_err_and(|error| error.code == 401);
+        if is_rejected && let Some((logins, credentials)) = login {
+            log_failed_login(self.api, host, &logins.claimed_username(credentials));
+        }
+        if is_rejected && remembered(false).is_some() {
             self.cache.lock().remove(&key);
         }
+
         let user = match (cluster?, remembered(false)) {
             (_, Some(user)) => user,
             (cluster, None) => {
@@ -406,6 +414,13 @@ impl AuthenticatedUsers {
         }
         Err(last)
     }
+}
+
+/// Logs a failed login to a service. The brokers cannot, because they see only the service's address.
+pub fn log_failed_login(service: &str, address: IpAddr, claimed_user: &str) {
+    let user = &claimed_user[..claimed_user.floor_char_boundary(LOGGED_USER_BYTES_MAX)];
+
+    tracing::info!(service, %address, ?user, "authentication failed");
 }
 
 /// An authenticated or anonymous user.

@@ -43,8 +43,8 @@ pub enum HandshakeStep<'a> {
     /// The client asks to cancel the statement running on another connection, identified by this key. The caller must
     /// close the connection that sent the request.
     Cancel(CancelKey),
-    /// Authentication failed. The caller must send the pending output and close the connection.
-    Rejected,
+    /// Authentication as this user failed. The caller must send the pending output and close the connection.
+    Rejected(String),
     /// The handshake is complete, and the client can run statements. The connection's buffers may already hold input to
     /// process and output to send.
     Ready(Box<Connection>),
@@ -173,7 +173,7 @@ impl<'a> Handshake<'a> {
             Err(_) => {
                 let message = format!("password authentication failed for user \"{}\"", login.user);
                 write_error(output, "28P01", &message, None);
-                HandshakeStep::Rejected
+                HandshakeStep::Rejected(login.user)
             }
         })
     }

@@ -194,7 +194,7 @@ fn only_the_right_password_creates_a_connection() {
     assert!(
         matches!(log_in("secret"), HandshakeStep::Ready(connection) if connection.user() == Some("ann"))
     );
-    assert!(matches!(log_in("guess"), HandshakeStep::Rejected));
+    assert!(matches!(log_in("guess"), HandshakeStep::Rejected(_)));
     for kind in *b"QSPX" {
         let (handshake, _) = receive_expecting_pending(
             Handshake::new((1, 0), Some(&SingleUserCredentials), false),

@@ -381,6 +381,12 @@ pub(super) fn services_use_cluster_auth(context: &ScenarioContext<'_>) -> Result
             format!("{user} at {address}{path}: got {output}, expected {status}")
         })?;
     }
+
+    let words = ["authentication failed", "RestProxy", "127.0.0.1", "nobody"];
+    let is_failed_login = |line: &str| words.iter().all(|word| line.contains(word)).then_some(());
+    node.await_line(CLIENT_DEADLINE, is_failed_login)
+        .context("the log of a failed login")?;
+
     let new_ca = others.join("ca.pem");
     ensure(
         http_status("", &registry, "/", None, &new_ca)? == "000",

@@ -40,7 +40,8 @@ pub(super) async fn perform_handshake(
         let progress = handshake
             .receive(&bytes[..length], &mut output)
             .map_err(io::Error::other)?;
-        if matches!(progress, HandshakeStep::Rejected) {
+        if let HandshakeStep::Rejected(user) = &progress {
+            schema_registry::log_failed_login("Postgres", stream.connection().address(), user);
             tokio::time::sleep(FAILED_LOGIN_DELAY).await;
         }
         stream.write_all(&output).await?;
@@ -59,7 +60,7 @@ pub(super) async fn perform_handshake(
                 return Ok(HandshakeOutcome::Session(stream, connection));
             }
             HandshakeStep::Cancel(key) => return Ok(HandshakeOutcome::Cancel(key)),
-            HandshakeStep::Rejected => return Ok(HandshakeOutcome::Closed),
+            HandshakeStep::Rejected(_) => return Ok(HandshakeOutcome::Closed),
         };
     }
 }
