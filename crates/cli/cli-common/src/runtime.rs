@@ -8,10 +8,11 @@ use std::fmt::Display;
 use std::pin::Pin;
 use std::process::ExitCode;
 use std::time::Duration;
+use supervisor::NodeConnection;
 use telemetry::LogFormat;
 
 /// The interval between checks of whether a service, such as the REST proxy, has failed.
-const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs `job` on a new single-threaded runtime.
 pub fn block_on<T>(job: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
@@ -48,19 +49,45 @@ pub fn serve_until_shutdown(
     block_on(async {
         let mut endings = ShutdownSignals::new()?;
         on_ready()?;
-        while tokio::time::timeout(HEALTH_CHECK_INTERVAL, endings.next())
-            .await
-            .is_err()
-        {
-            if let Some(failed) = services.iter().find(|service| service.has_failed()) {
-                return Err(Failure::msg(format!(
+
+        tokio::select! {
+            _ = endings.next() => Ok(()),
+            failure = watch_services(services, || ()) => Err(failure),
+        }
+    })
+}
+
+/// Like [`serve_until_shutdown`], in a child process of a node. Keeps telling the node that all `services` respond.
+pub fn serve_supervised(services: &[RunningService], node: &NodeConnection) -> Result<(), Failure> {
+    block_on(async {
+        let mut endings = ShutdownSignals::new()?;
+        node.report_ready();
+
+        tokio::select! {
+            _ = endings.next() => Ok(()),
+            failure = watch_services(services, || node.report_ready()) => Err(failure),
+        }
+    })
+}
+
+/// Returns when a service has failed. Calls `on_responsive` whenever all of them have answered a probe.
+async fn watch_services(services: &[RunningService], on_responsive: impl Fn()) -> Failure {
+    loop {
+        tokio::time::sleep(HEALTH_CHECK_INTERVAL).await;
+
+        for service in services {
+            service.probe().await;
+
+            if service.has_failed() {
+                return Failure::msg(format!(
                     "the service at {} has failed; see the log",
-                    failed.url()
-                )));
+                    service.url()
+                ));
             }
         }
-        Ok(())
-    })
+
+        on_responsive();
+    }
 }
 
 /// Reports to systemd and on standard output that a standalone service is ready at `address`.

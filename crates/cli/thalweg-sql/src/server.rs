@@ -7,7 +7,7 @@ use authorizer::{Action, Operation, Principal, Resource};
 use cli_common::hardening::restrict_umask;
 use cli_common::options::LogOptions;
 use cli_common::output::Failure;
-use cli_common::runtime::{announce_ready, serve_until_shutdown};
+use cli_common::runtime::{announce_ready, serve_supervised, serve_until_shutdown};
 use cli_common::sql::ServerArgs;
 use disk_reserve::DiskReserveGuard;
 use http_server::{Listener, ListenerOptions, RunningService};
@@ -70,10 +70,7 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
             access.tls_server()?,
         )?);
     }
-    serve_until_shutdown(&services, || {
-        let _: () = child.node.report_ready();
-        Ok(())
-    })
+    serve_supervised(&services, &child.node)
 }
 
 fn byte_setting(child: &SupervisedProcess, name: &str) -> Result<u64, Failure> {

@@ -3,7 +3,7 @@
 use crate::listener::Listener;
 use std::net::SocketAddr;
 use std::thread::JoinHandle;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::{LocalSet, spawn_local};
 
 /// The stack size of a service's thread. It matches that of a main thread, because that is the stack size with which
@@ -15,7 +15,8 @@ pub struct RunningService {
     name: &'static str,
     address: SocketAddr,
     url: String,
-    stop_tx: Option<oneshot::Sender<()>>,
+    /// Sends probes, which the service's thread drops. Closing the channel stops the service.
+    probes: Option<mpsc::Sender<oneshot::Sender<()>>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -31,14 +32,16 @@ impl RunningService {
         serve: impl FnOnce(Listener) -> F + Send + 'static,
     ) -> std::io::Result<RunningService> {
         let (address, url) = (listener.address(), listener.to_string());
-        let (stop, stopped) = oneshot::channel::<()>();
+        let (probes, mut received_probes) = mpsc::channel(1);
         let run = move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build();
             let serving = async move {
+                let stopped = async { while received_probes.recv().await.is_some() {} };
+
                 tokio::select! {
-                    _ = stopped => {}
+                    () = stopped => {}
                     error = serve(listener) => tracing::error!(%error, "the {name} stopped"),
                 }
             };
@@ -63,7 +66,7 @@ impl RunningService {
             name,
             address,
             url,
-            stop_tx: Some(stop),
+            probes: Some(probes),
             thread: Some(thread),
         })
     }
@@ -72,6 +75,16 @@ impl RunningService {
     #[must_use]
     pub fn has_failed(&self) -> bool {
         self.thread.as_ref().is_none_or(JoinHandle::is_finished)
+    }
+
+    /// Waits until the service's thread has run its event loop, or has ended. Never completes while it is blocked.
+    pub async fn probe(&self) {
+        let probes = self.probes.as_ref().expect("only `drop` takes the sender");
+        let (probe, dropped) = oneshot::channel();
+
+        if probes.send(probe).await.is_ok() {
+            dropped.await.expect_err("a probe is only ever dropped");
+        }
     }
 
     /// Returns the bound address.
@@ -89,7 +102,7 @@ impl RunningService {
 
 impl Drop for RunningService {
     fn drop(&mut self) {
-        drop(self.stop_tx.take());
+        drop(self.probes.take());
         if self
             .thread
             .take()

@@ -153,7 +153,7 @@ impl SupervisedProcess {
 pub struct NodeConnection(Mutex<BufReader<UnixStream>>);
 
 impl NodeConnection {
-    /// Reports that this process is serving its ports.
+    /// Reports that this process is serving its ports. It must repeat this every few seconds, or the node kills it.
     pub fn report_ready(&self) {
         self.call(&NodeCall::Ready)
     }

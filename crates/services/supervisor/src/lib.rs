@@ -4,9 +4,9 @@
 //! node                                              child
 //!   binds the service's ports
 //!   Supervisor::start ── sockets, LaunchConfig ──►  SupervisedProcess::attach_to_parent
-//!                     ◄── NodeCall::Ready ────────  starts its services
+//!                     ◄── NodeCall::Ready ────────  starts its services, and repeats this while they respond
 //!   NodeApi           ◄── NodeCall::Authorize ..    NodeConnection
-//!   restarts the child with back-off if it exits    exits if it exceeds its memory limit or the node exits
+//!   restarts the child if it exits or hangs         exits if it exceeds its memory limit or the node exits
 //! ```
 //!
 //! The two processes exchange JSON lines over a Unix socket, which is the child's standard input. Secrets therefore

@@ -79,7 +79,7 @@ pub trait NodeApi: Send + Sync {
 /// A request from a child process to its parent node. The node sends exactly one response to each request.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum NodeCall {
-    /// The child is serving its ports. The response is `null`.
+    /// The child is serving its ports, or is still doing so. The response is `null`.
     Ready,
     /// Asks whether the ACLs allow `action`. The response is a boolean.
     Authorize {

@@ -5,6 +5,7 @@
 //! |---|---|---|
 //! | starting | the child reports that it is ready | up |
 //! | starting, up | the child exits, or breaks the protocol and is killed | backing off |
+//! | up | the child stops repeating that it is ready, and is killed | backing off |
 //! | starting, up | its [`LaunchConfig`] changes, so it gets SIGTERM | backing off |
 //! | backing off | the back-off ends | starting |
 //! | any | the [`Supervisor`] is dropped: SIGTERM, then SIGKILL after [`STOP_TIMEOUT`] | stopped |
@@ -40,6 +41,9 @@ const MAX_BACKOFF: Duration = Duration::from_secs(10);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the configuration is checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The number of polls after which a child that has not repeated [`NodeCall::Ready`] is killed. Counting polls instead
+/// of time spares the child if the whole machine has been suspended.
+const MAX_SILENT_POLLS: u32 = if cfg!(test) { 1 } else { 45 };
 
 /// A child process to run.
 pub struct ProcessSpec {
@@ -238,8 +242,13 @@ impl SupervisorShared {
         spec: &ProcessSpec,
         launch: &LaunchConfig,
     ) -> io::Result<()> {
-        let (mut reader, mut line) = (BufReader::new(socket), Vec::new());
-        let (mut polled, mut stop_deadline) = (Instant::now(), None);
+        let mut reader = BufReader::new(socket);
+        let mut line = Vec::new();
+        let mut polled = Instant::now();
+        let mut stop_deadline = None;
+        // A child may take long to start, so the count begins when it is ready.
+        let mut silent_polls = None;
+
         loop {
             match reader
                 .by_ref()
@@ -247,8 +256,13 @@ impl SupervisorShared {
                 .read_until(b'\n', &mut line)
             {
                 Ok(_) if line.ends_with(b"\n") => {
-                    self.respond(socket, spec.node.as_deref(), serde_json::from_slice(&line)?)?;
+                    let call = serde_json::from_slice(&line)?;
                     line.clear();
+
+                    if matches!(call, NodeCall::Ready) {
+                        silent_polls = Some(0);
+                    }
+                    self.respond(socket, spec.node.as_deref(), call)?;
                 }
                 Ok(_) if line.len() == MAX_NODE_CALL_BYTES => {
                     return Err(io::Error::other(
@@ -259,10 +273,17 @@ impl SupervisorShared {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) => return Err(error),
             }
+
             if polled.elapsed() < POLL_INTERVAL {
                 continue;
             }
             polled = Instant::now();
+
+            silent_polls = silent_polls.map(|count| count + 1);
+            if silent_polls.is_some_and(|count| count > MAX_SILENT_POLLS) {
+                return Err(io::Error::other("stopped responding"));
+            }
+
             match stop_deadline {
                 Some(deadline) if polled >= deadline => {
                     return Err(io::Error::other("the service process did not stop in time"));
@@ -395,4 +416,39 @@ fn send_hello(
             ports: ports.collect(),
         },
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn child_that_stops_responding_is_killed() {
+        let spec = ProcessSpec {
+            name: "frozen",
+            program: "sh".into(),
+            args: vec!["-c".into(), r#"echo '"Ready"' >&0; exec sleep 30"#.into()],
+            listeners: Vec::new(),
+            launch_config: Box::new(|| LaunchConfig {
+                access: crate::ClusterAccess::default(),
+                settings: std::collections::BTreeMap::new(),
+                memory_bytes_max: 0,
+                connections_per_address: 0,
+                is_audited: false,
+                salt_seed: String::new(),
+            }),
+            node: None,
+        };
+        let supervisor = SupervisorShared {
+            name: spec.name,
+            state: Mutex::default(),
+            state_changed: Condvar::new(),
+        };
+
+        let served = supervisor.run_child(&spec);
+        assert!(supervisor.state.lock().is_up);
+
+        assert_eq!(supervisor.reap(served), "stopped responding");
+        assert!(!supervisor.state.lock().is_up);
+    }
 }

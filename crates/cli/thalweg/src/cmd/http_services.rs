@@ -10,7 +10,7 @@ use clap::Args;
 use cli_common::examples;
 use cli_common::options::{ConnectionArgs, HttpOptions, LogOptions};
 use cli_common::output::Failure;
-use cli_common::runtime::{announce_ready, serve_until_shutdown};
+use cli_common::runtime::{announce_ready, serve_supervised, serve_until_shutdown};
 use config::Properties;
 use console_clusters::{ClusterOption, console_cluster, standalone_settings};
 pub(crate) use console_settings::{ConsoleOptions, read_console_settings};
@@ -218,10 +218,7 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
         }),
     ];
     let running: Vec<RunningService> = running.into_iter().flatten().collect::<Result<_, _>>()?;
-    serve_until_shutdown(&running, || {
-        let _: () = child.node.report_ready();
-        Ok(())
-    })
+    serve_supervised(&running, &child.node)
 }
 
 /// Starts the schema registry and the REST proxy, each on its own thread.
