@@ -177,6 +177,18 @@ impl Authentication {
         changed: &BTreeMap<String, String>,
     ) -> Result<(), ConfigError> {
         let listeners = LoadedSecurityConfig::load_with_overrides(&self.config, changed)?.listeners;
+
+        for (name, current) in &self.tls {
+            if let Some(new) = listeners
+                .get(name)
+                .and_then(|listener| listener.tls.as_ref())
+            {
+                current
+                    .check_renewal(new)
+                    .map_err(|reason| format!("listener {name}: {reason}"))?;
+            }
+        }
+
         let is_locked = |name: &&String| {
             listeners[*name].mechanisms.is_empty() && !self.mechanisms(name).is_empty()
         };
@@ -250,6 +262,18 @@ impl Authentication {
             );
         }
         expiries
+    }
+
+    /// Logs a warning for each keystore and truststore that expires soon, or has expired.
+    pub fn warn_of_expiry(&self, now: types::Timestamp) {
+        for (listener, store, expires_at) in self.certificate_expiries() {
+            if let Some(warning) = network::expiry_warning(now, expires_at) {
+                tracing::warn!(
+                    listener,
+                    "the certificate in the {store} {warning}; replace its file"
+                );
+            }
+        }
     }
 
     /// Returns whether TLS or SASL is configured for any connection. If not, there is no need to call
@@ -418,10 +442,16 @@ fn listener_auth_config(
 ) -> Result<ListenerAuthConfig, ConfigError> {
     let Listener { name, protocol, .. } = listener;
     let value = |config_name: &str| config.listener_value(name, config_name).map(str::to_owned);
-    let tls = match protocol.has_tls() {
-        true => Some(TlsServer::new(TlsSettings::from_configs(&value)?)?),
-        false => None,
-    };
+
+    let mut tls = None;
+    if protocol.has_tls() {
+        let mut settings = TlsSettings::from_configs(&value)?;
+        if shares_files_with_peers(config, listener) {
+            settings = settings.for_peers();
+        }
+        tls = Some(TlsServer::new(settings)?);
+    }
+
     let mapping_rules =
         MappingRules::parse(&value("ssl.principal.mapping.rules").unwrap_or_default());
     let mapping_rules =
@@ -442,6 +472,27 @@ fn listener_auth_config(
         mapping_rules,
         mechanisms,
     })
+}
+
+/// Returns whether other nodes connect to `listener`, or to one with the same keystore and truststore. Listeners that
+/// share their files must accept or refuse them together.
+fn shares_files_with_peers(config: &NodeConfig, listener: &Listener) -> bool {
+    let Some(controller_listener) = config.controller_listener() else {
+        return false;
+    };
+
+    let files = |name: &str| {
+        ["ssl.keystore.location", "ssl.truststore.location"]
+            .map(|store| config.listener_value(name, store))
+    };
+    let is_shared_with = |peer_listener: &str| {
+        config.security_protocol_for(peer_listener).has_tls()
+            && files(peer_listener) == files(&listener.name)
+    };
+
+    listener.is_controller
+        || is_shared_with(&controller_listener)
+        || is_shared_with(config.inter_broker_listener())
 }
 
 fn load_mechanism_config(
@@ -542,7 +593,15 @@ fn outbound_security(
         };
         found.map(str::to_owned)
     };
-    ClientSecurity::read(&value).map_err(|reason| {
+
+    let is_standalone = config.controller_listener().is_none();
+    let security = if is_standalone {
+        ClientSecurity::read(&value)
+    } else {
+        ClientSecurity::read_for_peers(&value)
+    };
+
+    security.map_err(|reason| {
         let has_login = value("sasl.jaas.config").is_some_and(|jaas| !jaas.trim().is_empty());
         if protocol.has_sasl()
             && !has_login

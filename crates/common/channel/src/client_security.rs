@@ -36,6 +36,14 @@ pub(crate) struct SaslLogin {
     pub(crate) credentials: CredentialSource,
 }
 
+/// Who opens the connections.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    Client,
+    /// A node, to another node.
+    Peer,
+}
+
 /// The source of a login's credentials.
 #[derive(Debug)]
 pub(crate) enum CredentialSource {
@@ -61,13 +69,32 @@ impl ClientSecurity {
     pub fn read(
         get_config: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
-        ClientSecurity::from_properties_with_sasl(get_config, &|| {
-            SaslLogin::from_configs(get_config)
-        })
+        let login = || SaslLogin::from_configs(get_config);
+
+        ClientSecurity::from_properties_with_sasl(get_config, Role::Client, &login)
     }
 
+    /// Like [`ClientSecurity::read`], for a node's connections to other nodes. The node then does not switch to a
+    /// certificate that they would reject.
+    ///
+    /// # Errors
+    ///
+    /// See [`ClientSecurity::read`].
+    pub fn read_for_peers(
+        get_config: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
+        let login = || SaslLogin::from_configs(get_config);
+
+        ClientSecurity::from_properties_with_sasl(get_config, Role::Peer, &login)
+    }
+
+    #[cfg_attr(
+        not(feature = "tls"),
+        expect(unused_variables, reason = "only TLS depends on the role")
+    )]
     fn from_properties_with_sasl(
         get_config: &dyn Fn(&str) -> Option<String>,
+        role: Role,
         login: &dyn Fn() -> Result<SaslLogin, ConfigError>,
     ) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
         let protocol = get_config("security.protocol").unwrap_or_else(|| "PLAINTEXT".to_owned());
@@ -94,7 +121,7 @@ impl ClientSecurity {
 
         let settings = SecuritySettings {
             #[cfg(feature = "tls")]
-            tls: has_tls.then(|| tls_client(get_config)).transpose()?,
+            tls: has_tls.then(|| tls_client(get_config, role)).transpose()?,
             login: has_login.then(login).transpose()?.map(Arc::new),
         };
         Ok(Some(Arc::new(ClientSecurity(ArcSwap::from_pointee(
@@ -199,7 +226,7 @@ impl UserLoginConfig {
                 credentials: CredentialSource::Static(credentials.clone()),
             })
         };
-        ClientSecurity::from_properties_with_sasl(&*self.value, &login)
+        ClientSecurity::from_properties_with_sasl(&*self.value, Role::Client, &login)
     }
 }
 
@@ -304,8 +331,14 @@ fn token_source(
 }
 
 #[cfg(feature = "tls")]
-fn tls_client(get_config: &dyn Fn(&str) -> Option<String>) -> Result<TlsClient, ConfigError> {
+fn tls_client(
+    get_config: &dyn Fn(&str) -> Option<String>,
+    role: Role,
+) -> Result<TlsClient, ConfigError> {
     let mut settings = TlsSettings::from_configs(get_config)?;
+    if role == Role::Peer {
+        settings = settings.for_peers();
+    }
 
     // In Kafka, an empty value disables hostname verification.
     let algorithm = get_config("ssl.endpoint.identification.algorithm");

@@ -50,5 +50,5 @@ pub use service::{
 };
 pub use shutdown::{ShutdownSignal, ShutdownTrigger};
 pub use timers::TimerPool;
-pub use tls::{ClientAuth, TlsClient, TlsServer, TlsSettings, TlsSocket};
+pub use tls::{ClientAuth, TlsClient, TlsServer, TlsSettings, TlsSocket, expiry_warning};
 pub use watched::Watched;

@@ -48,6 +48,24 @@ pub fn certificate_expiry_ms(certificate: &[u8]) -> Option<i64> {
     )
 }
 
+/// Returns the subject alternative names of a DER certificate as text. Returns none if it cannot be parsed.
+#[must_use]
+pub fn certificate_alternative_names(certificate: &[u8]) -> Vec<String> {
+    let Ok((_, certificate)) = X509CertificateParser::new().parse(certificate) else {
+        return Vec::new();
+    };
+    let Ok(Some(extension)) = certificate.subject_alternative_name() else {
+        return Vec::new();
+    };
+
+    extension
+        .value
+        .general_names
+        .iter()
+        .map(ToString::to_string)
+        .collect()
+}
+
 /// Returns whether the issuer name in `certificate` equals the subject name of the certificate `issuer`. Signatures are
 /// not checked here; rustls does that.
 pub(crate) fn is_issuer_of(issuer: &[u8], certificate: &[u8]) -> bool {

@@ -24,7 +24,9 @@ mod secret;
 
 pub use delegation::TokenKey;
 #[cfg(feature = "certificates")]
-pub use distinguished_name::{certificate_expiry_ms, certificate_subject};
+pub use distinguished_name::{
+    certificate_alternative_names, certificate_expiry_ms, certificate_subject,
+};
 pub use error::AuthError;
 pub use gssapi::{
     AcceptedTicket, KerberosLogin, KerberosNameRules, SecurityContext, TicketCache,

@@ -1,15 +1,18 @@
 //! Server and client TLS with rustls, configured by Kafka's `ssl.*` configs. Keystore and truststore files can be
 //! reloaded while the node runs.
 //!
-//! New connections use the latest files, and open connections are unaffected. An invalid file is logged and ignored.
+//! New connections use the latest files, and open connections are unaffected. A file that is invalid, or fails the
+//! checks in `renewal`, is logged and ignored.
 
 mod cert_verification;
 mod read_ahead;
+mod renewal;
 mod settings;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 pub use read_ahead::ReadAheadSocket;
+use renewal::Certificates;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, CommonState, server::Acceptor};
 pub use settings::{ClientAuth, TlsSettings};
@@ -41,6 +44,8 @@ struct ReloadableTlsConfig<C> {
     settings: TlsSettings,
     build_config: fn(&TlsSettings) -> Result<C, ConfigError>,
     config: ArcSwap<C>,
+    /// The certificates in `config`.
+    certificates: ArcSwap<Certificates>,
     /// The size and modification time of the keystore and truststore files when they were last read, used to detect
     /// changes.
     file_states: Mutex<Vec<FileState>>,
@@ -66,10 +71,13 @@ impl<C> ReloadableTlsConfig<C> {
     ) -> Result<Self, ConfigError> {
         let file_states = Mutex::new(read_file_states(&settings));
         let config = ArcSwap::from_pointee(build_config(&settings)?);
+        let certificates = ArcSwap::from_pointee(Certificates::load(&settings)?);
+
         Ok(Self {
             settings,
             build_config,
             config,
+            certificates,
             file_states,
             retry_at: Mutex::default(),
         })
@@ -84,9 +92,10 @@ impl<C> ReloadableTlsConfig<C> {
             return;
         }
         *retry_at = None;
-        match (self.build_config)(&self.settings) {
-            Ok(config) => {
+        match self.load_renewal(&now) {
+            Ok((config, certificates)) => {
                 self.config.store(Arc::new(config));
+                self.certificates.store(Arc::new(certificates));
                 tracing::info!(store_paths = %format_paths(&now), "reloaded TLS files; new connections will use them");
             }
             Err(reason) => {
@@ -97,6 +106,20 @@ impl<C> ReloadableTlsConfig<C> {
         // Record the new file state even if loading fails. A file that is only partly written now will change again,
         // which triggers another reload.
         *seen = now;
+    }
+
+    /// Loads and checks the files, which had `file_states` just before.
+    fn load_renewal(&self, file_states: &[FileState]) -> Result<(C, Certificates), ConfigError> {
+        let config = (self.build_config)(&self.settings)?;
+        let certificates = Certificates::load(&self.settings)?;
+
+        // Otherwise, the certificates that are checked may not be those in the config.
+        if read_file_states(&self.settings) != file_states {
+            return Err("the files changed while they were being read".into());
+        }
+
+        certificates.check_renewal(&self.certificates.load(), &self.settings)?;
+        Ok((config, certificates))
     }
 }
 
@@ -146,6 +169,21 @@ impl TlsServer {
         self.0.load().config.load().expiries.clone()
     }
 
+    /// Checks that `other` may replace this configuration, as a reload checks replaced files.
+    ///
+    /// # Errors
+    ///
+    /// Fails if its certificate has expired, has other names, or would be rejected by other nodes.
+    pub fn check_renewal(&self, other: &TlsServer) -> Result<(), ConfigError> {
+        let previous = self.0.load().certificates.load_full();
+        let other = other.0.load();
+
+        other
+            .certificates
+            .load()
+            .check_renewal(&previous, &other.settings)
+    }
+
     /// Replaces this TLS configuration with that of `other`. The change affects only new connections.
     pub fn update_from(&self, other: &TlsServer) {
         self.0.store(other.0.load_full());
@@ -188,6 +226,19 @@ impl TlsServer {
         let mut stream = in_time.map_err(too_slow)??;
         stream.get_mut().1.set_buffer_limit(Some(RECORDS_BYTES_MAX));
         Ok(stream)
+    }
+}
+
+/// Returns a phrase such as `expires in 12 days`, or `None` if `expires_at` is more than 30 days away.
+#[must_use]
+pub fn expiry_warning(now: Timestamp, expires_at: Timestamp) -> Option<String> {
+    const DAY_MS: i64 = 24 * 60 * 60 * 1_000;
+
+    match expires_at.0.saturating_sub(now.0).div_euclid(DAY_MS) {
+        ..0 => Some("has expired".to_owned()),
+        0..2 => Some("expires in less than two days".to_owned()),
+        days @ 2..30 => Some(format!("expires in {days} days")),
+        30.. => None,
     }
 }
 

@@ -89,12 +89,18 @@ impl StoreSettings {
 pub struct TlsSettings {
     keys: Option<StoreSettings>,
     truststore: Option<StoreSettings>,
-    client_auth: ClientAuth,
+    pub(super) client_auth: ClientAuth,
     versions: Vec<&'static SupportedProtocolVersion>,
     cipher_suites: Vec<String>,
     verify_hostname: bool,
     /// `thalweg.ssl.kernel.enable`.
     pub(super) kernel_tls_enabled: bool,
+    /// `ssl.allow.dn.changes`. It is a config of nodes, so it does not restrict a client that lacks it.
+    pub(super) allows_dn_changes: bool,
+    /// `ssl.allow.san.changes`, likewise.
+    pub(super) allows_san_changes: bool,
+    /// Whether the nodes connect to each other with these settings.
+    pub(super) is_for_peers: bool,
 }
 
 impl TlsSettings {
@@ -126,7 +132,13 @@ impl TlsSettings {
                 .map(|word| word.trim().to_owned())
                 .collect()
         };
+        let is_allowed =
+            |name: &str| value(name).is_none_or(|value| !value.eq_ignore_ascii_case("false"));
+
         Ok(TlsSettings {
+            allows_dn_changes: is_allowed("ssl.allow.dn.changes"),
+            allows_san_changes: is_allowed("ssl.allow.san.changes"),
+            is_for_peers: false,
             keys: key_source(&value)?,
             truststore: parse_truststore(&value)?,
             client_auth,
@@ -148,6 +160,16 @@ impl TlsSettings {
         }
     }
 
+    /// Marks the settings as those of a listener on which nodes connect to each other. Replaced files are then
+    /// installed only if their truststore accepts both the new and the previous certificate.
+    #[must_use]
+    pub fn for_peers(self) -> Self {
+        Self {
+            is_for_peers: true,
+            ..self
+        }
+    }
+
     /// Returns the paths of the keystore and truststore files.
     pub(super) fn store_paths(&self) -> impl Iterator<Item = &PathBuf> {
         self.keys
@@ -159,7 +181,7 @@ impl TlsSettings {
             })
     }
 
-    fn crypto_provider(&self) -> Result<Arc<CryptoProvider>, ConfigError> {
+    pub(super) fn crypto_provider(&self) -> Result<Arc<CryptoProvider>, ConfigError> {
         let mut provider = default_crypto_provider();
         if !self.cipher_suites.is_empty() {
             // Java uses the standard suite names, while rustls prefixes the TLS 1.3 suites with their version.
@@ -189,7 +211,7 @@ impl TlsSettings {
         Ok(Arc::new(provider))
     }
 
-    fn load_certificates_and_key(
+    pub(super) fn load_certificates_and_key(
         &self,
     ) -> Result<Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>, ConfigError> {
         let Some(store) = &self.keys else {
@@ -214,7 +236,7 @@ impl TlsSettings {
     }
 
     /// Loads the trusted certificates that peers' certificates are verified against.
-    fn load_trusted_roots(
+    pub(super) fn load_trusted_roots(
         &self,
     ) -> Result<Option<(RootCertStore, Vec<CertificateDer<'static>>)>, ConfigError> {
         let Some(store) = &self.truststore else {

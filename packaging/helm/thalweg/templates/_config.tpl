@@ -43,6 +43,7 @@
   "controller.quorum.auto.join.enable" true
   "listener.name.internal.ssl.client.auth" "required"
   "listener.name.controller.ssl.client.auth" "required"
+  "ssl.allow.san.changes" true
   "ssl.keystore.type" "PEM"
   "ssl.keystore.location" "/etc/thalweg/tls/tls-combined.pem"
   "ssl.truststore.type" "PEM"

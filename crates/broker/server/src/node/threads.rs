@@ -37,6 +37,8 @@ const SCRUBBER_IDLE_INTERVAL: Duration = Duration::from_millis(500);
 const CONTROLLER_LOOP_NAME: &str = "controller-loop";
 /// How often key and certificate files are checked for changes.
 const CREDENTIALS_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a certificate that expires soon is logged.
+const EXPIRY_WARNING_INTERVAL_MS: i64 = 24 * 60 * 60 * 1_000;
 
 impl Node {
     /// Starts the event loops. Returns the client listeners, which stay closed until the broker is ready.
@@ -121,8 +123,18 @@ impl Node {
         }
         let (first_pass, passed) = std::sync::mpsc::sync_channel::<()>(0);
         let mut first_pass = Some(first_pass);
+        let clock = Arc::clone(&self.broker.context.clock);
+        let mut next_warning_at_ms = i64::MIN;
+
         let body = self.tick_loop(move |_| {
             authentication.reload_changed_credentials();
+
+            let now = clock.wall_time();
+            if now.0 >= next_warning_at_ms {
+                authentication.warn_of_expiry(now);
+                next_warning_at_ms = now.0 + EXPIRY_WARNING_INTERVAL_MS;
+            }
+
             drop(first_pass.take());
             CREDENTIALS_INTERVAL
         });

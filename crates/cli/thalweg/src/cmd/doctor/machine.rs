@@ -3,10 +3,13 @@
 use super::{Finding, MIN_FREE_DISK_RATIO, nearly_full_disk_finding};
 use cli_common::output::Failure;
 use cli_common::properties::load_properties;
+use cli_common::time::now_ms;
 use config::NodeConfig;
+use network::{TlsServer, TlsSettings, expiry_warning};
 use rustix::process::Resource;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use types::Timestamp;
 
 /// Minimum recommended file descriptor limit. A node needs one per connection, plus some for files.
 const MIN_OPEN_FILES: u64 = 10_000;
@@ -40,6 +43,9 @@ pub(super) fn check_machine(config: Option<&Path>) -> Result<Vec<Finding>, Failu
                     .into_iter()
                     .map(|warning| Finding::warning(&subject, warning.0, fix)),
             );
+
+            findings.extend(check_certificates(&startup.config));
+
             let mut dirs = startup.config.log_dirs;
             dirs.push(startup.config.metadata_log_dir);
             dirs.sort();
@@ -48,6 +54,46 @@ pub(super) fn check_machine(config: Option<&Path>) -> Result<Vec<Finding>, Failu
         }
     }
     Ok(findings)
+}
+
+fn check_certificates(config: &NodeConfig) -> Vec<Finding> {
+    let mut findings = Vec::new();
+
+    for listener in config
+        .listeners
+        .iter()
+        .filter(|listener| listener.protocol.has_tls())
+    {
+        let subject = format!("certificates of listener {}", listener.name);
+        let value = |name: &str| {
+            config
+                .listener_value(&listener.name, name)
+                .map(str::to_owned)
+        };
+
+        let tls = match TlsSettings::from_configs(&value).and_then(TlsServer::new) {
+            Ok(tls) => tls,
+            Err(error) => {
+                let fix = "fix the file, or run this command as the user that runs the node";
+                findings.push(Finding::warning(
+                    subject,
+                    format!("not checked: {error}"),
+                    fix,
+                ));
+                continue;
+            }
+        };
+
+        for (store, expires_at) in tls.certificate_expiries() {
+            if let Some(warning) = expiry_warning(Timestamp(now_ms()), expires_at) {
+                let cause = format!("the certificate in the {store} {warning}");
+                let fix = "replace the file; the node loads it without a restart";
+                findings.push(Finding::warning(&subject, cause, fix));
+            }
+        }
+    }
+
+    findings
 }
 
 fn check_open_file_limit(limit: u64) -> Option<Finding> {

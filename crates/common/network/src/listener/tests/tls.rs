@@ -1,6 +1,7 @@
 //! Listener tests over TLS, with certificates from a test CA.
 
 mod kernel_tls;
+mod renewal;
 
 use super::files::{os_file, set_up_response, test_content};
 use super::*;

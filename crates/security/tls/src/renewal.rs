@@ -1,0 +1,163 @@
+//! Checks replaced certificates before they are installed.
+//!
+//! Open connections keep working with any certificate, so a mistake would otherwise show only at the next restart.
+
+use crate::cert_verification::{ClientVerifier, ServerVerifier};
+use crate::settings::{ClientAuth, TlsSettings};
+use rustls::RootCertStore;
+use rustls::client::danger::ServerCertVerifier;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+use types::ConfigError;
+
+/// The certificates of a keystore and a truststore, as they were loaded.
+#[derive(Debug)]
+pub(super) struct Certificates {
+    /// The own certificate, followed by its issuers. Empty without a keystore.
+    chain: Vec<CertificateDer<'static>>,
+    trusted: Option<(RootCertStore, Vec<CertificateDer<'static>>)>,
+}
+
+impl Certificates {
+    pub(super) fn load(settings: &TlsSettings) -> Result<Certificates, ConfigError> {
+        let chain = match settings.load_certificates_and_key()? {
+            Some((chain, _)) => chain,
+            None => Vec::new(),
+        };
+
+        // Only peers are checked against the truststore, and another listener may not even use it.
+        let trusted = if settings.is_for_peers {
+            settings.load_trusted_roots()?
+        } else {
+            None
+        };
+
+        Ok(Certificates { chain, trusted })
+    }
+
+    /// Checks that these certificates, which were loaded with `settings`, can replace `previous`.
+    pub(super) fn check_renewal(
+        &self,
+        previous: &Certificates,
+        settings: &TlsSettings,
+    ) -> Result<(), ConfigError> {
+        let (Some(new), Some(old)) = (self.chain.first(), previous.chain.first()) else {
+            return Ok(());
+        };
+
+        if new != old {
+            if has_expired(new) {
+                return Err("the new certificate has expired".into());
+            }
+            check_names(new, old, settings)?;
+        }
+
+        // If the truststore has rejected a valid certificate all along, the other nodes must use a different one.
+        let was_accepted = previous.verify_as_peer(&previous.chain, settings).is_ok();
+        if !was_accepted && !has_expired(old) {
+            return Ok(());
+        }
+
+        if let Err(reason) = self.verify_as_peer(&self.chain, settings) {
+            return Err(
+                format!("the other nodes would reject the new certificate: {reason}").into(),
+            );
+        }
+
+        // A self-signed certificate is its own CA, so it is replaced together with its entry in the truststore.
+        let is_self_signed = previous
+            .trusted
+            .as_ref()
+            .is_some_and(|(_, trusted)| trusted.contains(old));
+        if has_expired(old) || is_self_signed {
+            return Ok(());
+        }
+
+        if let Err(reason) = self.verify_as_peer(&previous.chain, settings) {
+            return Err(format!(
+                "the new truststore would reject the certificates that the other nodes may still use: {reason}. Keep \
+                 the old CA in the truststore until every node has a certificate from the new one"
+            )
+            .into());
+        }
+
+        Ok(())
+    }
+
+    /// Verifies `chain` in each role that a node has on a listener for nodes. Accepts it if there is no truststore.
+    fn verify_as_peer(
+        &self,
+        chain: &[CertificateDer<'static>],
+        settings: &TlsSettings,
+    ) -> Result<(), String> {
+        let Some((roots, trusted)) = &self.trusted else {
+            return Ok(());
+        };
+        let (certificate, issuers) = chain.split_first().expect("the caller has a certificate");
+        let provider = settings.crypto_provider()?;
+        let now = UnixTime::now();
+
+        let server_verifier = ServerVerifier {
+            roots: roots.clone(),
+            trusted_certificates: trusted.clone(),
+            verify_hostname: false,
+            algorithms: provider.signature_verification_algorithms,
+        };
+        let any_host = ServerName::from(IpAddr::from(Ipv4Addr::UNSPECIFIED));
+        server_verifier
+            .verify_server_cert(certificate, issuers, &any_host, &[], now)
+            .map_err(|error| format!("as a server's, {error}"))?;
+
+        if settings.client_auth == ClientAuth::None {
+            return Ok(());
+        }
+
+        let builder =
+            WebPkiClientVerifier::builder_with_provider(Arc::new(roots.clone()), provider);
+        let client_verifier = ClientVerifier {
+            inner: builder.build().map_err(|error| error.to_string())?,
+            truststore_certificates: trusted.clone(),
+        };
+        client_verifier
+            .verify_client_cert(certificate, issuers, now)
+            .map_err(|error| format!("as a client's, {error}"))?;
+
+        Ok(())
+    }
+}
+
+fn has_expired(certificate: &[u8]) -> bool {
+    let now_ms = i64::try_from(UnixTime::now().as_secs() * 1_000).unwrap_or(i64::MAX);
+
+    auth::certificate_expiry_ms(certificate).is_some_and(|expiry_ms| expiry_ms < now_ms)
+}
+
+/// Applies `ssl.allow.dn.changes` and `ssl.allow.san.changes` (KIP-978).
+fn check_names(new: &[u8], old: &[u8], settings: &TlsSettings) -> Result<(), ConfigError> {
+    let new_subject = auth::certificate_subject(new).unwrap_or_default();
+    let old_subject = auth::certificate_subject(old).unwrap_or_default();
+    if new_subject != old_subject && !settings.allows_dn_changes {
+        return Err(format!(
+            "the new certificate is for `{new_subject}` instead of `{old_subject}`, which ACLs and super.users may \
+             name. To allow that, start the node with ssl.allow.dn.changes=true"
+        )
+        .into());
+    }
+
+    let new_names = auth::certificate_alternative_names(new);
+    let mut missing = auth::certificate_alternative_names(old);
+    missing.retain(|name| !new_names.contains(name));
+    if !missing.is_empty() && !settings.allows_san_changes {
+        return Err(format!(
+            "the new certificate lacks the names {}, which clients may connect to. To allow that, start the node with \
+             ssl.allow.san.changes=true",
+            missing.join(", ")
+        )
+        .into());
+    }
+
+    Ok(())
+}
