@@ -4,7 +4,7 @@
 //! node                                              child
 //!   binds the service's ports
 //!   Supervisor::start ── sockets, LaunchConfig ──►  SupervisedProcess::attach_to_parent
-//!                     ◄── NodeCall::Ready ────────  starts its services, and repeats this while they respond
+//!                     ◄── NodeCall::Ready ────────  starts its services, and repeats this
 //!   NodeApi           ◄── NodeCall::Authorize ..    NodeConnection
 //!   restarts the child if it exits or hangs         exits if it exceeds its memory limit or the node exits
 //! ```

@@ -311,7 +311,7 @@ impl StreamsBuilder {
     /// returns the event time. Both times are in milliseconds since the Unix epoch.
     ///
     /// A record with a null value keeps its timestamp. A negative time or a value of the wrong type is treated as a
-    /// decoding error. For a source with serdes, use [`Source::timestamp_extractor`](crate::Source::timestamp_extractor).
+    /// decoding error. For a source with serdes, use [`crate::Source::timestamp_extractor`].
     pub fn timestamp_extractor<V: Datum>(
         &self,
         topic: &str,

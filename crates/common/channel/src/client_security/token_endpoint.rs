@@ -36,8 +36,8 @@ impl TokenEndpoint {
             .transpose()
             .map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
         let option = |name: &str| Some(module.as_ref()?.option(name)?.to_owned());
-        // Kafka 4.1 added dedicated configs for the OAuth client settings (KIP-1139). Fall back to the older JAAS options
-        // if those configs are not set.
+        // Kafka 4.1 added dedicated configs for the OAuth client settings (KIP-1139). Fall back to the older JAAS
+        // options if those configs are not set.
         let either = |config: &str, older: &str| {
             get_config(config)
                 .filter(|get_config| !get_config.is_empty())
