@@ -3,7 +3,7 @@
 //! The producer guarantees the following:
 //! - A partition's batches are appended in record order, even across retries.
 //! - Memory use is bounded.
-//! - An idempotent producer never appends a record twice.
+//! - An idempotent producer never appends a record twice, unless a partition loses that record and later gets it back.
 //!
 //! All decisions are made by the `accumulator` and its `partition_queue`s, which do no I/O. The `sender` and one
 //! `broker_sender` for each broker carry them out.

@@ -20,8 +20,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use topic_changes::TopicChange;
-use types::{NodeId, SeededRng};
+use topic_changes::{LostTail, TopicChange};
+use types::{NodeId, SeededRng, Uuid};
 use workload::{Application, TOPIC};
 
 /// The time within which a cluster without faults must be healthy, in milliseconds.
@@ -64,6 +64,7 @@ pub(super) struct RealClientsRun {
     journal: SharedJournal,
     /// The newest metadata that any node has had. A node that restarts begins with older metadata.
     metadata: Option<Arc<MetadataImage>>,
+    lost_tails: Vec<LostTail>,
 }
 
 impl RealClientsRun {
@@ -73,6 +74,7 @@ impl RealClientsRun {
             processes: BTreeMap::new(),
             journal: Rc::default(),
             metadata: None,
+            lost_tails: Vec::new(),
         }
     }
 
@@ -89,6 +91,31 @@ impl RealClientsRun {
             changes.swap(last, self.below(last + 1));
         }
         changes
+    }
+
+    /// Appends the record IDs of a segment to `log`, and tells the journal of those that a lost tail has brought back.
+    fn append_record_ids(&self, partition: (Uuid, i32), segment: &[u8], log: &mut Vec<usize>) {
+        let mut scratch = Vec::new();
+
+        for batch in Batches::new(segment).map_while(Result::ok) {
+            let has_returned = self.lost_tails.iter().any(|tail| {
+                (tail.topic_id, tail.partition) == partition
+                    && batch.header.base_offset >= tail.start_offset
+                    && batch.header.leader_epoch <= tail.leader_epoch
+            });
+
+            let records = batch.records(&mut scratch, 1 << 20);
+            for record in records.expect("a stored batch should be valid") {
+                let record = record.expect("a stored record should be valid");
+                assert_eq!(record.offset.0, log.len() as i64, "the log has a gap");
+
+                let id = Journal::record_id(record.value);
+                log.push(id);
+                if has_returned {
+                    self.journal.borrow_mut().on_returned(id);
+                }
+            }
+        }
     }
 }
 
@@ -220,7 +247,8 @@ impl Simulation {
 
             let mut log = Vec::new();
             for (_, segment) in self.read_segments(at, &dir) {
-                append_record_ids(&segment, &mut log);
+                self.real_clients
+                    .append_record_ids((topic.id(), index), &segment, &mut log);
             }
             logs.push(log);
         }
@@ -353,19 +381,4 @@ impl Simulation {
 
 fn machine_of(node: NodeId) -> usize {
     usize::try_from(node.0 - 1).expect("the node should exist")
-}
-
-fn append_record_ids(segment: &[u8], log: &mut Vec<usize>) {
-    let mut scratch = Vec::new();
-
-    for batch in Batches::new(segment).map_while(Result::ok) {
-        let records = batch.records(&mut scratch, 1 << 20);
-
-        for record in records.expect("a stored batch should be valid") {
-            let record = record.expect("a stored record should be valid");
-            assert_eq!(record.offset.0, log.len() as i64, "the log has a gap");
-
-            log.push(Journal::record_id(record.value));
-        }
-    }
 }

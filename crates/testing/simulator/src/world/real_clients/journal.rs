@@ -46,6 +46,8 @@ pub(super) struct Journal {
     first_unchecked: usize,
     /// The first record that no change may have removed. `None` from such a change until the cluster is healthy.
     first_durable: Option<usize>,
+    /// The records that an unclean election has removed, and a later one has brought back.
+    returned: BTreeSet<usize>,
     consumed: BTreeMap<i32, ConsumedLog>,
     pub(super) last_consumer_error: Option<Error>,
     pub(super) last_group_error: Option<Error>,
@@ -87,6 +89,11 @@ impl Journal {
     /// Excuses the loss of any record that is sent before the cluster is healthy again.
     pub(super) fn allow_loss(&mut self) {
         self.first_durable = None;
+    }
+
+    /// Excuses a second copy of a record. While it was missing, a leader may have told the producer to send it anew.
+    pub(super) fn on_returned(&mut self, id: usize) {
+        self.returned.insert(id);
     }
 
     /// Returns the ID of the first record that is sent to the healthy cluster.
@@ -202,7 +209,11 @@ impl Journal {
     /// Checks the outcomes against the logs. Call this once the producer has recovered: from then on, it may use only
     /// the current partition count.
     pub(super) fn check_produced_records(&mut self, logs: &Logs) -> Result<(), String> {
-        check_order(logs)?;
+        let mut without_returned = logs.clone();
+        for log in &mut without_returned {
+            log.retain(|id| !self.returned.contains(id));
+        }
+        check_order(&without_returned)?;
 
         let first_durable = self.first_durable.expect("the cluster has been healthy");
         for id in first_durable..self.records.len() {

@@ -12,7 +12,7 @@ use protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRe
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
-use types::{NodeId, Uuid};
+use types::{LeaderEpoch, NodeId, Offset, Uuid};
 
 /// How long faults continue while an admin request has had no effect, in milliseconds.
 const FAULTY_CHANGE_MS: i64 = 3_000;
@@ -47,6 +47,16 @@ impl TopicChange {
     pub(super) fn needs_healthy_cluster(self) -> bool {
         matches!(self, TopicChange::GoOffline | TopicChange::LoseTail)
     }
+}
+
+/// The records that an unclean election gives up. If the elected replica fails before it has appended anything, the
+/// recovery prefers the longer log, and they return.
+pub(super) struct LostTail {
+    pub(super) topic_id: Uuid,
+    pub(super) partition: i32,
+    pub(super) start_offset: Offset,
+    /// The last leader epoch before the election.
+    pub(super) leader_epoch: LeaderEpoch,
 }
 
 impl Simulation {
@@ -203,7 +213,12 @@ impl Simulation {
     }
 
     async fn elect_unclean_leaders(&mut self) -> Result<(), String> {
-        let offline = offline_partitions(&self.existing_topic()?);
+        let topic = self.existing_topic()?;
+        let offline = offline_partitions(&topic);
+
+        for (_, index) in &offline {
+            self.note_lost_tail(&topic, *index);
+        }
         self.real_clients.journal.borrow_mut().allow_loss();
 
         let elect =
@@ -211,6 +226,25 @@ impl Simulation {
         let is_online = |topic: &TopicImage| offline_partitions(topic).is_empty();
         self.administer(elect, |topic| topic.is_some_and(is_online))
             .await
+    }
+
+    /// Notes where the log of an offline partition ends on the replica that is still running.
+    fn note_lost_tail(&mut self, topic: &TopicImage, index: i32) {
+        let partition = topic.partition(index).expect("the index is in range");
+
+        let nodes = self.machines.iter().flat_map(|machine| &machine.node);
+        let mut views = nodes.flat_map(|node| node.partitions());
+        let survivor =
+            views.find(|view| view.topic_id == topic.id() && view.partition.partition.0 == index);
+
+        if let Some(survivor) = survivor {
+            self.real_clients.lost_tails.push(LostTail {
+                topic_id: topic.id(),
+                partition: index,
+                start_offset: survivor.log_end,
+                leader_epoch: partition.leader_epoch,
+            });
+        }
     }
 
     /// Repeats `request` until the topic, or its absence, satisfies `is_done`. Lifts the faults if that takes long.
