@@ -31,6 +31,8 @@ const CONSUMER_PROTOCOL_VERSION: i16 = 0;
 const OWNED_PARTITIONS_VERSION: i16 = 2;
 /// First LeaveGroup version that takes a list of members (KIP-345).
 const BATCH_LEAVE_MIN_VERSION: i16 = 3;
+/// The shortest interval at which a group leader checks whether a subscribed topic has been created.
+const MISSING_TOPIC_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Configuration of a group member.
 #[derive(Clone, Debug)]
@@ -579,14 +581,19 @@ impl Membership {
         let Some((counts, at)) = &self.subscribed_partition_counts else {
             return Ok(false);
         };
-        if at.elapsed()
-            < self
-                .client
+
+        let lacks_topic = counts.values().any(|count| *count == 0);
+        let interval = if lacks_topic {
+            MISSING_TOPIC_REFRESH_INTERVAL
+        } else {
+            self.client
                 .heartbeat_scheduler()
                 .metadata_refresh_interval()
-        {
+        };
+        if at.elapsed() < interval {
             return Ok(false);
         }
+
         let found = self.count_partitions(counts.keys().cloned()).await?;
         let has_grown = found != *counts;
         self.subscribed_partition_counts = Some((found, Instant::now()));

@@ -340,3 +340,23 @@ async fn offset_of_a_deleted_topic_is_rejected_after_the_stream_has_moved_to_its
     assert_eq!(error.code(), Some(client::ErrorCode::UnknownTopicId));
     commit(1).await.unwrap();
 }
+
+#[tokio::test]
+async fn classic_group_soon_notices_that_its_topic_has_been_created() {
+    let (_cluster, client) = start_node("group-late-topic", "bidirectional").await;
+    Admin::new(client.clone()).delete_topic("t").await.unwrap();
+    wait_until("the topic is gone", async || {
+        client.refresh_topic("t", false).await.is_err()
+    })
+    .await;
+
+    let mut member = GroupConsumer::new(client.clone(), options(GroupProtocol::ClassicEager));
+    let first_event = next_event(&mut member).await;
+    assert!(matches!(first_event, GroupConsumerEvent::Assigned(offsets) if offsets.is_empty()));
+
+    create_topic_with_values(&client, 10..11).await;
+
+    // The leader looks for new partitions only once a minute.
+    let value = timeout(Duration::from_secs(50), next_value(&mut member)).await;
+    assert_eq!(value, Ok(10));
+}
