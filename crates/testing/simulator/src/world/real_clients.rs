@@ -28,6 +28,8 @@ use workload::{Application, TOPIC};
 const CLUSTER_LIMIT_MS: i64 = 20_000;
 /// The time within which the producer must recover once the cluster is healthy, in milliseconds.
 const PRODUCER_LIMIT_MS: i64 = 5_000;
+/// The extra time for each record that is still waiting then. The topic's size limit makes the batches tiny.
+const BACKLOG_MS_PER_RECORD: i64 = 20;
 /// The time within which the consumers must then catch up, in milliseconds. It allows for a member's session to end.
 const CONSUMER_LIMIT_MS: i64 = 10_000;
 
@@ -162,9 +164,12 @@ impl Simulation {
             self.restart_member();
         }
 
-        self.require_within(PRODUCER_LIMIT_MS, "after the cluster was healthy", |_| {
-            journal.borrow().producer_problem(first_healthy)
-        })
+        let backlog_ms = journal.borrow().pending_count() as i64 * BACKLOG_MS_PER_RECORD;
+        self.require_within(
+            PRODUCER_LIMIT_MS + backlog_ms,
+            "after the cluster was healthy",
+            |_| journal.borrow().producer_problem(first_healthy),
+        )
         .await?;
 
         let logs = self.read_leader_logs().await?;

@@ -73,6 +73,12 @@ impl Journal {
         self.records.len()
     }
 
+    pub(super) fn pending_count(&self) -> usize {
+        let is_pending = |record: &&SentRecord| record.outcome.is_none();
+
+        self.records.iter().filter(is_pending).count()
+    }
+
     pub(super) fn partition_count(&self) -> usize {
         self.partition_count
     }
