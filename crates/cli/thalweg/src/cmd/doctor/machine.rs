@@ -169,6 +169,35 @@ mod tests {
     }
 
     #[test]
+    fn expired_certificate_is_reported() {
+        let key = rcgen::KeyPair::generate().unwrap();
+        let mut params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+        params.not_after = rcgen::date_time_ymd(2001, 1, 1);
+
+        let directory = TempDir::new("doctor-expiry");
+        let keystore = directory.join("node.pem");
+        let certificate = params.self_signed(&key).unwrap();
+        std::fs::write(&keystore, key.serialize_pem() + &certificate.pem()).unwrap();
+
+        let file = directory.join("server.properties");
+        let text = format!(
+            "process.roles=broker,controller\nnode.id=1\nlisteners=SSL://127.0.0.1:1,CTL://127.0.0.1:2\n\
+             listener.security.protocol.map=SSL:SSL,CTL:PLAINTEXT\ninter.broker.listener.name=SSL\n\
+             controller.listener.names=CTL\ncontroller.quorum.bootstrap.servers=127.0.0.1:2\n\
+             ssl.keystore.type=PEM\nssl.keystore.location={}\nlog.dirs={}\n",
+            keystore.display(),
+            directory.display()
+        );
+        std::fs::write(&file, text).unwrap();
+
+        let findings = check_machine(Some(&file)).unwrap();
+        let is_reported = findings
+            .iter()
+            .any(|finding| finding.cause.ends_with("keystore has expired"));
+        assert!(is_reported, "{findings:?}");
+    }
+
+    #[test]
     fn problems_that_would_prevent_node_startup_are_reported() {
         let directory = TempDir::new("doctor");
         let file = directory.join("server.properties");
