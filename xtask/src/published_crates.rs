@@ -6,10 +6,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// The published crates that the starter project uses: the client and streams libraries and their dependencies.
-const STARTER_PROJECT_CRATES: [&str; 12] = [
+const STARTER_PROJECT_CRATES: [&str; 11] = [
     "thalweg-auth",
     "thalweg-authorizer",
-    "thalweg-blocking-calls",
     "thalweg-channel",
     "thalweg-client",
     "thalweg-config",
@@ -22,7 +21,8 @@ const STARTER_PROJECT_CRATES: [&str; 12] = [
 ];
 /// The other published crates. `cargo package` fails if a published crate depends on a workspace crate that is in
 /// neither list, such as a part of the broker.
-const OPTIONAL_CRATES: [&str; 3] = [
+const OPTIONAL_CRATES: [&str; 4] = [
+    "thalweg-blocking-calls",
     "thalweg-kerberos",
     "thalweg-schema-client",
     "thalweg-schema-formats",
