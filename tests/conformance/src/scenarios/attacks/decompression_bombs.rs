@@ -253,7 +253,7 @@ pub(in super::super) fn timestamp_lookups_on_bomb(
             impatient.push(stream);
         }
     }
-    for _ in 0..3 {
+    for _ in 0..context.repetitions(1) {
         target
             .await_canary_round_trip()
             .context("during timestamp lookups")?;
