@@ -147,7 +147,7 @@ impl Committer {
         }
     }
 
-    /// Queues `member` (a partition) to be synced to disk within [`LAG_MS_MAX`]. Use this for data that no request is
+    /// Queues `member` (a partition) to be synced to disk within `LAG_MS_MAX`. Use this for data that no request is
     /// waiting for. As with [`Committer::enqueue`], the caller must track whether the member is already queued.
     pub fn enqueue_deferred(&self, member: Arc<dyn GroupCommitMember>) {
         let mut queue = self.queue.lock();

@@ -165,6 +165,10 @@ impl CodecContexts {
 
     /// Returns a compressing writer and immediately writes the stream header to `out`. If `size` is given, it must be
     /// the exact number of uncompressed bytes that will be written. The codec must be [available](Codec::is_available).
+    #[cfg_attr(
+        not(any(feature = "gzip", feature = "lz4", feature = "snappy")),
+        expect(clippy::ptr_arg, reason = "only these codecs append a header")
+    )]
     pub(crate) fn writer(
         &mut self,
         compression: Compression,
@@ -284,6 +288,15 @@ impl Writer<'_> {
         }
     }
 
+    #[cfg_attr(
+        not(any(
+            feature = "gzip",
+            feature = "lz4",
+            feature = "snappy",
+            feature = "zstd"
+        )),
+        expect(clippy::ptr_arg, reason = "only the codecs append to the output")
+    )]
     pub(crate) fn finish(self, out: &mut Vec<u8>) {
         match self {
             Writer::None(_) => {}
