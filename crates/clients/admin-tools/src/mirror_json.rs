@@ -20,10 +20,9 @@ pub fn mirror_to_json(mirror: &DescribedMirror<'_>) -> Value {
         })
     };
     let topic = |one: &MirroredTopic<'_>| {
-        let (lag, partitions) = (
-            MirrorLag::of(&one.partitions),
-            one.partitions.iter().map(partition).collect::<Value>(),
-        );
+        let lag = MirrorLag::of(&one.partitions);
+        let partitions: Value = one.partitions.iter().map(partition).collect();
+
         json!({ "name": one.name, "lag": lag.records, "time_lag_ms": lag.time_ms, "partitions": partitions })
     };
     let progress = |one: &MirrorProgress<'_>| {

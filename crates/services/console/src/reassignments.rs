@@ -384,10 +384,8 @@ fn start_execution(
             "your previous plan is still running: wait until it completes, or stop it",
         ));
     }
-    let (schedule, stop) = (
-        Schedule::new(cluster, plan.clone()),
-        Arc::new(Notify::new()),
-    );
+    let schedule = Schedule::new(cluster, plan.clone());
+    let stop = Arc::new(Notify::new());
     let execution = PlanExecution {
         plan,
         state: "running",

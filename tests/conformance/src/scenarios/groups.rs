@@ -301,7 +301,8 @@ pub(super) fn groups_survive_broker_crash(context: &ScenarioContext<'_>) -> Resu
         leaving
             .into_iter()
             .try_for_each(|member| member.leave(context))?;
-        let (last, group_id) = (&group.members[kill_count - 1], group.name.as_str());
+        let last = &group.members[kill_count - 1];
+        let group_id = group.name.as_str();
         let committed = || committed_offsets(context, &node.address, group_id);
         let until = now() + conformance::process::CLIENT_DEADLINE;
         while committed()? != ends {
