@@ -9,6 +9,8 @@ use metadata::MetadataImage;
 use quota::RateWindow;
 use std::collections::BTreeMap;
 
+/// The config resource type for topics.
+pub const TOPIC_CONFIGS: i8 = 2;
 /// The config resource type for brokers.
 pub const BROKER_CONFIGS: i8 = 4;
 /// The resource type of client metrics subscriptions.

@@ -12,7 +12,7 @@ mod peers;
 mod sharded_lock;
 mod yield_budget;
 
-pub use configs::{BROKER_CONFIGS, broker_config, quota_window};
+pub use configs::{BROKER_CONFIGS, TOPIC_CONFIGS, broker_config, quota_window};
 pub use dynamic_config::DynamicConfig;
 pub use endpoints::NodeEndpoint;
 pub use halt::{HaltOnPanic, HaltReason, count_panics, panic_count};

@@ -53,7 +53,8 @@ pub use tiered_storage::{
     RestoreOrigin, RestoreSource, TieredStorageConfig, validate_tiered_storage,
 };
 pub use topic_config::{
-    CompressionType, Durability, FlushPolicy, RemoteLogConfig, TopicConfig, validate_topic,
+    CompressionType, DERIVED_FROM_CONFIG, Durability, FlushPolicy, MAX_DERIVED_FROM_TOPICS,
+    RemoteLogConfig, TopicConfig, validate_topic,
 };
 pub use topic_policy::{TOPIC_POLICY_PREFIX, TopicPolicy};
 pub use validators::parse_client_patterns;

@@ -44,6 +44,8 @@ pub const TOPIC_CONFIG_DEFS: &[ConfigDef] = &[
     ConfigDef { name: "segment.index.bytes", config_type: ConfigType::Int, default: Some("10485760"), valid_values_rule: "[4,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "segment.jitter.ms", config_type: ConfigType::Long, default: Some("0"), valid_values_rule: "[0,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "segment.ms", config_type: ConfigType::Long, default: Some("604800000"), valid_values_rule: "[1,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
+    // Thalweg-specific: the topics whose ACLs also protect the records of this topic.
+    ConfigDef { name: "thalweg.acl.derived.from", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     // Thalweg-specific: the deleted topic or cluster backup that is being restored into this topic.
     ConfigDef { name: "thalweg.remote.log.restore.source", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "unclean.leader.election.enable", config_type: ConfigType::Boolean, default: Some("false"), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },

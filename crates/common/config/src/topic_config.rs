@@ -280,6 +280,11 @@ impl TopicConfigLookup<'_> {
     }
 }
 
+/// The topic config that lists the topics whose READ permission a reader of the topic also needs.
+pub const DERIVED_FROM_CONFIG: &str = "thalweg.acl.derived.from";
+/// The maximum number of topics in [`DERIVED_FROM_CONFIG`]. Each one adds an ACL lookup to the authorization of a read.
+pub const MAX_DERIVED_FROM_TOPICS: usize = 100;
+
 /// Validates a topic's overrides, individually and in combination.
 ///
 /// # Errors
@@ -290,6 +295,15 @@ pub fn validate_topic(overrides: &BTreeMap<String, String>) -> Result<(), Config
         let row = topic_row(name).ok_or_else(|| format!("Unknown topic config name: {name}"))?;
         row.validate_value(value)?;
     }
+
+    if let Some(origins) = overrides.get(DERIVED_FROM_CONFIG)
+        && crate::list_items(origins).count() > MAX_DERIVED_FROM_TOPICS
+    {
+        let reason =
+            format!("{DERIVED_FROM_CONFIG} can list at most {MAX_DERIVED_FROM_TOPICS} topics");
+        return Err(reason.into());
+    }
+
     let number = |name: &str| {
         overrides
             .get(name)

@@ -66,6 +66,8 @@ pub enum AuthorizationReason<'a> {
     NoAllowingAcl,
     /// There is no ACL for the resource: `allow.everyone.if.no.acl.found` decides.
     NoAclFound,
+    /// The topic's records are derived from the given topic, which the principal may not read.
+    OriginDenied(&'a str),
 }
 
 impl fmt::Display for AuthorizationReason<'_> {
@@ -79,6 +81,10 @@ impl fmt::Display for AuthorizationReason<'_> {
             AuthorizationReason::NoAclFound => {
                 f.write_str("the resource has no ACLs, so allow.everyone.if.no.acl.found applies")
             }
+            AuthorizationReason::OriginDenied(origin) => write!(
+                f,
+                "the topic is derived from topic {origin}, which the principal may not read"
+            ),
         }
     }
 }
@@ -92,13 +98,17 @@ pub struct AuthorizationResult<'a> {
     pub reason: AuthorizationReason<'a>,
 }
 
+/// For each topic whose records are derived from other topics, the names of those topics.
+pub type TopicOrigins = BTreeMap<String, Vec<String>>;
+
 /// An immutable set of the cluster's ACLs, plus the node's authorizer configs. A change to the ACLs creates a new
 /// authorizer.
 #[derive(Clone, Debug)]
 pub struct Authorizer {
     super_users: Arc<SuperUsers>,
     allow_if_no_acl: bool,
-    index_by_type: BTreeMap<ResourceType, AclIndex>,
+    index_by_type: Arc<BTreeMap<ResourceType, AclIndex>>,
+    topic_origins: Arc<TopicOrigins>,
 }
 
 impl Authorizer {
@@ -114,13 +124,61 @@ impl Authorizer {
         Self {
             super_users,
             allow_if_no_acl,
-            index_by_type: ResourceType::ALL.iter().map(index_for).collect(),
+            index_by_type: Arc::new(ResourceType::ALL.iter().map(index_for).collect()),
+            topic_origins: Arc::default(),
         }
     }
 
+    /// Returns an authorizer with the same ACLs, for which reading a derived topic also requires READ on its origins.
+    #[must_use]
+    pub fn with_topic_origins(&self, topic_origins: Arc<TopicOrigins>) -> Self {
+        Self {
+            topic_origins,
+            ..self.clone()
+        }
+    }
+
+    /// Returns the derived topics and their origins.
+    #[must_use]
+    pub fn topic_origins(&self) -> &Arc<TopicOrigins> {
+        &self.topic_origins
+    }
+
     /// Authorizes an action. A DENY ACL overrides every ALLOW ACL.
+    ///
+    /// Reading a derived topic also requires READ on its origins, but not on the origins of those.
     #[must_use]
     pub fn authorize<'a>(&'a self, action: &Action<'a>) -> AuthorizationResult<'a> {
+        let result = self.authorize_by_acls(action);
+
+        let reads_topic = action.operation == Operation::Read
+            && action.resource.resource_type == ResourceType::Topic;
+        if !result.is_allowed || !reads_topic {
+            return result;
+        }
+
+        for origin in self
+            .topic_origins
+            .get(action.resource.name)
+            .into_iter()
+            .flatten()
+        {
+            let read_origin = Action {
+                resource: Resource::topic(origin),
+                ..*action
+            };
+            if !self.authorize_by_acls(&read_origin).is_allowed {
+                return AuthorizationResult {
+                    is_allowed: false,
+                    reason: AuthorizationReason::OriginDenied(origin),
+                };
+            }
+        }
+
+        result
+    }
+
+    fn authorize_by_acls<'a>(&'a self, action: &Action<'a>) -> AuthorizationResult<'a> {
         if self.super_users.contains(action.principal) {
             return AuthorizationResult {
                 is_allowed: true,

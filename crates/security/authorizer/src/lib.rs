@@ -13,7 +13,9 @@ mod host;
 mod index;
 
 pub use acl::{Acl, Operation, PatternType, Permission, Principal, Resource, ResourceType};
-pub use decision::{Action, AuthorizationReason, AuthorizationResult, Authorizer, SuperUsers};
+pub use decision::{
+    Action, AuthorizationReason, AuthorizationResult, Authorizer, SuperUsers, TopicOrigins,
+};
 pub use filter::{AclFilter, PatternFilter};
 
 #[cfg(test)]

@@ -115,6 +115,24 @@ fn deny_acl_overrides_allow_acl_for_every_pattern_type() {
 }
 
 #[test]
+fn reading_a_derived_topic_requires_read_on_each_origin() {
+    let origins = [("state".to_owned(), vec!["in".to_owned(), "out".to_owned()])];
+    let authorizer =
+        authorizer_with(&["allow User:* ALL topic *", "deny User:alice READ topic out"])
+            .with_topic_origins(Arc::new(origins.into()));
+
+    assert!(!is_allowed(&authorizer, ALICE, Operation::Read, "state"));
+    assert!(is_allowed(&authorizer, ALICE, Operation::Read, "in"));
+    assert!(is_allowed(&authorizer, ALICE, Operation::Describe, "state"));
+    assert!(is_allowed(
+        &authorizer,
+        "User:bob",
+        Operation::Read,
+        "state"
+    ));
+}
+
+#[test]
 fn implied_operations_apply_only_to_allow_acls() {
     for operation in ["READ", "WRITE", "DELETE", "ALTER", "ALL"] {
         let allowed = authorizer_with(&[&format!("allow {ALICE} {operation} topic orders")]);

@@ -9,10 +9,12 @@ use crate::request::caller::{Caller, Identity};
 use arc_swap::ArcSwap;
 use authorizer::{
     Acl, Action, AuthorizationResult, Authorizer, Operation, Resource, ResourceType, SuperUsers,
+    TopicOrigins,
 };
-use config::NodeConfig;
+use config::{DERIVED_FROM_CONFIG, NodeConfig, list_items};
 use group_coordinator::TopicAuthorizer;
 use metadata::MetadataImage;
+use node_context::TOPIC_CONFIGS;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use types::{ApiError, Clock, ConfigError, Uuid};
@@ -37,6 +39,13 @@ struct AuthorizerState {
     current: ArcSwap<Authorizer>,
     /// The number of times that `current` has been replaced.
     version: AtomicU64,
+}
+
+impl AuthorizerState {
+    fn replace(&self, authorizer: Authorizer) {
+        self.current.store(Arc::new(authorizer));
+        self.version.fetch_add(1, Ordering::Release);
+    }
 }
 
 impl Authorization {
@@ -88,8 +97,37 @@ impl Authorization {
             state.allow_everyone_if_no_acl,
             &acls,
         );
-        state.current.store(Arc::new(next));
-        state.version.fetch_add(1, Ordering::Release);
+
+        let origins = Arc::clone(state.current.load().topic_origins());
+        state.replace(next.with_topic_origins(origins));
+    }
+
+    /// Applies `thalweg.acl.derived.from` of the topics in `changed`, and forgets the topics that no longer have it.
+    pub fn on_topic_configs_update<'a>(
+        &self,
+        image: &MetadataImage,
+        changed: impl Iterator<Item = &'a str>,
+    ) {
+        let Some(state) = &self.authorizer else {
+            return;
+        };
+        let current = state.current.load();
+
+        let mut origins = TopicOrigins::new();
+        let mut load = |topic: &str| {
+            for (name, value) in image.configs(TOPIC_CONFIGS, topic) {
+                if name == DERIVED_FROM_CONFIG {
+                    let listed = list_items(value).map(str::to_owned);
+                    origins.insert(topic.to_owned(), listed.collect());
+                }
+            }
+        };
+        changed.for_each(&mut load);
+        current.topic_origins().keys().for_each(|topic| load(topic));
+
+        if origins != **current.topic_origins() {
+            state.replace(current.with_topic_origins(Arc::new(origins)));
+        }
     }
 
     /// Returns a number that changes after each change of the ACLs.

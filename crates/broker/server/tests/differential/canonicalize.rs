@@ -260,6 +260,7 @@ fn render_list(values: &[DebugValue], out: &mut String) {
         "confluent.key.schema.validation",
         "confluent.value.schema.validation",
         "share.key.order.enable",
+        "thalweg.acl.derived.from",
         "thalweg.remote.log.restore.source",
     ];
     rendered.retain(|config| {

@@ -2,7 +2,9 @@
 
 use super::{Admin, ConfigResource};
 use crate::error::Error;
-use authorizer::{Acl, AclFilter, Authorizer, Operation, SuperUsers};
+use authorizer::{
+    Acl, AclFilter, Authorizer, Operation, Resource, ResourceType, SuperUsers, TopicOrigins,
+};
 use protocol::messages::alter_client_quotas_request::{self as quota, AlterClientQuotasRequest};
 use protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use protocol::messages::delete_acls_request::{DeleteAclsFilter, DeleteAclsRequest};
@@ -15,6 +17,7 @@ use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use types::ErrorCode;
 
 /// A quota entity: pairs of entity type, such as `user`, and name. A name of `None` means the default entity.
 pub type QuotaEntity = Vec<(String, Option<String>)>;
@@ -217,6 +220,49 @@ impl Admin {
             Authorizer::new(Arc::new(parsed), allow_if_no_acl, &acls),
             super_users.is_some(),
         ))
+    }
+
+    /// Returns a copy of `authorizer` that also applies the config `thalweg.acl.derived.from` of `resource`. The config
+    /// is left out if the resource is not an existing topic whose configs this client may describe.
+    ///
+    /// # Errors
+    /// Fails if no broker responds.
+    pub async fn with_topic_origins(
+        &self,
+        authorizer: &Authorizer,
+        resource: Resource<'_>,
+    ) -> Result<Authorizer, Error> {
+        if resource.resource_type != ResourceType::Topic {
+            return Ok(authorizer.clone());
+        }
+
+        let topic = resource.name.to_owned();
+        let configs = match self
+            .describe_configs(&ConfigResource::Topic(topic.clone()))
+            .await
+        {
+            Ok(configs) => configs,
+            Err(error) => match error.code() {
+                Some(
+                    ErrorCode::UnknownTopicOrPartition
+                    | ErrorCode::InvalidTopicException
+                    | ErrorCode::TopicAuthorizationFailed,
+                ) => Vec::new(),
+                _ => return Err(error),
+            },
+        };
+
+        let config = configs
+            .into_iter()
+            .find(|config| config.name == "thalweg.acl.derived.from");
+        let list = config.and_then(|config| config.value).unwrap_or_default();
+        let listed = list
+            .split(',')
+            .map(str::trim)
+            .filter(|name| !name.is_empty());
+
+        let origins = TopicOrigins::from([(topic, listed.map(str::to_owned).collect())]);
+        Ok(authorizer.with_topic_origins(Arc::new(origins)))
     }
 
     /// Creates ACLs. Those that already exist are unchanged.

@@ -195,6 +195,11 @@ pub(crate) async fn explain_authorization(
             name,
         },
     };
+    let authorizer = ctx
+        .admin
+        .with_topic_origins(&authorizer, action.resource)
+        .await?;
+
     let result = authorizer.authorize(&action);
     Ok(ok_json_response(&json!({
         "principal": principal.to_string(), "operation": operation.name(), "resource": action.resource.to_string(),

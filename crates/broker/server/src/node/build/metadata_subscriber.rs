@@ -16,6 +16,7 @@ use coordinator_runtime::coordinators::{
 use coordinator_runtime::share_partitions::SharePartitionManager;
 use metadata::{MetadataChanges, MetadataImage};
 use network::{ConnectionQuotas, QuotaLimits};
+use node_context::TOPIC_CONFIGS;
 use node_context::{DynamicConfig, PeerConnections};
 use partition::PartitionRegistry;
 use raft_runtime::MetadataListener;
@@ -92,6 +93,17 @@ impl MetadataDerivedSettings {
     ) {
         if is_first || changes.acls {
             self.authorization.on_metadata_update(new);
+        }
+        if is_first {
+            let topics = new.config_resources(TOPIC_CONFIGS);
+            self.authorization.on_topic_configs_update(new, topics);
+        } else if !changes.configs.is_empty() || !changes.topic_layouts.is_empty() {
+            let changed = changes
+                .configs
+                .iter()
+                .filter(|(kind, _)| *kind == TOPIC_CONFIGS);
+            let topics = changed.map(|(_, name)| name.as_str());
+            self.authorization.on_topic_configs_update(new, topics);
         }
         if is_first || changes.quotas {
             self.throttle.on_metadata_update(new);

@@ -27,15 +27,18 @@ pub(super) async fn explain_authorization(
         .ok_or_else(|| Failure::msg("the user name is missing or invalid"))?;
     let host = host.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
     for (resource_type, name, _) in require_resources(resources.to_vec())? {
+        let resource = Resource {
+            resource_type,
+            name: &name,
+        };
+        let authorizer = admin.with_topic_origins(&authorizer, resource).await?;
+
         for operation in permission.operations_for(resource_type) {
             let action = Action {
                 principal,
                 host,
                 operation,
-                resource: Resource {
-                    resource_type,
-                    name: &name,
-                },
+                resource,
             };
             let decision = authorizer.authorize(&action);
             if format == OutputFormat::Json {
