@@ -13,7 +13,7 @@ use disk_reserve::DiskReserveGuard;
 use http_server::{Listener, ListenerOptions, RunningService};
 use network::TlsServer;
 use schema_registry::AuthConfig;
-use sql_server::{Authorizer, Engine, QueryOptions, User, postgres_limits};
+use sql_server::{Authorizer, Engine, QueryOptions, SessionSource, User, postgres_limits};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use supervisor::{
@@ -137,7 +137,7 @@ fn start_http(
     listener: Listener,
     auth_config: AuthConfig,
 ) -> Result<RunningService, Failure> {
-    let entry = engine.session_factory();
+    let entry = engine.session_factory("thalweg-sql");
     RunningService::start("sql", listener, |listener| {
         sql_server::serve(listener, entry, auth_config)
     })
@@ -150,11 +150,8 @@ fn start_postgres(
     accounts: Option<Arc<dyn CredentialStore + Send + Sync>>,
     tls: Option<Arc<TlsServer>>,
 ) -> Result<RunningService, Failure> {
-    let entry = engine.session_factory();
-    let serve = async move |listener| {
-        let client = schema_registry::connect(entry.cluster().clone(), "thalweg-postgres").await;
-        sql_server::serve_postgres(listener, entry.session(client), accounts, tls).await
-    };
+    let sessions = SessionSource::Engine(engine.session_factory("thalweg-postgres"));
+    let serve = move |listener| sql_server::serve_postgres(listener, sessions, accounts, tls);
     RunningService::start("postgres", listener, serve).map_err(Failure::msg)
 }
 

@@ -67,7 +67,7 @@ pub(crate) async fn run(args: &SurgeDemoArgs) -> Result<(), Failure> {
         };
     };
     if in_sql {
-        let engine = run_queries(bootstrap, state_dir, &client).await?;
+        let engine = run_queries(bootstrap, state_dir).await?;
         show.await;
         drop(engine);
         return outcome;
@@ -82,14 +82,15 @@ pub(crate) async fn run(args: &SurgeDemoArgs) -> Result<(), Failure> {
 }
 
 /// Prints the SQL statements that compute the prices, and starts running them.
-async fn run_queries(bootstrap: &str, dir: &Path, client: &Client) -> Result<Engine, Failure> {
+async fn run_queries(bootstrap: &str, dir: &Path) -> Result<Engine, Failure> {
     print_line(surge::TOPOLOGY_SQL)?;
     let cluster = ClusterConnectionConfig {
         bootstrap: bootstrap.to_owned(),
         security: None,
     };
     let engine = Engine::start(cluster, dir, None, &QueryOptions::default())?;
-    let mut session = engine.session_factory().session(client.clone());
+    let sessions = engine.session_factory("thalweg-sql");
+    let mut session = sessions.open(sql_server::User::anonymous()).await?;
     for (_, statement) in sql_planner::split_statements(surge::TOPOLOGY_SQL) {
         session.execute(statement).await?;
     }

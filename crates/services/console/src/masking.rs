@@ -81,7 +81,7 @@ impl MaskingRules {
         let mut topic_masks = TopicMasks::default();
         // The dead-letter topic of a SQL query can hold complete records of any topic.
         let is_sql_dead_letters =
-            !self.is_empty() && topic.starts_with("sql-") && topic.ends_with("-dead");
+            !self.is_empty() && has_sql_application_id(topic) && topic.ends_with("-dead");
         if is_sql_dead_letters {
             topic_masks.key.push(Vec::new());
             topic_masks.value.push(Vec::new());
@@ -103,6 +103,16 @@ impl MaskingRules {
         }
         topic_masks
     }
+}
+
+/// Returns whether a topic's name starts with the application ID of a SQL query: `sql-QUERY`, or `RESULT-sql-NUMBER` in
+/// a cluster with ACLs.
+pub(crate) fn has_sql_application_id(topic: &str) -> bool {
+    let mut after_markers = topic.split("-sql-").skip(1);
+    let is_numbered =
+        after_markers.any(|rest| rest.starts_with(|first: char| first.is_ascii_digit()));
+
+    topic.starts_with("sql-") || is_numbered
 }
 
 impl TopicMasks {

@@ -1,6 +1,7 @@
 //! Lists all topics, creates topics, and defines which topics are internal.
 
 use crate::caller::Caller;
+use crate::masking::has_sql_application_id;
 use crate::query::JsonBody;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use client::{NewTopic, TopicMetadata};
@@ -12,7 +13,7 @@ use std::collections::BTreeMap;
 /// A suffix such as `-changelog` is not sufficient, because users also give their own topics such names.
 pub(crate) fn is_internal_topic(name: &str) -> bool {
     let is_generated =
-        name.starts_with("sql-") || name.contains("KSTREAM-") || name.contains("KTABLE-");
+        has_sql_application_id(name) || name.contains("KSTREAM-") || name.contains("KTABLE-");
     name == "_schemas"
         || ["__", "_thalweg", "_confluent"]
             .iter()
@@ -117,6 +118,7 @@ mod tests {
             "_schemas",
             "_thalweg_sql_status",
             "sql-CTAS_BUSY_1-counts-changelog",
+            "hr-busy-sql-1-counts-changelog",
         ] {
             assert!(is_internal_topic(name), "{name}");
         }

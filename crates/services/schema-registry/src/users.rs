@@ -325,7 +325,7 @@ impl AuthenticatedUsers {
                 }),
                 Some(node),
             ) => {
-                let on_behalf_of = Some(Arc::new(ImpersonatedUser {
+                let on_behalf_of = Some(Arc::new(ImpersonatedUser::Login {
                     login_address,
                     user_credentials,
                     host,

@@ -135,7 +135,15 @@ impl Type {
         })
     }
 
-    /// Returns the type with the given name in PostgreSQL. A user-defined type of the same name takes precedence.
+    /// Returns whether `name` refers to a type without any `CREATE TYPE`.
+    pub(crate) fn is_built_in(name: &Identifier) -> bool {
+        let needs_precision = matches!(name.text.as_str(), "DECIMAL" | "NUMERIC");
+
+        needs_precision || Type::resolve_named(name, &BTreeMap::new()).is_ok()
+    }
+
+    /// Returns the type with the given name in PostgreSQL. A type of the same name that an earlier version let a user
+    /// define takes precedence.
     fn from_postgres_name(name: &str) -> Option<Type> {
         Some(match name {
             "BOOL" => Type::Boolean,

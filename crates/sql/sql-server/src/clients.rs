@@ -14,6 +14,7 @@ mod row_budget;
 mod session_statements;
 mod system_catalogs;
 
+use crate::engine::SessionFactory;
 use crate::error::Error;
 use crate::permissions::User;
 use crate::session::Session;
@@ -52,9 +53,33 @@ pub fn postgres_limits(http: &ListenerLimits) -> ListenerLimits {
     }
 }
 
+/// Where the sessions of Postgres clients come from.
+pub enum SessionSource {
+    /// Each client gets a session of the engine, which acts as the client's user.
+    Engine(SessionFactory),
+    /// Each client gets a copy of a standalone session.
+    Standalone(Box<Session>),
+}
+
+impl SessionSource {
+    async fn open(&self, user: User) -> Result<Session, Error> {
+        match self {
+            SessionSource::Engine(factory) => factory.open(user).await,
+            SessionSource::Standalone(session) => Ok(session.with_user_name(&user)),
+        }
+    }
+
+    fn cursor_memory_bytes(&self) -> usize {
+        match self {
+            SessionSource::Engine(factory) => factory.cursor_memory_bytes(),
+            SessionSource::Standalone(session) => session.cursor_memory_bytes(),
+        }
+    }
+}
+
 /// The state that all connections share.
 struct PostgresServer {
-    session: Session,
+    source: SessionSource,
     credentials: Option<Arc<dyn CredentialStore + Send + Sync>>,
     tls: Option<Arc<TlsServer>>,
     /// The sessions by their cancellation keys.
@@ -73,13 +98,17 @@ struct OpenSession {
 /// given, clients can request TLS. Must run inside a `LocalSet`.
 pub async fn serve_postgres(
     listener: Listener,
-    session: Session,
+    source: SessionSource,
     credentials: Option<Arc<dyn CredentialStore + Send + Sync>>,
     tls: Option<Arc<TlsServer>>,
 ) -> io::Error {
-    let row_budget = RowBudget::new(session.cursor_memory_bytes());
+    if let SessionSource::Engine(factory) = &source {
+        factory.wait_for_cluster().await;
+    }
+
+    let row_budget = RowBudget::new(source.cursor_memory_bytes());
     let server = Rc::new(PostgresServer {
-        session,
+        source,
         credentials,
         tls,
         sessions: RefCell::default(),
@@ -145,9 +174,19 @@ impl PostgresServer {
                     principal: format!("User:{}", connection.user().unwrap_or("ANONYMOUS")),
                     host,
                 };
+                let session = match self.source.open(user).await {
+                    Ok(session) => session,
+                    Err(error) => {
+                        connection.output_buffer().clear();
+                        connection.send_error("57P03", &error.to_string(), None);
+                        return stream.write_all(connection.output_buffer()).await;
+                    }
+                };
+
                 let (reader, socket) = tokio::io::split(stream);
                 let client = PostgresClient {
-                    session: self.session.clone().for_user(user),
+                    startup_catalog: session.catalog.clone(),
+                    session,
                     wire: Wire {
                         connection: *connection,
                         socket,
@@ -156,7 +195,6 @@ impl PostgresServer {
                     catalog: None,
                     settings: Settings::default(),
                     startup_settings: SavedSettings::default(),
-                    startup_catalog: self.session.catalog.clone(),
                     transaction: None,
                 };
                 client.serve(reader, &cancelled).await

@@ -3,17 +3,18 @@
 use crate::bounded::{BoundedResources, QueryOptions};
 use crate::error::Error;
 use crate::materialized::MaterializedTables;
-use crate::permissions::Authorizer;
+use crate::permissions::{Authorizer, User};
 use crate::query_feed::QueryTimeouts;
-use crate::query_runner::{QueryRunner, QueryState};
+use crate::query_runner::{QueryIdentity, QueryRunner, QuerySettings, QueryState};
 use crate::query_status::{ClusterQueryStatus, StatusReporter};
 use crate::registry::BuiltInRegistry;
 use crate::session::{EngineHandle, Session};
 use crate::shared_state::{CatchUpRequests, EngineRequest, SharedEngineState};
 use crate::statements::CommandTopic;
 use crate::stored_state::StoredQuery;
-use crate::threads::QueryThreadPool;
+use crate::threads::{CLIENT_ID, QueryThreadPool};
 use crate::time::now_millis;
+use crate::user_clients::{BrokerIdentity, UserClient, UserClients, channel_options};
 use client::Client;
 use parking_lot::Mutex;
 use schema_registry::ClusterConnectionConfig;
@@ -41,21 +42,25 @@ pub struct Engine {
     shared: Arc<SharedEngineState>,
     requests: mpsc::Sender<EngineRequest>,
     state_dir: SharedStateDir,
+    clients: UserClients,
     /// The worker threads, which are joined when the engine is dropped.
     _threads: QueryThreadPool,
 }
 
-/// A handle for creating engine sessions on any thread.
+/// A handle for creating engine sessions. It must be used on only one async runtime, to which its clients belong.
 #[derive(Clone)]
 pub struct SessionFactory {
+    clients: Arc<UserClients>,
     shared: Arc<SharedEngineState>,
     requests: mpsc::Sender<EngineRequest>,
 }
 
 impl Engine {
     /// Starts the engine, which runs the cluster's persistent queries. The cluster does not have to be available yet.
-    /// Local state is stored in `dir` and reused after a restart. If there is no `authorizer`, every user has the same
-    /// permissions as the engine's own connection, `cluster`.
+    /// Local state is stored in `dir` and reused after a restart.
+    ///
+    /// With an `authorizer`, the engine impersonates each user, which the brokers must allow to the principal of
+    /// `cluster`. Without one, every user has the same permissions as that principal.
     ///
     /// # Errors
     ///
@@ -72,9 +77,15 @@ impl Engine {
             state_dir.path().join("spill"),
         )?);
         let count = std::thread::available_parallelism().map_or(1, usize::from);
-        let threads = QueryThreadPool::start(count, &cluster).map_err(Error::other)?;
+        let identity = match authorizer {
+            Some(_) => BrokerIdentity::User,
+            None => BrokerIdentity::Server,
+        };
+        let clients = UserClients::new(cluster.clone(), identity, CLIENT_ID);
+        let threads = QueryThreadPool::start(count, &clients).map_err(Error::other)?;
+
+        // These options have no credentials, because each query gets the client of its author.
         let mut options = StreamsOptions::with_bootstrap(&cluster.bootstrap);
-        options.client.channel.security = cluster.security.clone();
         // Give each query at most a sixteenth of the memory, so that several queries fit in a small container.
         let memory_share =
             usize::try_from(telemetry::memory_limit_bytes() / 16).unwrap_or(usize::MAX);
@@ -93,25 +104,30 @@ impl Engine {
             registry: Arc::new(BuiltInRegistry::new(cluster.clone())),
             authorizer,
             bounded,
-            cluster,
             stored_state: watch::Sender::new(None),
             catch_up_requests: CatchUpRequests::default(),
             states: Mutex::default(),
             cluster_status: ClusterQueryStatus::default(),
         });
         let (requests, request_rx) = mpsc::channel(MAX_QUEUED_STATEMENTS);
-        let (seen, stopped) = (Arc::clone(&shared), threads.stop_signal());
-        threads
-            .spawner()
-            .try_spawn(move |client| run_engine_loop(client, seen, queries, request_rx, stopped));
-        let (seen, stopped) = (Arc::clone(&shared), threads.stop_signal());
-        threads
-            .spawner()
-            .try_spawn(move |client| report_status(client, seen, reporter, stopped));
+
+        let engine_state = Arc::clone(&shared);
+        let stopped = threads.stop_signal();
+        spawn_as_server(&threads, &cluster, move |clients| {
+            run_engine_loop(clients, engine_state, queries, request_rx, stopped)
+        });
+
+        let reporter_state = Arc::clone(&shared);
+        let stopped = threads.stop_signal();
+        spawn_as_server(&threads, &cluster, move |clients| {
+            report_status(clients.server, reporter_state, reporter, stopped)
+        });
+
         Ok(Engine {
             shared,
             requests,
             state_dir,
+            clients,
             _threads: threads,
         })
     }
@@ -128,10 +144,11 @@ impl Engine {
         }
     }
 
-    /// Returns a handle for creating sessions on other threads.
+    /// Returns a handle for creating sessions on another thread. `client_id` is the Kafka client ID of its sessions.
     #[must_use]
-    pub fn session_factory(&self) -> SessionFactory {
+    pub fn session_factory(&self, client_id: &'static str) -> SessionFactory {
         SessionFactory {
+            clients: Arc::new(self.clients.for_another_runtime(client_id)),
             shared: Arc::clone(&self.shared),
             requests: self.requests.clone(),
         }
@@ -139,22 +156,40 @@ impl Engine {
 }
 
 impl SessionFactory {
-    /// Creates a session that uses `client`.
-    #[must_use]
-    pub fn session(&self, client: Client) -> Session {
-        let catalog = Catalog::new(now_millis).with_schema_lookup(self.shared.schemas());
-        let (shared, request_tx) = (Arc::clone(&self.shared), self.requests.clone());
-        Session::for_engine(
-            client,
-            catalog,
-            QUERY_TIMEOUTS,
-            EngineHandle {
-                shared,
-                request_tx,
-                cached_state: None,
-                version: 0,
-            },
-        )
+    /// Opens a session that acts as `user`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no broker is reachable, or if the brokers do not let the engine impersonate the user.
+    pub async fn open(&self, user: User) -> Result<Session, Error> {
+        let client = self.clients.get(&user).await?;
+
+        Ok(self.open_with_client(user, &client))
+    }
+
+    /// Opens a session for a user who already has a client.
+    pub(crate) fn open_with_client(&self, user: User, client: &UserClient) -> Session {
+        let catalog =
+            Catalog::new(now_millis).with_schema_lookup(self.shared.schemas_of(user.clone()));
+
+        let engine = EngineHandle {
+            shared: Arc::clone(&self.shared),
+            request_tx: self.requests.clone(),
+            user,
+            cached_state: None,
+            version: 0,
+        };
+        Session::for_engine(client, catalog, QUERY_TIMEOUTS, engine)
+    }
+
+    /// Waits until a broker accepts connections.
+    pub(crate) async fn wait_for_cluster(&self) {
+        self.clients.wait_for_cluster().await;
+    }
+
+    /// Returns the memory limit for the cursors and portals of all Postgres sessions together, in bytes.
+    pub(crate) fn cursor_memory_bytes(&self) -> usize {
+        self.shared.bounded.cursor_memory_bytes
     }
 
     /// Returns whether the command topic has been loaded.
@@ -175,12 +210,32 @@ impl SessionFactory {
             .filter(|(_, state)| matches!(state, QueryState::Failed(_)))
             .count()
     }
+}
 
-    /// Returns the cluster that the engine is connected to.
-    #[must_use]
-    pub fn cluster(&self) -> &ClusterConnectionConfig {
-        &self.shared.cluster
-    }
+/// The clients of a job that does the engine's own work.
+struct EngineClients {
+    /// Has the server's identity. It is only for the engine's own topics, never for a user's data.
+    server: Client,
+    users: Rc<UserClients>,
+}
+
+/// Runs `job` once the cluster is reachable, unless the engine stops first.
+fn spawn_as_server<F: Future<Output = ()> + 'static>(
+    threads: &QueryThreadPool,
+    cluster: &ClusterConnectionConfig,
+    job: impl FnOnce(EngineClients) -> F + Send + 'static,
+) {
+    let cluster = cluster.clone();
+    let mut stopped = threads.stop_signal();
+
+    threads.spawner().try_spawn(move |users| async move {
+        let server = tokio::select! {
+            client = schema_registry::connect_with_options(cluster, channel_options(CLIENT_ID)) => client,
+            _ = stopped.wait_for(|stopped| *stopped) => return,
+        };
+
+        job(EngineClients { server, users }).await;
+    });
 }
 
 /// Exchanges the status of queries with the other engines until the engine stops.
@@ -198,13 +253,13 @@ async fn report_status(
 
 /// Keeps the running queries in sync with the command topic, and executes the statements that write to that topic.
 async fn run_engine_loop(
-    client: Client,
+    clients: EngineClients,
     shared: Arc<SharedEngineState>,
     mut queries: QueryRunner,
     mut requests: mpsc::Receiver<EngineRequest>,
     mut stopped: watch::Receiver<bool>,
 ) {
-    let statements = CommandTopic::new(client, Arc::clone(&shared));
+    let statements = CommandTopic::new(clients.server, clients.users, Arc::clone(&shared));
     let mut positions = statements.watch_position();
     let mut running = BTreeMap::new();
     let work = async {
@@ -274,31 +329,35 @@ async fn reconcile_queries(
             // Stop the query that is being replaced, but do not delete its offsets or state, because the new version of
             // the query resumes from them.
             queries.stop(id).await;
-            match query.plan(&shared.schemas()) {
-                Ok(plan) => {
-                    let author = query
-                        .author
-                        .clone()
-                        .and_then(|author| shared.permissions(author));
-                    // With ACLs, a user may be allowed to read the dead-letter topic but not the sources.
-                    let copies = query
-                        .copies_dead_letters()
-                        .unwrap_or(shared.authorizer.is_none());
-                    queries
-                        .start_as_user(
-                            author,
-                            id,
-                            &query.application,
-                            plan,
-                            query.is_paused,
-                            copies,
-                        )
-                        .await;
-                }
-                Err(error) => queries.record_start_failure(id, &query.application, &error),
-            }
+            start_query(shared, queries, query).await;
         }
         running.insert(id.clone(), Arc::clone(query));
     }
     *shared.states.lock() = Some(queries.states());
+}
+
+async fn start_query(shared: &SharedEngineState, queries: &mut QueryRunner, query: &StoredQuery) {
+    // A query from before the cluster had ACLs gets no more than any other client from that time.
+    let user = query.author.clone().unwrap_or_else(User::anonymous);
+
+    let identity = QueryIdentity {
+        id: query.id.clone(),
+        application: query.application.clone(),
+        user: user.clone(),
+    };
+    let plan = match query.plan(&shared.schemas_of(user.clone())) {
+        Ok(plan) => plan,
+        Err(error) => return queries.record_start_failure(identity, &error),
+    };
+
+    // With ACLs, a copy of a record needs the consent of the query's author.
+    let copies_dead_letters = query
+        .copies_dead_letters()
+        .unwrap_or(shared.authorizer.is_none());
+    let settings = QuerySettings {
+        permissions: shared.permissions(user),
+        is_paused: query.is_paused,
+        copies_dead_letters,
+    };
+    queries.start_as_user(identity, plan, settings).await;
 }

@@ -3,6 +3,7 @@
 use sql_batch::BatchError;
 use sql_batch::arrow::error::ArrowError;
 use sql_planner::SqlError;
+use types::ErrorCode;
 
 /// An error of a statement or a query.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -20,7 +21,7 @@ pub enum Error {
     },
     /// The cluster returned an error or is unreachable.
     #[error(transparent)]
-    Client(#[from] client::Error),
+    Client(client::Error),
     /// A persistent query failed.
     #[error(transparent)]
     Streams(streams::Error),
@@ -48,6 +49,20 @@ impl Error {
     }
 }
 
+impl From<client::Error> for Error {
+    fn from(error: client::Error) -> Error {
+        match error.code() {
+            Some(
+                ErrorCode::TopicAuthorizationFailed
+                | ErrorCode::GroupAuthorizationFailed
+                | ErrorCode::ClusterAuthorizationFailed
+                | ErrorCode::TransactionalIdAuthorizationFailed,
+            ) => Error::Forbidden(error.to_string()),
+            _ => Error::Client(error),
+        }
+    }
+}
+
 impl From<streams::Error> for Error {
     fn from(error: streams::Error) -> Error {
         match error {
@@ -55,6 +70,7 @@ impl From<streams::Error> for Error {
                 "{problem}; create the query again under another name, so that it repartitions its input. You can then \
                  DROP this one's stream or table (or TERMINATE an INSERT INTO query), which discards its state"
             )),
+            streams::Error::Client(error) => error.into(),
             error => Error::Streams(error),
         }
     }

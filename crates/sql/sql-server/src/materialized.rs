@@ -1,13 +1,18 @@
 //! Local materialized copies of tables, for key lookups. The first lookup in a table creates its copy, which is then
 //! kept up to date.
+//!
+//! With ACLs, each principal has its own copies, which are read with its own client. A copy is therefore charged to that
+//! principal's quota, and is deleted when the principal may no longer read the table.
 
 use crate::error::Error;
+use crate::permissions::User;
 use crate::threads::JobSpawner;
-use client::Client;
+use crate::user_clients::{UserClient, UserClients};
 use parking_lot::Mutex;
 use sql_planner::Source;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use streams::{SharedStateDir, TableReplica};
@@ -16,17 +21,30 @@ use tokio::sync::watch;
 /// Maximum number of materialized tables. Once the limit is reached, lookups in any other table read that table's topic
 /// instead.
 const MAX_MATERIALIZED_TABLES: usize = 100;
+/// Maximum number of materialized tables of one principal, if the cluster has ACLs.
+const MAX_TABLES_PER_PRINCIPAL: usize = 25;
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 type MaterializeResult = Option<Result<Arc<TableReplica>, Error>>;
 
-/// The local copies of tables that this process keeps for key lookups, keyed by the statement that declares each table.
+/// Identifies a local copy.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct CopyKey {
+    /// `None` if the cluster has no ACLs, so that all users share the copy.
+    principal: Option<String>,
+    /// The statement that declares the table.
+    declaration: String,
+}
+
+type Copies = BTreeMap<CopyKey, watch::Receiver<MaterializeResult>>;
+
+/// The local copies of tables that this process keeps for key lookups.
 pub(crate) struct MaterializedTables {
     state_dir: SharedStateDir,
     spawner: JobSpawner,
     /// The local copy of each materialized table. A copy stops updating once the last receiver of its watch channel is
     /// dropped.
-    tables: Mutex<BTreeMap<String, watch::Receiver<MaterializeResult>>>,
+    tables: Mutex<Copies>,
     stopped: watch::Receiver<bool>,
 }
 
@@ -52,104 +70,155 @@ impl MaterializedTables {
 
     /// Returns the local copy of a table, creating the copy if this is the first lookup in the table. Waits until the
     /// copy contains all rows that existed when it was created. Returns `None` if the table must be read from its topic
-    /// instead.
+    /// instead. `reader` is the user of the lookup, if the cluster has ACLs.
     pub(crate) async fn get_or_materialize(
         &self,
         table: &Arc<Source>,
+        reader: Option<&User>,
     ) -> Result<Option<Arc<TableReplica>>, Error> {
-        let name = table.to_create_statement();
-        let (ready, new_sender) = {
-            let mut known = self.tables.lock();
-            match known.get(&name) {
-                // A closed channel means that the copy is no longer updated, so it is created again.
-                Some(ready) if ready.has_changed().is_ok() => (ready.clone(), None),
-                None if known.len() >= MAX_MATERIALIZED_TABLES => return Ok(None),
-                _ => {
+        let key = CopyKey {
+            principal: reader.map(|user| user.principal.clone()),
+            declaration: table.to_create_statement(),
+        };
+
+        let (mut ready, new_sender) = {
+            let mut copies = self.tables.lock();
+            // A closed channel means that the copy is no longer updated, so it is created again.
+            copies.retain(|_, ready| ready.has_changed().is_ok());
+
+            match copies.get(&key) {
+                Some(ready) => (ready.clone(), None),
+                None if !has_room_for(&copies, &key) => return Ok(None),
+                None => {
                     let (sender, ready) = watch::channel(None);
-                    known.insert(name.clone(), ready.clone());
+                    copies.insert(key.clone(), ready.clone());
                     (ready, Some(sender))
                 }
             }
         };
+
         if let Some(sender) = new_sender {
-            let (state_dir, table, stopped) = (
-                self.state_dir.clone(),
-                Arc::clone(table),
-                self.stopped.clone(),
-            );
-            self.spawner
-                .spawn(move |client| materialize(state_dir, table, client, sender, stopped))
-                .await;
+            let task = CopyTask {
+                state_dir: self.state_dir.clone(),
+                store_name: store_name(&key),
+                table: Arc::clone(table),
+                user: reader.cloned().unwrap_or_else(User::anonymous),
+                ready: sender,
+                stopped: self.stopped.clone(),
+            };
+            self.spawner.spawn(move |clients| task.run(clients)).await;
         }
-        let mut waiting = ready.clone();
-        let ready = waiting
+
+        let opened = ready
             .wait_for(Option::is_some)
             .await
-            .map(|ready| ready.clone());
-        match ready {
-            Ok(Some(Ok(copy))) => {
-                copy.wait_until_caught_up().await;
-                Ok(Some(copy))
-            }
-            Ok(Some(Err(error))) => {
-                // Remove the failed entry, so that the next lookup tries to materialize the table again.
-                self.tables.lock().remove(&name);
-                Err(error)
-            }
-            Ok(None) | Err(_) => Err(Error::other("the process is shutting down")),
+            .map(|opened| opened.clone());
+        let Ok(Some(opened)) = opened else {
+            return Err(Error::other("the process is shutting down"));
+        };
+        let copy = opened?;
+
+        tokio::select! {
+            biased;
+            () = copy.wait_until_caught_up() => Ok(Some(copy)),
+            // The copy has been given up. Reading the topic reports the cause, if it persists.
+            _ = ready.changed() => Ok(None),
         }
     }
 
     /// Stops maintaining the local copies of tables for which `exists` returns false.
     pub(crate) fn retain(&self, exists: impl Fn(&str) -> bool) {
-        self.tables
-            .lock()
-            .retain(|declaration, _| exists(declaration));
+        self.tables.lock().retain(|key, _| exists(&key.declaration));
     }
 }
 
-/// Loads a table into a local copy, and keeps the copy up to date until nothing references it or partitions
-/// are added to its topic.
-async fn materialize(
-    state_dir: SharedStateDir,
-    table: Arc<Source>,
-    client: Client,
-    ready: watch::Sender<MaterializeResult>,
-    mut stopped: watch::Receiver<bool>,
-) {
+fn has_room_for(copies: &Copies, key: &CopyKey) -> bool {
+    if copies.len() >= MAX_MATERIALIZED_TABLES {
+        return false;
+    }
+    if key.principal.is_none() {
+        return true;
+    }
+
+    let own = copies
+        .keys()
+        .filter(|other| other.principal == key.principal);
+    own.count() < MAX_TABLES_PER_PRINCIPAL
+}
+
+fn store_name(key: &CopyKey) -> String {
     let mut hasher = DefaultHasher::new();
-    table.to_create_statement().hash(&mut hasher);
-    let (name, form) = (
-        format!("{TABLE_COPIES_SUBDIR}/{:016x}", hasher.finish()),
-        Arc::clone(&table),
-    );
-    let copy = TableReplica::new(&state_dir, &name, &client, &table.topic, move |key| {
-        form.canonical_key(key)
-    })
-    .await;
-    let copy = match copy {
-        Ok(copy) => Arc::new(copy),
-        Err(error) => {
-            ready.send_replace(Some(Err(error.into())));
-            return;
+    key.hash(&mut hasher);
+
+    format!("{TABLE_COPIES_SUBDIR}/{:016x}", hasher.finish())
+}
+
+/// The task that maintains one local copy.
+struct CopyTask {
+    state_dir: SharedStateDir,
+    store_name: String,
+    table: Arc<Source>,
+    user: User,
+    ready: watch::Sender<MaterializeResult>,
+    stopped: watch::Receiver<bool>,
+}
+
+impl CopyTask {
+    /// Loads the table, and keeps the copy up to date until nothing references it, partitions are added to its topic,
+    /// or the user may no longer read it.
+    async fn run(self, clients: Rc<UserClients>) {
+        let (client, copy) = match self.open(&clients).await {
+            Ok(opened) => opened,
+            Err(error) => {
+                self.ready.send_replace(Some(Err(error)));
+                return;
+            }
+        };
+        self.ready.send_replace(Some(Ok(Arc::clone(&copy))));
+
+        let mut stopped = self.stopped.clone();
+        tokio::select! {
+            () = self.replicate_while_allowed(&copy, &client) => {}
+            () = self.ready.closed() => {}
+            () = copy.wait_for_added_partitions(&client) => {}
+            _ = stopped.wait_for(|stopped| *stopped) => return,
         }
-    };
-    ready.send_replace(Some(Ok(Arc::clone(&copy))));
-    let follow = async {
+
+        drop(copy);
+        if let Err(error) = self.state_dir.delete_state(&self.store_name) {
+            tracing::warn!(%error, "failed to delete the local copy of table {} from disk", self.table.name);
+        }
+    }
+
+    async fn open(&self, clients: &UserClients) -> Result<(UserClient, Arc<TableReplica>), Error> {
+        let client = clients.get(&self.user).await?;
+
+        let table = Arc::clone(&self.table);
+        let canonical_key = move |key: &[u8]| table.canonical_key(key);
+        let topic = &self.table.topic;
+        let copy = TableReplica::new(
+            &self.state_dir,
+            &self.store_name,
+            &client,
+            topic,
+            canonical_key,
+        )
+        .await?;
+
+        Ok((client, Arc::new(copy)))
+    }
+
+    async fn replicate_while_allowed(&self, copy: &TableReplica, client: &UserClient) {
         loop {
-            let Err(error) = copy.replicate(&client).await;
-            tracing::warn!(%error, "failed to update the local copy of table {}; will retry", table.name);
+            let Err(error) = copy.replicate(client).await;
+
+            let error = Error::from(error);
+            if matches!(error, Error::Forbidden(_)) {
+                return;
+            }
+
+            tracing::warn!(%error, "failed to update the local copy of table {}; will retry", self.table.name);
             tokio::time::sleep(RETRY_BACKOFF).await;
         }
-    };
-    tokio::select! {
-        () = follow => {}
-        () = ready.closed() => {}
-        () = copy.wait_for_added_partitions(&client) => {}
-        _ = stopped.wait_for(|stopped| *stopped) => return,
-    }
-    drop(copy);
-    if let Err(error) = state_dir.delete_state(&name) {
-        tracing::warn!(%error, "failed to delete the local copy of table {} from disk", table.name);
     }
 }

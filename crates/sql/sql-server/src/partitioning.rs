@@ -1,6 +1,7 @@
 //! Chooses how a new persistent query is partitioned, and rejects a query that its topics would stop after it starts.
 
 use crate::error::Error;
+use crate::query_resources::internal_topics;
 use client::{Admin, Client, ConfigResource, Isolation};
 use sql_planner::{Partitioning, PersistentQuery};
 use std::sync::Arc;
@@ -71,13 +72,9 @@ pub(crate) fn check_internal_topic_names(
     query: &PersistentQuery,
     application: &str,
 ) -> Result<(), Error> {
-    let topology = query.topology(application).map_err(Error::other)?;
-    let internal = topology
-        .topics()
-        .iter()
-        .enumerate()
-        .filter(|(index, _)| topology.is_internal(*index));
-    match internal.map(|(_, name)| name.len()).max() {
+    let internal = internal_topics(query, application)?;
+
+    match internal.iter().map(String::len).max() {
         Some(longest) if longest > MAX_TOPIC_NAME_BYTES => Err(Error::other(format!(
             "the name {} is too long: the query's internal topics would have names of {longest} characters, and the \
              limit is {MAX_TOPIC_NAME_BYTES}; use a shorter name",

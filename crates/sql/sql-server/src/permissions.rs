@@ -1,8 +1,8 @@
 //! Authorization of SQL users.
 //!
-//! The engine connects to the brokers with the node's identity, so the brokers do not enforce the SQL user's ACLs. The
-//! engine checks those ACLs itself when it executes a statement, and again every few seconds while a persistent query
-//! runs.
+//! The brokers authorize each request that is made for a user (see `user_clients`). The checks here cover what they do
+//! not see: declarations, schemas and lookups in local table copies. They also reject a statement before it has any
+//! effect, with a message that names the missing permission.
 
 use crate::error::Error;
 use crate::registry::BuiltInRegistry;
@@ -11,23 +11,41 @@ use parking_lot::Mutex;
 use schema_formats::Schema;
 use schema_formats::rest::{AclResource, RequiredPermission};
 use serde::{Deserialize, Serialize};
-use sql_planner::{Catalog, FormatError, PersistentQuery, SchemaLookup, SchemaToRegister};
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use sql_planner::{FormatError, PersistentQuery, SchemaLookup, SchemaToRegister};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// How long a session or a persistent query takes to notice a change of ACLs.
 pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// An authenticated user.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct User {
     /// The principal, such as `User:alice`.
     pub principal: String,
     /// The address that the user connected from.
     pub host: IpAddr,
+}
+
+impl User {
+    /// Returns the user that Kafka assumes for an unauthenticated client on the local machine.
+    #[must_use]
+    pub fn anonymous() -> User {
+        User {
+            principal: "User:ANONYMOUS".to_owned(),
+            host: Ipv4Addr::LOCALHOST.into(),
+        }
+    }
+
+    /// Returns the principal without the type `User`.
+    pub(crate) fn name(&self) -> &str {
+        self.principal
+            .strip_prefix("User:")
+            .unwrap_or(&self.principal)
+    }
 }
 
 /// The cluster's ACLs.
@@ -85,6 +103,18 @@ impl Permissions {
             })
     }
 
+    /// Returns whether the user may manage the declarations of all users.
+    pub(crate) fn is_administrator(&self) -> bool {
+        self.allows(Operation::Alter, Resource::CLUSTER)
+    }
+
+    pub(crate) fn require_to_create_topic(&self, topic: &str) -> Result<(), Error> {
+        self.require_any(&[
+            (Operation::Create, Resource::topic(topic)),
+            (Operation::Create, Resource::CLUSTER),
+        ])
+    }
+
     pub(crate) fn require_read(&self, topics: &[String]) -> Result<(), Error> {
         topics
             .iter()
@@ -121,30 +151,27 @@ impl Permissions {
         self.require_any(&choices.collect::<Vec<_>>())
     }
 
-    /// Restricts `catalog` to what the user may see. Schema lookups are limited to the schemas that the user may read,
-    /// and streams and tables are removed if the user may not describe their topics. Returns the names of the removed
-    /// streams and tables.
-    pub(crate) fn restrict_catalog(&self, catalog: &mut Catalog) -> BTreeSet<String> {
-        let schemas = UserSchemas {
+    /// Returns the schemas that the user may read.
+    pub(crate) fn schema_lookup(&self) -> Arc<dyn SchemaLookup> {
+        Arc::new(UserSchemas {
             permissions: self.clone(),
             read_checks_by_id: Mutex::default(),
-        };
-        *catalog = catalog.clone().with_schema_lookup(Arc::new(schemas));
-        let hidden = catalog
-            .sources()
-            .filter(|resource| !self.allows(Operation::Describe, Resource::topic(&resource.topic)));
-        let hidden: BTreeSet<String> = hidden.map(|source| source.name.clone()).collect();
-        hidden.iter().for_each(|name| catalog.remove_source(name));
-        hidden
+        })
     }
 }
 
 /// A view of the schema registry, limited to the schemas that one user may read.
 struct UserSchemas {
     permissions: Permissions,
-    /// Cached result of the read permission check for each schema ID. The results are cached because a query looks up a
-    /// schema for every record.
-    read_checks_by_id: Mutex<BTreeMap<i32, Result<(), FormatError>>>,
+    /// The last check for each registered schema ID. It is cached because a query looks up a schema for every record.
+    read_checks_by_id: Mutex<BTreeMap<i32, ReadCheck>>,
+}
+
+/// The outcome of checking whether a user may read a schema.
+struct ReadCheck {
+    needed: Vec<RequiredPermission>,
+    outcome: Result<(), FormatError>,
+    checked_at: Instant,
 }
 
 impl UserSchemas {
@@ -154,6 +181,43 @@ impl UserSchemas {
             .require_on_subject(Operation::Describe, subject)
             .map_err(|error| error.to_string())?)
     }
+
+    fn require_schema(&self, id: i32) -> Result<(), FormatError> {
+        let mut checks = self.read_checks_by_id.lock();
+
+        if let Some(check) = checks.get_mut(&id) {
+            if check.checked_at.elapsed() < RECHECK_INTERVAL {
+                return check.outcome.clone();
+            }
+
+            // Try the known subjects first, so that a running query does not depend on the registry's availability.
+            if check.outcome.is_ok() && self.require_all(&check.needed).is_ok() {
+                check.checked_at = Instant::now();
+                return Ok(());
+            }
+        }
+
+        let needed =
+            RequiredPermission::for_schema_subjects(&self.permissions.schemas.state()?, id);
+        let outcome = self.require_all(&needed);
+
+        let check = ReadCheck {
+            needed,
+            outcome: outcome.clone(),
+            checked_at: Instant::now(),
+        };
+        checks.insert(id, check);
+        outcome
+    }
+
+    fn require_all(&self, needed: &[RequiredPermission]) -> Result<(), FormatError> {
+        for permission in needed {
+            self.permissions
+                .require_registry_permission(permission)
+                .map_err(|error| error.to_string())?;
+        }
+        Ok(())
+    }
 }
 
 impl SchemaLookup for UserSchemas {
@@ -161,20 +225,9 @@ impl SchemaLookup for UserSchemas {
         let Some(schema) = self.permissions.schemas.schema_by_id(id)? else {
             return Ok(None);
         };
-        let readable = match self.read_checks_by_id.lock().entry(id) {
-            Entry::Occupied(known) => known.get().clone(),
-            Entry::Vacant(unknown) => {
-                let needed =
-                    RequiredPermission::for_schema_subjects(&self.permissions.schemas.state()?, id);
-                let allowed = needed
-                    .iter()
-                    .try_for_each(|needed| self.permissions.require_registry_permission(needed));
-                unknown
-                    .insert(Ok(allowed.map_err(|error| error.to_string())?))
-                    .clone()
-            }
-        };
-        readable.map(|()| Some(schema))
+
+        self.require_schema(id)?;
+        Ok(Some(schema))
     }
 
     fn latest_id(&self, subject: &str) -> Result<Option<i32>, FormatError> {

@@ -2,19 +2,22 @@
 //! because queries consume their input independently.
 
 use crate::error::Error;
-use crate::permissions::{Permissions, RECHECK_INTERVAL};
-use crate::threads::{JobSpawner, QueryThreadPool};
-use client::{Admin, Client};
+use crate::permissions::{Permissions, RECHECK_INTERVAL, User};
+use crate::query_resources::{DEAD_LETTER_POLICY, dead_letter_topic, derived_from_config};
+use crate::threads::{CLIENT_ID, JobSpawner, QueryThreadPool};
+use crate::user_clients::{BrokerIdentity, UserClients};
+use client::Admin;
 use schema_registry::ClusterConnectionConfig;
 use sql_planner::{PersistentQuery, QueryControl};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
-use streams::{App, DeadLetterOptions, ErrorPolicy, Handle, StreamsOptions};
+use streams::{App, DeadLetterOptions, Handle, StreamsOptions};
 use streams_dsl::{SkipCounters, SkipCounts};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -29,8 +32,6 @@ const PURGE_TIMEOUT: Duration = Duration::from_secs(600);
 /// The maximum size in bytes of the results that one input record may produce, if memory allows.
 const RESULTS_BYTES_MAX: u64 = 512 << 20;
 
-/// The policy for unreadable and late records: send them to the topic `APPLICATION-dead`.
-const DEAD_LETTER_POLICY: ErrorPolicy = ErrorPolicy::DeadLetter(None);
 /// The configs of a dead-letter topic. It uses the append time, because the timestamp of a skipped record may be so old
 /// that the record would expire immediately, or so far ahead that the broker would reject it.
 const DEAD_LETTER_TOPIC_CONFIGS: [(&str, &str); 6] = [
@@ -105,6 +106,23 @@ impl DesiredQueryState {
     }
 }
 
+/// The names of a query, and the user as whom it runs.
+#[derive(Clone)]
+pub(crate) struct QueryIdentity {
+    pub(crate) id: String,
+    pub(crate) application: String,
+    pub(crate) user: User,
+}
+
+/// How a query starts.
+pub(crate) struct QuerySettings {
+    /// The permissions of the query's user, if the cluster has ACLs. The query fails while they are insufficient.
+    pub(crate) permissions: Option<Permissions>,
+    pub(crate) is_paused: bool,
+    /// Whether dead-letter records contain the original records, or only their positions.
+    pub(crate) copies_dead_letters: bool,
+}
+
 struct RunningQuery {
     query: Arc<PersistentQuery>,
     application: String,
@@ -120,8 +138,8 @@ type QueryFailureCallback = Arc<dyn Fn(&str, &Error) + Send + Sync>;
 /// The persistent queries of this process.
 pub struct QueryRunner {
     running: BTreeMap<String, RunningQuery>,
-    /// Queries that could not be started, each with its application ID and error.
-    start_failures: BTreeMap<String, (String, LocalQueryStatus)>,
+    /// Queries that could not be started, each with its error.
+    start_failures: BTreeMap<String, (QueryIdentity, LocalQueryStatus)>,
     options: StreamsOptions,
     report: QueryFailureCallback,
     /// Whether failed queries are restarted automatically.
@@ -144,7 +162,8 @@ impl QueryRunner {
         options: StreamsOptions,
         on_failure: impl Fn(&str, &Error) + Send + Sync + 'static,
     ) -> Result<QueryRunner, Error> {
-        let threads = QueryThreadPool::start(1, cluster).map_err(Error::other)?;
+        let clients = UserClients::new(cluster.clone(), BrokerIdentity::Server, CLIENT_ID);
+        let threads = QueryThreadPool::start(1, &clients).map_err(Error::other)?;
         let (running, start_failures, spawner) =
             (BTreeMap::new(), BTreeMap::new(), threads.spawner());
         let (on_failure, auto_restart, _threads) = (Arc::new(on_failure), false, Some(threads));
@@ -187,28 +206,41 @@ impl QueryRunner {
     ) {
         // A cluster that authenticates clients may allow users to read the dead-letter topic but not the sources.
         let copies_dead_letters = self.options.client.channel.security.is_none();
-        self.start_as_user(None, id, application, query, is_paused, copies_dead_letters)
-            .await;
+
+        let identity = QueryIdentity {
+            id: id.to_owned(),
+            application: application.to_owned(),
+            user: User::anonymous(),
+        };
+        let settings = QuerySettings {
+            permissions: None,
+            is_paused,
+            copies_dead_letters,
+        };
+        self.start_as_user(identity, query, settings).await;
     }
 
-    /// Starts a query on behalf of the user who created it. The query runs only as long as `creator_permissions`
-    /// includes all permissions that it needs. `copies_dead_letters` selects whether its dead-letter records contain
-    /// the original records or only their positions.
+    /// Starts a query that reads and writes with the client of `identity.user`.
     pub(crate) async fn start_as_user(
         &mut self,
-        creator_permissions: Option<Permissions>,
-        id: &str,
-        application: &str,
+        identity: QueryIdentity,
         query: Arc<PersistentQuery>,
-        is_paused: bool,
-        copies_dead_letters: bool,
+        settings: QuerySettings,
     ) {
+        let QuerySettings {
+            permissions,
+            is_paused,
+            copies_dead_letters,
+        } = settings;
+
+        let dead_letter_configs =
+            DEAD_LETTER_TOPIC_CONFIGS.map(|(name, value)| (name, value.to_owned()));
         let skipped = Arc::new(SkipCounters::default());
         let mut options = StreamsOptions {
             on_decode_error: DEAD_LETTER_POLICY,
             on_late_record: Some(DEAD_LETTER_POLICY),
             dead_letters: DeadLetterOptions {
-                topic_configs: DEAD_LETTER_TOPIC_CONFIGS.to_vec(),
+                topic_configs: dead_letter_configs.to_vec(),
                 copies_records: copies_dead_letters,
                 is_topic_optional: true,
                 format_internal_value: Some(sql_planner::internal_row_to_json),
@@ -226,6 +258,15 @@ impl QueryRunner {
             .replicas
             .or(options.replication_factor);
         options.accepts_future_timestamps = true;
+
+        if permissions.is_some() {
+            let (name, origins) = derived_from_config(&query);
+            options
+                .topic_configs
+                .insert(name.to_owned(), origins.clone());
+            options.dead_letters.topic_configs.push((name, origins));
+        }
+
         let desired_state = watch::Sender::new(if is_paused {
             DesiredQueryState::Pause
         } else {
@@ -237,26 +278,25 @@ impl QueryRunner {
             QueryState::Running
         });
         let work = PersistentQueryTask {
-            id: id.to_owned(),
-            application: application.to_owned(),
+            identity: identity.clone(),
             query: Arc::clone(&query),
             options,
-            creator_permissions,
+            creator_permissions: permissions,
             report: Arc::clone(&self.report),
             auto_restart: self.auto_restart,
             desired_state: desired_state.subscribe(),
             state,
             skipped: Arc::clone(&skipped),
         };
-        self.spawner.spawn(move |client| work.run(client)).await;
+        self.spawner.spawn(move |clients| work.run(clients)).await;
         let running = RunningQuery {
             query,
-            application: application.to_owned(),
+            application: identity.application,
             desired_state,
             state: states,
             skipped,
         };
-        self.running.insert(id.to_owned(), running);
+        self.running.insert(identity.id, running);
     }
 
     /// Returns whether a query with this ID has been started.
@@ -303,19 +343,16 @@ impl QueryRunner {
     }
 
     /// Records a query that could not be started.
-    pub(crate) fn record_start_failure(&mut self, id: &str, application: &str, error: &Error) {
-        tracing::error!(%error, "failed to start query {id}");
+    pub(crate) fn record_start_failure(&mut self, identity: QueryIdentity, error: &Error) {
+        tracing::error!(%error, "failed to start query {}", identity.id);
+
         let (_, state) = watch::channel(QueryState::Failed(error.to_string()));
-        self.start_failures.insert(
-            id.to_owned(),
-            (
-                application.to_owned(),
-                LocalQueryStatus {
-                    state,
-                    skipped: Arc::default(),
-                },
-            ),
-        );
+        let status = LocalQueryStatus {
+            state,
+            skipped: Arc::default(),
+        };
+        self.start_failures
+            .insert(identity.id.clone(), (identity, status));
     }
 
     /// Terminates a query permanently and deletes its state.
@@ -325,11 +362,11 @@ impl QueryRunner {
                 .desired_state
                 .send_replace(DesiredQueryState::Terminate);
         }
-        if let Some((application, _)) = self.start_failures.remove(id) {
+        if let Some((identity, _)) = self.start_failures.remove(id) {
             let options = self.options.clone();
             self.spawner
-                .spawn(move |client| async move {
-                    purge_application(client, &application, &options).await
+                .spawn(move |clients| async move {
+                    purge_application(&clients, &identity, &options).await
                 })
                 .await;
         }
@@ -443,8 +480,7 @@ pub(crate) fn query_not_found(id: &str) -> Error {
 
 /// The task that runs one query on its worker thread.
 struct PersistentQueryTask {
-    id: String,
-    application: String,
+    identity: QueryIdentity,
     query: Arc<PersistentQuery>,
     options: StreamsOptions,
     creator_permissions: Option<Permissions>,
@@ -456,14 +492,14 @@ struct PersistentQueryTask {
 }
 
 impl PersistentQueryTask {
-    async fn run(self, client: Client) {
+    async fn run(self, clients: Rc<UserClients>) {
         let (mut pause, mut desired) = (INITIAL_BACKOFF, self.desired_state.clone());
         loop {
             let started = Instant::now();
-            let Err(error) = self.run_once(client.clone()).await else {
+            let Err(error) = self.run_once(&clients).await else {
                 break;
             };
-            (self.report)(&self.id, &error);
+            (self.report)(&self.identity.id, &error);
             self.state
                 .send_replace(QueryState::Failed(error.to_string()));
             if desired.borrow_and_update().is_terminal() {
@@ -484,15 +520,17 @@ impl PersistentQueryTask {
             pause = (pause * 2).min(MAX_BACKOFF);
         }
         if *self.desired_state.borrow() == DesiredQueryState::Terminate {
-            Box::pin(purge_application(client, &self.application, &self.options)).await;
+            Box::pin(purge_application(&clients, &self.identity, &self.options)).await;
         }
     }
 
     /// Runs the query until it fails or is asked to stop.
-    async fn run_once(&self, client: Client) -> Result<(), Error> {
+    async fn run_once(&self, clients: &UserClients) -> Result<(), Error> {
         self.authorize()?;
+        let client = clients.get(&self.identity.user).await?;
+
         let app = App::new(
-            &self.application,
+            &self.identity.application,
             |builder| self.query.define_topology(builder),
             self.options.clone(),
         )?;
@@ -503,7 +541,11 @@ impl PersistentQueryTask {
                 error = self.wait_for_revocation(), if self.creator_permissions.is_some() => revoked = Some(error),
             }
         };
-        supervise(app.run_on_current_thread(client, until), &self.skipped).await?;
+        supervise(
+            app.run_on_current_thread((*client).clone(), until),
+            &self.skipped,
+        )
+        .await?;
         revoked.map_or(Ok(()), Err)
     }
 
@@ -575,15 +617,10 @@ async fn supervise(
     .await
 }
 
-/// Returns the name of the dead-letter topic of the query that runs as `application`.
-pub(crate) fn dead_letter_topic(application: &str) -> String {
-    DEAD_LETTER_POLICY
-        .dead_letter_topic(application)
-        .expect("the policy should use a topic")
-}
-
 /// Deletes the local state, offsets, internal topics and dead-letter topic of an application.
-async fn purge_application(client: Client, application: &str, options: &StreamsOptions) {
+async fn purge_application(clients: &UserClients, query: &QueryIdentity, options: &StreamsOptions) {
+    let application = &query.application;
+
     if let Some(Err(error)) = options
         .shared_state_dir
         .as_ref()
@@ -591,9 +628,12 @@ async fn purge_application(client: Client, application: &str, options: &StreamsO
     {
         tracing::warn!(%error, "failed to delete the local state of {application}");
     }
-    let (admin, started, mut pause) = (Admin::new(client), Instant::now(), INITIAL_BACKOFF);
-    while let Err(error) = delete_group_and_topics(&admin, application).await {
-        if started.elapsed() >= PURGE_TIMEOUT {
+
+    let started = Instant::now();
+    let mut pause = INITIAL_BACKOFF;
+    while let Err(error) = delete_group_and_topics(clients, query).await {
+        let is_denied = matches!(error, Error::Forbidden(_));
+        if is_denied || started.elapsed() >= PURGE_TIMEOUT {
             tracing::warn!(%error, "failed to delete the group {application} and its topics; delete them manually");
             return;
         }
@@ -602,10 +642,20 @@ async fn purge_application(client: Client, application: &str, options: &StreamsO
     }
 }
 
-async fn delete_group_and_topics(admin: &Admin, application: &str) -> Result<(), client::Error> {
-    admin.reset_streams_application(application).await?;
-    match admin.delete_topic(&dead_letter_topic(application)).await {
+async fn delete_group_and_topics(
+    clients: &UserClients,
+    query: &QueryIdentity,
+) -> Result<(), Error> {
+    let client = clients.get(&query.user).await?;
+    let admin = Admin::new((*client).clone());
+
+    admin.reset_streams_application(&query.application).await?;
+
+    match admin
+        .delete_topic(&dead_letter_topic(&query.application))
+        .await
+    {
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => Ok(()),
-        deleted => deleted,
+        deleted => Ok(deleted?),
     }
 }

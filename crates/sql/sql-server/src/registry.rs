@@ -105,23 +105,37 @@ fn registration_change(schema: &SchemaToRegister) -> RegistryChange {
 }
 
 /// The schema registry in which the SQL engine registers the schemas of the records that it writes.
+///
+/// Users have no access to `_schemas`, so an engine writes to it under its own identity, as the registry does. This
+/// type does not give its client to the code that uses it.
 #[derive(Clone, Copy)]
-pub(crate) enum SchemaRegistrar<'a> {
-    /// The built-in registry, accessed with this client's permissions.
-    Cluster(&'a Client),
+pub(crate) struct SchemaRegistrar<'a>(Destination<'a>);
+
+#[derive(Clone, Copy)]
+enum Destination<'a> {
+    BuiltIn(&'a Client),
     Remote(&'a RemoteRegistry),
 }
 
-impl SchemaRegistrar<'_> {
+impl<'a> SchemaRegistrar<'a> {
+    /// Returns the built-in registry, which is accessed with the permissions of `client`.
+    pub(crate) fn built_in(client: &'a Client) -> SchemaRegistrar<'a> {
+        SchemaRegistrar(Destination::BuiltIn(client))
+    }
+
+    pub(crate) fn remote(registry: &'a RemoteRegistry) -> SchemaRegistrar<'a> {
+        SchemaRegistrar(Destination::Remote(registry))
+    }
+
     pub(crate) async fn register(self, schema: &SchemaToRegister) -> Result<(), Error> {
-        let registered = match self {
-            SchemaRegistrar::Cluster(client) => {
+        let registered = match self.0 {
+            Destination::BuiltIn(client) => {
                 let changed = schema_registry::SchemaStore::open(client.clone())
                     .apply_change(registration_change(schema))
                     .await;
                 changed.map(drop).map_err(|error| error.message)
             }
-            SchemaRegistrar::Remote(remote) => Ok(remote.register(schema)?),
+            Destination::Remote(remote) => Ok(remote.register(schema)?),
         };
         registered.map_err(|reason| {
             Error::other(format!(
@@ -134,8 +148,8 @@ impl SchemaRegistrar<'_> {
     /// Registers the schema if its subject has none yet. If the subject already has a schema, records are written with
     /// that existing schema.
     pub(crate) async fn register_if_absent(self, schema: &SchemaToRegister) -> Result<(), Error> {
-        let latest = match self {
-            SchemaRegistrar::Cluster(client) => {
+        let latest = match self.0 {
+            Destination::BuiltIn(client) => {
                 let state = schema_registry::SchemaStore::open(client.clone())
                     .read()
                     .await;
@@ -143,7 +157,7 @@ impl SchemaRegistrar<'_> {
                     .map(|state| latest_id(&state, &schema.subject))
                     .map_err(|error| read_error_message(&error.message))
             }
-            SchemaRegistrar::Remote(remote) => Ok(remote.latest_id(&schema.subject)?),
+            Destination::Remote(remote) => Ok(remote.latest_id(&schema.subject)?),
         };
         if latest.map_err(Error::other)?.is_some() {
             Ok(())

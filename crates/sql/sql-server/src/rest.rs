@@ -14,10 +14,10 @@ use crate::error::Error;
 use crate::query_feed::RowSink;
 use crate::routing::Tokens;
 use crate::session::{PlannedStatement, Session, StatementResult};
+use crate::user_clients::UserClient;
 use axum::Router;
 use axum::body::Bytes;
 use axum::routing::MethodFilter;
-use client::Client;
 use http_server::{Body, Listener, Request, Response, route_by};
 use local_tasks::{LocalTasks, route};
 use rows::RowOutputFormat;
@@ -53,9 +53,8 @@ pub async fn serve(
         auth_config,
         listener.is_remotely_reachable(),
     );
-    let client = schema_registry::connect(entry.cluster().clone(), SERVICE_NAME).await;
+    entry.wait_for_cluster().await;
     let tasks = LocalTasks::start(SqlRestServer {
-        client,
         entry,
         push_queries: RefCell::default(),
         queries: Cell::new(0),
@@ -90,7 +89,6 @@ async fn unknown_endpoint() -> Response {
 }
 
 struct SqlRestServer {
-    client: Client,
     entry: SessionFactory,
     /// The running push queries, keyed by user principal and query ID. Dropping a query's sender terminates the query.
     push_queries: RefCell<BTreeMap<(String, String), oneshot::Sender<()>>>,
@@ -226,7 +224,8 @@ impl StatementRequestBody {
 
 impl SqlRestServer {
     async fn server_info(self: Rc<Self>, call: RestRequest) -> Result<Response, RestError> {
-        let cluster = self
+        let session = self.session(&call).await?;
+        let cluster = session
             .client
             .metadata()
             .cluster_id
@@ -242,8 +241,11 @@ impl SqlRestServer {
         Ok(json_response(200, &info))
     }
 
-    async fn health(self: Rc<Self>, _: RestRequest) -> Result<Response, RestError> {
-        let has_cluster = self.client.refresh_all().await.is_ok();
+    async fn health(self: Rc<Self>, call: RestRequest) -> Result<Response, RestError> {
+        let has_cluster = match self.session(&call).await {
+            Ok(session) => session.client.refresh_all().await.is_ok(),
+            Err(_) => false,
+        };
         let has_statements = self.entry.is_read();
         let failed_queries = self.entry.failed_query_count().await;
         // A failed query does not change the status code. Otherwise a load balancer would remove every node.
@@ -262,21 +264,27 @@ impl SqlRestServer {
     }
 
     async fn metrics(self: Rc<Self>, call: RestRequest) -> Result<Response, RestError> {
-        Ok(metrics::metrics_response(&self.session(&call)).await)
+        Ok(metrics::metrics_response(&self.session(&call).await?).await)
     }
 
-    fn session(&self, call: &RestRequest) -> Session {
-        let client = call.user.client().unwrap_or(&self.client);
-        self.entry.session(client.clone()).for_user(crate::User {
+    async fn session(&self, call: &RestRequest) -> Result<Session, RestError> {
+        let user = crate::User {
             principal: call.user.to_string(),
             host: call.http.client_ip(),
-        })
+        };
+
+        if let Some(client) = UserClient::of_login(&call.user) {
+            return Ok(self.entry.open_with_client(user, &client));
+        }
+
+        let opened = self.entry.open(user).await;
+        opened.map_err(|error| RestError::new(503, ERROR_CODE_SERVER_ERROR, error))
     }
 
     /// Handles `POST /ksql`: executes statements in order until one fails.
     async fn execute_statements(self: Rc<Self>, call: RestRequest) -> Result<Response, RestError> {
         let request = StatementRequestBody::parse(&call.body)?;
-        let mut session = self.session(&call);
+        let mut session = self.session(&call).await?;
         request.apply_to_session(&mut session);
         let mut done = Vec::new();
         for (_, statement) in sql_planner::split_statements(&request.statement) {
@@ -311,7 +319,7 @@ impl SqlRestServer {
         form: RowOutputFormat,
     ) -> Result<Response, RestError> {
         let request = StatementRequestBody::parse(&call.body)?;
-        let mut session = self.session(&call);
+        let mut session = self.session(&call).await?;
         request.apply_to_session(&mut session);
         let to_rest_error =
             |error: Error| RestError::for_statement(&error, &request.statement, Vec::new());

@@ -13,6 +13,7 @@ pub use statements::StatementResult;
 
 use crate::bounded::BoundedResources;
 use crate::error::Error;
+use crate::names::{ForeignPrivateNames, restrict_catalog};
 use crate::partitioning::partition_standalone_query;
 use crate::permissions::{Permissions, RECHECK_INTERVAL, User};
 use crate::query_feed::{self, QueryTimeouts};
@@ -22,6 +23,7 @@ use crate::settings::{self, Deadline, STATEMENT_MEMORY_LIMIT, STATEMENT_TIMEOUT}
 use crate::shared_state::{CommandResult, EngineRequest, SharedEngineState};
 use crate::stored_state::{StoredQuery, StoredState};
 use crate::topics::TopicPreparer;
+use crate::user_clients::UserClient;
 use authorizer::{Operation, Resource};
 use client::{Admin, Client, Producer, ProducerOptions, ProducerRecord, TopicMetadata};
 use sql_planner::{
@@ -46,8 +48,7 @@ pub struct Session {
     /// Timeouts for transient queries.
     pub timeouts: QueryTimeouts,
     engine: Option<EngineHandle>,
-    /// The user's permissions, if the session must enforce them itself. `None` if the only restrictions are the ACLs
-    /// that the brokers apply to `client`.
+    /// The user's permissions. `None` if the only restrictions are the ACLs that the brokers apply to `client`.
     permissions: Option<Permissions>,
     /// The remote schema registry, or `None` to use the cluster's built-in one.
     registry: Option<Arc<RemoteRegistry>>,
@@ -61,6 +62,7 @@ pub struct Session {
 pub(crate) struct EngineHandle {
     pub(crate) shared: Arc<SharedEngineState>,
     pub(crate) request_tx: mpsc::Sender<EngineRequest>,
+    pub(crate) user: User,
     /// The snapshot of the cluster's SQL state from which the session's catalog was last built, and the time of that
     /// build.
     pub(crate) cached_state: Option<(Arc<StoredState>, Instant)>,
@@ -111,10 +113,11 @@ impl Session {
     }
 
     fn topic_preparer(&self) -> TopicPreparer<'_> {
-        let registrar = self.registry.as_deref().map_or(
-            SchemaRegistrar::Cluster(&self.client),
-            SchemaRegistrar::Remote,
-        );
+        let registrar = match &self.registry {
+            Some(remote) => SchemaRegistrar::remote(remote),
+            None => SchemaRegistrar::built_in(&self.client),
+        };
+
         TopicPreparer {
             client: &self.client,
             registrar,
@@ -123,15 +126,18 @@ impl Session {
     }
 
     pub(crate) fn for_engine(
-        client: Client,
+        client: &UserClient,
         catalog: Catalog,
         timeouts: QueryTimeouts,
         engine: EngineHandle,
     ) -> Session {
         let bounded = Arc::clone(&engine.shared.bounded);
+
         Session {
+            permissions: engine.shared.permissions(engine.user.clone()),
+            user_name: engine.user.name().to_owned(),
             engine: Some(engine),
-            ..Session::with_resources(client, catalog, timeouts, bounded)
+            ..Session::with_resources((**client).clone(), catalog, timeouts, bounded)
         }
     }
 
@@ -237,7 +243,12 @@ impl Session {
         }
         self.catalog = stored.catalog.with_session_settings(&self.catalog);
         if let Some(permissions) = &self.permissions {
-            permissions.restrict_catalog(&mut self.catalog);
+            restrict_catalog(
+                &mut self.catalog,
+                &stored,
+                permissions,
+                ForeignPrivateNames::Hidden,
+            );
         }
         engine.cached_state = Some((stored, Instant::now()));
         engine.version += 1;
@@ -248,18 +259,17 @@ impl Session {
         self.engine.as_ref().map(|engine| engine.version)
     }
 
-    /// Restricts the session to the permissions of `user`, if the engine has an authorizer.
-    pub(crate) fn for_user(mut self, user: User) -> Session {
-        self.user_name = user
-            .principal
-            .strip_prefix("User:")
-            .unwrap_or(&user.principal)
-            .to_owned();
-        if let Some(engine) = &mut self.engine {
-            self.permissions = engine.shared.permissions(user);
-            engine.cached_state = None;
+    /// Returns a copy of a standalone session, in which `current_user` is `user`.
+    pub(crate) fn with_user_name(&self, user: &User) -> Session {
+        assert!(
+            self.engine.is_none(),
+            "the user of an engine's session cannot change"
+        );
+
+        Session {
+            user_name: user.name().to_owned(),
+            ..self.clone()
         }
-        self
     }
 
     /// Checks that the user has the READ permission on every topic.
@@ -281,11 +291,10 @@ impl Session {
             .as_ref()
             .ok_or_else(|| Error::other("only a SQL engine can persist statements"))?;
         let (reply, reply_rx) = oneshot::channel();
-        let (session, permissions) = (self.catalog.clone(), self.permissions.clone());
         let request = EngineRequest {
             statement: statement.to_owned(),
-            session,
-            permissions,
+            session: self.catalog.clone(),
+            user: engine.user.clone(),
             reply,
         };
         engine
@@ -353,7 +362,6 @@ impl Session {
             value,
             timestamp,
         } = record;
-        // On the Postgres port, the client has the node's identity, so the brokers do not apply the user's ACLs.
         self.permissions.as_ref().map_or(Ok(()), |user| {
             user.require(Operation::Write, Resource::topic(&topic))
         })?;
@@ -417,16 +425,27 @@ fn may_describe(permissions: Option<&Permissions>, topic: &str) -> bool {
         .is_none_or(|permissions| permissions.allows(Operation::Describe, Resource::topic(topic)))
 }
 
-/// Finds a topic by name. Falls back to a case-insensitive match, because unquoted identifiers are uppercased.
+/// Finds the topic that a name in a statement refers to.
 async fn find_topic(client: &Client, name: &str) -> Result<Option<TopicMetadata>, Error> {
     let mut topics = Admin::new(client.clone()).list_topics().await?;
-    let exact = topics.iter().position(|topic| topic.name == *name);
-    let found = exact.or_else(|| {
-        topics
-            .iter()
-            .position(|topic| topic.name.eq_ignore_ascii_case(name))
-    });
-    Ok(found.map(|at| topics.swap_remove(at)))
+    topics.retain(|topic| topic.name.eq_ignore_ascii_case(name));
+
+    // Unquoted names are stored in uppercase, so only a name with a lowercase letter is known to be spelled exactly.
+    let is_exact = name.contains(char::is_lowercase);
+    if is_exact && let Some(index) = topics.iter().position(|topic| topic.name == name) {
+        return Ok(Some(topics.swap_remove(index)));
+    }
+
+    // Preferring one spelling would let a user redirect the statements of others by creating a topic.
+    if let [first, second, ..] = &topics[..] {
+        let message = format!(
+            "{name} can refer to the topics {} and {}; quote a lowercase name, or declare a stream with KAFKA_TOPIC",
+            first.name, second.name
+        );
+        return Err(Error::query("42P09", message));
+    }
+
+    Ok(topics.pop())
 }
 
 /// Declares a stream over a topic, inferring columns from its most recent records. Returns false if there is no such

@@ -10,7 +10,6 @@ use crate::registry::BuiltInRegistry;
 use crate::stored_state::{COMMAND_TOPIC, StoredQuery, StoredState};
 use crate::time::now_millis;
 use parking_lot::Mutex;
-use schema_registry::ClusterConnectionConfig;
 use sql_planner::{Catalog, SchemaLookup};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +35,7 @@ pub(crate) struct EngineRequest {
     pub(crate) statement: String,
     /// The catalog of the session that submitted the statement. It supplies the session's settings.
     pub(crate) session: Catalog,
-    pub(crate) permissions: Option<Permissions>,
+    pub(crate) user: User,
     pub(crate) reply: oneshot::Sender<Result<CommandResult, Error>>,
 }
 
@@ -56,7 +55,6 @@ pub struct CommandResult {
 /// Engine state shared by all threads.
 pub(crate) struct SharedEngineState {
     pub(crate) bounded: Arc<BoundedResources>,
-    pub(crate) cluster: ClusterConnectionConfig,
     pub(crate) materialized_tables: MaterializedTables,
     pub(crate) registry: Arc<BuiltInRegistry>,
     pub(crate) authorizer: Option<Arc<dyn Authorizer>>,
@@ -81,6 +79,14 @@ impl SharedEngineState {
             authorizer: self.authorizer.clone()?,
             schemas: Arc::clone(&self.registry),
         })
+    }
+
+    /// Returns the schemas that `user` may read.
+    pub(crate) fn schemas_of(&self, user: User) -> Arc<dyn SchemaLookup> {
+        match self.permissions(user) {
+            Some(permissions) => permissions.schema_lookup(),
+            None => self.schemas(),
+        }
     }
 
     pub(crate) fn publish_state(&self, stored: &StoredState) {

@@ -8,16 +8,18 @@
 mod plan_change;
 
 use crate::error::Error;
+use crate::registry::SchemaRegistrar;
 use crate::shared_state::{
     CATCH_UP_TIMEOUT, CatchUpRequests, CommandResult, EngineRequest, SharedEngineState,
 };
 use crate::stored_state::{COMMAND_TOPIC, CommandRecord, StoredQuery, StoredState};
 use crate::time::now_millis;
+use crate::user_clients::UserClients;
 use client::{
     Admin, Client, PartitionRecords, Producer, ProducerOptions, ProducerRecord, ReplayState,
     StateTopic, TransactionOptions, read_state,
 };
-use plan_change::PlannedChange;
+use plan_change::{ChangePlanner, PlannedChange};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -50,6 +52,7 @@ impl<E: Into<Error>> From<E> for ApplyChangeError {
 
 pub(crate) struct CommandTopic {
     log: StateTopic,
+    user_clients: Rc<UserClients>,
     shared: Arc<SharedEngineState>,
     state: RefCell<StoredState>,
     /// The transactional producer, reused until another engine fences it.
@@ -57,10 +60,15 @@ pub(crate) struct CommandTopic {
 }
 
 impl CommandTopic {
-    pub(crate) fn new(client: Client, shared: Arc<SharedEngineState>) -> Rc<CommandTopic> {
+    pub(crate) fn new(
+        client: Client,
+        user_clients: Rc<UserClients>,
+        shared: Arc<SharedEngineState>,
+    ) -> Rc<CommandTopic> {
         Rc::new(CommandTopic {
             state: RefCell::new(StoredState::new(shared.schemas())),
             log: StateTopic::new(client, COMMAND_TOPIC),
+            user_clients,
             shared,
             producer: RefCell::default(),
         })
@@ -168,12 +176,34 @@ impl CommandTopic {
         {
             return Ok(result);
         }
+
         let stored = self.state.borrow().clone();
+        let client = self
+            .user_clients
+            .get(&request.user)
+            .await
+            .map_err(ApplyChangeError::Retriable)?;
+        let permissions = self.shared.permissions(request.user.clone());
+        let topic_names = match permissions {
+            Some(_) => self.all_topic_names().await?,
+            None => Vec::new(),
+        };
+
+        let planner = ChangePlanner {
+            stored: &stored,
+            client: &client,
+            permissions: permissions.as_ref(),
+            schemas: self.shared.schemas_of(request.user.clone()),
+            registrar: SchemaRegistrar::built_in(self.log.client()),
+            topic_names: &topic_names,
+            number: end,
+        };
         let PlannedChange {
             records,
             result,
             topic_to_delete,
-        } = self.plan_change(&stored, request, end).await?;
+        } = planner.plan(request).await?;
+
         if !records.is_empty() {
             let written = write_in_transaction(&producer, &records, |offset| {
                 *unsure = Some((offset, result.clone()))
@@ -183,11 +213,17 @@ impl CommandTopic {
             self.wait_for_offset(last + 1).await?;
         }
         if let Some(topic) = topic_to_delete {
-            Admin::new(self.log.client().clone())
-                .delete_topic(&topic)
-                .await?;
+            Admin::new((*client).clone()).delete_topic(&topic).await?;
         }
         Ok(result)
+    }
+
+    /// Returns the names of all topics, including those that the user of a statement may not describe.
+    async fn all_topic_names(&self) -> Result<Vec<String>, ApplyChangeError> {
+        match Admin::new(self.log.client().clone()).list_topics().await {
+            Ok(topics) => Ok(topics.into_iter().map(|topic| topic.name).collect()),
+            Err(error) => Err(ApplyChangeError::Retriable(error.into())),
+        }
     }
 
     async fn acquire_producer(&self) -> Result<Rc<Producer>, client::Error> {

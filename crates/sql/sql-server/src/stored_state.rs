@@ -4,6 +4,7 @@
 //! - `type/NAME`: the statement that declares a type.
 //! - `query/ID`: a persistent query, with everything needed to rebuild its plan.
 //! - `owner/KEY`: the principal that created the stream, table or type stored under `KEY`.
+//! - `private/KEY`: present if only that principal can refer to it. The value is the same principal.
 //!
 //! No record depends on another record. The topic can therefore be compacted, and neither a later statement nor a later
 //! version can change how a running query stores its state.
@@ -13,7 +14,7 @@ use crate::permissions::User;
 use crate::time::now_millis;
 use serde::{Deserialize, Serialize};
 use sql_planner::{Catalog, Partitioning, PersistentQuery, SchemaLookup, StatementOutcome};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Name of the command topic, which stores the cluster's SQL statements.
@@ -48,7 +49,7 @@ pub struct StoredQuery {
     pub begun_ms: i64,
     /// Whether the query is paused.
     pub is_paused: bool,
-    /// The user whose permissions the query runs with; `None` if it was created without an authorizer.
+    /// The user as whom the query runs; `None` if it was created without an authorizer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<User>,
     /// Declarations of the sources and types that the query uses, as they were when the query started.
@@ -220,6 +221,8 @@ pub(crate) struct StoredState {
     pub(crate) queries: BTreeMap<String, Arc<StoredQuery>>,
     /// The principals that created sources and types, by record key.
     pub(crate) owners: BTreeMap<String, String>,
+    /// The record keys of the sources and types that only their owners can refer to.
+    pub(crate) private_keys: BTreeSet<String>,
     /// The size of each record in bytes, by its key.
     record_sizes: BTreeMap<String, usize>,
 }
@@ -231,6 +234,7 @@ impl StoredState {
             catalog,
             queries: BTreeMap::new(),
             owners: BTreeMap::new(),
+            private_keys: BTreeSet::new(),
             record_sizes: BTreeMap::new(),
         }
     }
@@ -251,6 +255,16 @@ impl StoredState {
             Some(id) => Some(&self.queries.get(id)?.author.as_ref()?.principal),
             None => self.owners.get(key).map(String::as_str),
         }
+    }
+
+    /// Returns whether the record `key` declares a private name of a user other than `principal`.
+    pub(crate) fn is_private_to_another(&self, key: &str, principal: &str) -> bool {
+        self.private_keys.contains(key) && self.owner(key) != Some(principal)
+    }
+
+    /// Returns the keys of all records.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
+        self.record_sizes.keys().map(String::as_str)
     }
 
     /// Returns the bytes of all records that `principal` owns.
@@ -328,6 +342,13 @@ impl StoredState {
                 match value {
                     Some(principal) => self.owners.insert(owned.to_owned(), principal.to_owned()),
                     None => self.owners.remove(owned),
+                };
+                Ok(())
+            }
+            Some(("private", declared)) => {
+                match value {
+                    Some(_) => self.private_keys.insert(declared.to_owned()),
+                    None => self.private_keys.remove(declared),
                 };
                 Ok(())
             }

@@ -1,9 +1,8 @@
 //! A small thread pool shared by all queries, so that an idle query does not occupy a thread.
 
-use client::Client;
-use network::ChannelOptions;
-use schema_registry::ClusterConnectionConfig;
+use crate::user_clients::UserClients;
 use std::pin::Pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
@@ -11,13 +10,14 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinSet, LocalSet};
 
-/// Maximum number of jobs that can be queued for a worker thread while its Kafka client is still connecting.
+/// The Kafka client ID of the pool's clients.
+pub(crate) const CLIENT_ID: &str = "thalweg-sql";
+/// Maximum number of jobs that can be queued for a worker thread.
 const MAX_QUEUED_JOBS: usize = 1_000;
-const IDLE_MAX: Duration = Duration::from_secs(10);
 /// Maximum time for jobs to finish at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-type Job = Box<dyn FnOnce(Client) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
+type Job = Box<dyn FnOnce(Rc<UserClients>) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
 /// Spawns jobs on the thread pool.
 #[derive(Clone)]
@@ -30,10 +30,10 @@ struct WorkerQueue {
 }
 
 impl JobSpawner {
-    /// Runs a future on the least loaded thread, passing it that thread's client.
+    /// Runs a future on the least loaded thread, passing it that thread's clients.
     pub(crate) async fn spawn<F: Future<Output = ()> + 'static>(
         &self,
-        job: impl FnOnce(Client) -> F + Send + 'static,
+        job: impl FnOnce(Rc<UserClients>) -> F + Send + 'static,
     ) {
         let (jobs, job) = self.prepare_job(job);
         // Sending fails only during shutdown, when it is fine to drop the job.
@@ -44,7 +44,7 @@ impl JobSpawner {
     /// when the queue is still empty.
     pub(crate) fn try_spawn<F: Future<Output = ()> + 'static>(
         &self,
-        job: impl FnOnce(Client) -> F + Send + 'static,
+        job: impl FnOnce(Rc<UserClients>) -> F + Send + 'static,
     ) {
         let (jobs, job) = self.prepare_job(job);
         if jobs.try_send(job).is_err() {
@@ -54,7 +54,7 @@ impl JobSpawner {
 
     fn prepare_job<F: Future<Output = ()> + 'static>(
         &self,
-        job: impl FnOnce(Client) -> F + Send + 'static,
+        job: impl FnOnce(Rc<UserClients>) -> F + Send + 'static,
     ) -> (&mpsc::Sender<Job>, Job) {
         let least = self
             .0
@@ -63,9 +63,9 @@ impl JobSpawner {
         let WorkerQueue { jobs, count } = least.expect("there is at least one thread");
         count.fetch_add(1, Ordering::Relaxed);
         let done = JobCountGuard(Arc::clone(count));
-        let job = move |client: Client| -> Pin<Box<dyn Future<Output = ()>>> {
+        let job = move |clients: Rc<UserClients>| -> Pin<Box<dyn Future<Output = ()>>> {
             Box::pin(async move {
-                job(client).await;
+                job(clients).await;
                 drop(done);
             })
         };
@@ -90,10 +90,7 @@ pub(crate) struct QueryThreadPool {
 }
 
 impl QueryThreadPool {
-    pub(crate) fn start(
-        count: usize,
-        cluster: &ClusterConnectionConfig,
-    ) -> std::io::Result<QueryThreadPool> {
+    pub(crate) fn start(count: usize, clients: &UserClients) -> std::io::Result<QueryThreadPool> {
         let stop_tx = watch::Sender::new(false);
         let (mut queues, mut threads) = (Vec::new(), Vec::new());
         for _ in 0..count.max(1) {
@@ -105,9 +102,10 @@ impl QueryThreadPool {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()?;
-            let (cluster, stopped) = (cluster.clone(), stop_tx.subscribe());
+            let clients = clients.for_another_runtime(CLIENT_ID);
+            let stopped = stop_tx.subscribe();
             let work =
-                move || LocalSet::new().block_on(&runtime, run_worker(cluster, waiting, stopped));
+                move || LocalSet::new().block_on(&runtime, run_worker(clients, waiting, stopped));
             threads.push(
                 std::thread::Builder::new()
                     .name("queries".to_owned())
@@ -142,29 +140,17 @@ impl Drop for QueryThreadPool {
     }
 }
 
-/// Returns connection options under which idle broker connections are closed.
-fn channel_options() -> ChannelOptions {
-    ChannelOptions {
-        client_id: "thalweg-sql".to_owned(),
-        idle_max: Some(IDLE_MAX),
-        ..ChannelOptions::default()
-    }
-}
-
 async fn run_worker(
-    cluster: ClusterConnectionConfig,
+    clients: UserClients,
     mut jobs: mpsc::Receiver<Job>,
     mut stop: watch::Receiver<bool>,
 ) {
-    let client = tokio::select! {
-        client = schema_registry::connect_with_options(cluster, channel_options()) => client,
-        _ = stop.wait_for(|stop| *stop) => return,
-    };
+    let clients = Rc::new(clients);
     let mut working = JoinSet::new();
     loop {
         tokio::select! {
             job = jobs.recv() => match job {
-                Some(job) => drop(working.spawn_local(job(client.clone()))),
+                Some(job) => drop(working.spawn_local(job(Rc::clone(&clients)))),
                 None => break,
             },
             Some(ended) = working.join_next() => log_job_failure(ended),

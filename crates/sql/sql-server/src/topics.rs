@@ -19,8 +19,7 @@ const MIN_RESULT_RETENTION_MS: u64 = 7 * 24 * 3_600_000;
 pub(crate) struct TopicPreparer<'a> {
     pub(crate) client: &'a Client,
     pub(crate) registrar: SchemaRegistrar<'a>,
-    /// The permissions to check before each topic operation. Set when `client` is not authenticated as the user, so the
-    /// brokers cannot enforce the user's ACLs.
+    /// The user's permissions, which are checked first, so that a rejected statement changes nothing.
     pub(crate) permissions: Option<&'a Permissions>,
 }
 
@@ -146,9 +145,7 @@ impl TopicPreparer<'_> {
             return self.check_existing(metadata, name, requested).await;
         }
         if let Some(permissions) = self.permissions {
-            let create = [Resource::topic(name), Resource::CLUSTER]
-                .map(|resource| (Operation::Create, resource));
-            permissions.require_any(&create)?;
+            permissions.require_to_create_topic(name)?;
         }
 
         let is_compacted = source.is_table && source.windowing().is_none();

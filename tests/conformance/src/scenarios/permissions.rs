@@ -1,5 +1,7 @@
 //! Tests that a node's built-in services authorize each request with the user and host of the original client.
 
+mod tenants;
+
 use super::cli_commands::thalweg_binary;
 use conformance::error::{ErrorContext, TestError, ensure};
 use conformance::external_tools;
@@ -240,7 +242,7 @@ pub(super) fn sql_shell_and_console_act_as_user(
     node.stop_and_check_audit_log(&[])
 }
 
-/// The Postgres port reads and writes with the node's identity, so it must check every path to a topic itself.
+/// Every path from the Postgres port to a topic applies the user's ACLs.
 pub(super) fn postgres_acls_apply(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     const DENIED: &str = "ERROR:  42501";
     let node = Node::start(context)?;
@@ -464,6 +466,12 @@ pub(super) fn query_acls_apply(context: &ScenarioContext<'_>) -> Result<(), Test
     node.run_as_admin("acl allow alice describe --topic fares")?;
     node.run_as_admin("acl allow alice write,create --topic mine")?;
     node.run_as_admin("acl allow alice write --topic uncreated")?;
+    for result in ["mine", "uncreated"] {
+        let names = format!("{result}-sql-*");
+        node.run_as_admin(&format!(
+            "acl allow alice all --topic {names} --group {names} --txn {names}"
+        ))?;
+    }
     node.run_as_admin("acl allow alice write --topic _thalweg_sql")?;
     for (status, user, statement) in [
         (200, ALICE_CREDENTIALS, declare("rides")),
@@ -510,6 +518,11 @@ pub(super) fn query_acls_apply(context: &ScenarioContext<'_>) -> Result<(), Test
     ] {
         node.run_sql(status, user, &statement)?;
     }
+
+    tenants::check_names(&node)?;
+    tenants::check_internal_topics(&node)?;
+    tenants::check_schemas_of_declared_streams(&node)?;
+
     // Each user has a quota for the size of stored statements, so one user's large type definitions cannot prevent
     // other users from creating queries.
     let large = |n: usize| format!("CREATE TYPE t{n} AS STRUCT<{} INT>;", "f".repeat(100_000));

@@ -132,7 +132,7 @@ impl LocalSession {
 
     /// Serves Postgres clients until the process receives a shutdown signal.
     pub(super) async fn serve_postgres(&self, port: u16) -> Result<(), Failure> {
-        let session = self.session.clone();
+        let session = sql_server::SessionSource::Standalone(Box::new(self.session.clone()));
         let cannot =
             |error: io::Error| Failure::msg(format!("cannot listen on port {port}: {error}"));
         let options = ListenerOptions {

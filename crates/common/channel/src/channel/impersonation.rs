@@ -3,7 +3,7 @@
 //! The connection comes from the node. If the service simply logged in with the user's credentials, host-based ACLs and
 //! the audit log would therefore see the node's address instead of the user's. To avoid this, the service:
 //!
-//! 1. Verifies the user's credentials with a separate login.
+//! 1. Verifies the user's credentials, by itself or with a separate login.
 //! 2. Connects with the node's own identity.
 //! 3. Asks the broker to authorize that connection's requests as if they came from the user, at the user's address. See
 //!    [`IDENTITY_TAG`].
@@ -18,30 +18,55 @@ use std::sync::Arc;
 
 /// The user on whose behalf a connection is opened.
 #[derive(Clone, Debug)]
-pub struct ImpersonatedUser {
-    /// The listener (`host:port`) at which the user's credentials are verified each time a connection is opened.
-    pub login_address: String,
-    /// The user's credentials; `None` for a listener without authentication.
-    pub user_credentials: Option<Arc<ClientSecurity>>,
-    /// The user's address.
-    pub host: IpAddr,
+pub enum ImpersonatedUser {
+    /// The user who logs in with the given credentials. They are verified each time a connection is opened, and the
+    /// connection expires when the user's own SASL session would.
+    Login {
+        /// The listener (`host:port`) that verifies the credentials.
+        login_address: String,
+        /// The user's credentials; `None` for a listener without authentication.
+        user_credentials: Option<Arc<ClientSecurity>>,
+        /// The user's address.
+        host: IpAddr,
+    },
+    /// A user whom the service has authenticated itself, or the author of work that outlasts a login.
+    Principal {
+        /// The principal, such as `User:alice`.
+        principal: String,
+        /// The user's address.
+        host: IpAddr,
+    },
 }
 
 impl Channel {
-    /// Asks the broker to authorize this connection as `user`. The connection expires at the same time as the user's
-    /// own SASL session would.
+    /// Asks the broker to authorize this connection as `user`.
     pub(super) async fn impersonate(&self, user: &ImpersonatedUser) -> Result<(), ChannelError> {
-        let options = ChannelOptions {
-            security: user.user_credentials.clone(),
-            on_behalf_of: None,
-            ..self.shared.options.clone()
-        };
-        let login = Channel::connect(&user.login_address, options).await?;
-        self.send_identity_request(format!("{} {}", user.host, login.principal().await?))
-            .await?;
-        if let Some(end) = *login.shared.session_end.lock() {
-            self.limit_session_end(end);
+        match user {
+            ImpersonatedUser::Principal { principal, host } => {
+                self.send_identity_request(format!("{host} {principal}"))
+                    .await?;
+            }
+            ImpersonatedUser::Login {
+                login_address,
+                user_credentials,
+                host,
+            } => {
+                let options = ChannelOptions {
+                    security: user_credentials.clone(),
+                    on_behalf_of: None,
+                    ..self.shared.options.clone()
+                };
+                let login = Channel::connect(login_address, options).await?;
+                let principal = login.principal().await?;
+
+                self.send_identity_request(format!("{host} {principal}"))
+                    .await?;
+                if let Some(end) = *login.shared.session_end.lock() {
+                    self.limit_session_end(end);
+                }
+            }
         }
+
         Ok(())
     }
 

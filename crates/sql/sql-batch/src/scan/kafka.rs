@@ -3,6 +3,7 @@
 //! The requests run as tasks on the client's runtime. Its sockets belong there, and a busy query cannot delay them.
 
 use super::{FetchedBatches, PartitionRange, TopicReader};
+use crate::error::BatchError;
 use async_trait::async_trait;
 use client::{Client, Consumer, ConsumerOptions, ErrorCode, Isolation, Start};
 use datafusion::error::{DataFusionError, Result};
@@ -232,6 +233,10 @@ fn client_error(error: client::Error) -> DataFusionError {
     if error.code() == Some(ErrorCode::OffsetOutOfRange) {
         let cause = "the records were deleted after the query started, for example by retention; run the query again";
         return DataFusionError::External(format!("{error}: {cause}").into());
+    }
+    if error.code() == Some(ErrorCode::TopicAuthorizationFailed) {
+        let denied = BatchError::new("42501", format!("permission denied: {error}"));
+        return DataFusionError::External(Box::new(denied));
     }
     DataFusionError::External(Box::new(error))
 }

@@ -235,6 +235,25 @@ impl SerdeLayout {
         }
     }
 
+    /// Returns a copy that looks up its schemas in `registry`, or `None` if this layout uses no schema registry.
+    pub(crate) fn with_registry(&self, registry: &Registry) -> Option<SerdeLayout> {
+        let schemas = self.schemas.as_deref()?;
+        schemas.registry.as_ref()?;
+
+        let schemas = TopicSchemas {
+            registry: Some(registry.clone()),
+            subject: schemas.subject.clone(),
+            sql_type: schemas.sql_type.clone(),
+            options: schemas.options.clone(),
+            derived_schema: schemas.derived_schema.clone(),
+            target: Mutex::default(),
+        };
+        Some(SerdeLayout {
+            schemas: Some(Arc::new(schemas)),
+            ..self.clone()
+        })
+    }
+
     /// Returns the serialization layout that the engine uses internally to compare keys. It uses JSON in place of any
     /// schema-based format, because equal keys written with different schemas can have different bytes.
     pub(crate) fn internal_key_layout(&self) -> SerdeLayout {

@@ -173,6 +173,22 @@ impl Catalog {
         }
     }
 
+    /// Like [`Catalog::with_schema_lookup`], but also applies to the streams and tables that are already declared.
+    pub fn replace_schema_lookup(&mut self, schemas: Arc<dyn SchemaLookup>) {
+        let registry = Registry::new(schemas);
+
+        for source in self.sources.values_mut() {
+            if let Some(key) = source.key.with_registry(&registry) {
+                Arc::make_mut(source).key = key;
+            }
+            if let Some(value) = source.value.with_registry(&registry) {
+                Arc::make_mut(source).value = value;
+            }
+        }
+
+        self.registry = Some(registry);
+    }
+
     /// Looks up a stream or table by name.
     #[must_use]
     pub fn source(&self, name: &str) -> Option<&Arc<Source>> {
@@ -398,6 +414,10 @@ impl Catalog {
                 if_not_exists,
                 ty,
             } => {
+                if Type::is_built_in(&name) && !self.is_restoring {
+                    let message = format!("{} is a built-in type; use another name", name.text);
+                    return error_at(name.position, message);
+                }
                 if self.types.contains_key(&name.text) && !if_not_exists {
                     return error_at(
                         name.position,

@@ -1,12 +1,11 @@
 //! Runs the SQL engine in its own process, so that its memory and CPU time are measured separately from the node's.
 
 use crate::node::{error_with_context, message_error};
-use client::{Client, ClientOptions};
 use http_server::{Listener, ListenerOptions};
 use schema_registry::{AnonymousPolicy, AuthConfig, ClusterConnectionConfig};
 use std::io::Write;
 use std::path::Path;
-use thalweg_sql_server::{Engine, Error, QueryOptions, serve, serve_postgres};
+use thalweg_sql_server::{Engine, Error, QueryOptions, SessionSource, serve, serve_postgres};
 use tokio::task::LocalSet;
 
 /// Starts the engine and prints `ready` followed by the ksqlDB API port and the Postgres port.
@@ -32,10 +31,14 @@ pub(crate) async fn run(bootstrap: &str, dir: &str) -> Result<(), Error> {
         .flush()
         .map_err(|error| error_with_context("failed to flush stdout", error))?;
     let auth_config = AuthConfig::without_login(AnonymousPolicy::ServicePermissions);
-    let entry = engine.session_factory();
-    let client = Client::connect(bootstrap, ClientOptions::default()).await?;
+    let entry = engine.session_factory("thalweg-sql");
     let both = LocalSet::new();
-    both.spawn_local(serve_postgres(postgres, entry.session(client), None, None));
+    both.spawn_local(serve_postgres(
+        postgres,
+        SessionSource::Engine(entry.clone()),
+        None,
+        None,
+    ));
     let error = both.run_until(serve(rest, entry, auth_config)).await;
     Err(error_with_context("the engine stopped", error))
 }

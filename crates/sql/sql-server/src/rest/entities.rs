@@ -1,7 +1,8 @@
 //! Builds the JSON objects, called entities in ksqlDB, that the `/ksql` endpoint returns for each kind of statement.
 
 use crate::error::Error;
-use crate::query_runner::{QueryState, dead_letter_topic, query_not_found};
+use crate::query_resources::dead_letter_topic;
+use crate::query_runner::{QueryState, query_not_found};
 use crate::session::Session;
 use crate::shared_state::CommandResult;
 use crate::stored_state::StoredQuery;

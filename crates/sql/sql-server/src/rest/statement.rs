@@ -21,7 +21,7 @@ impl SqlRestServer {
         call: RestRequest,
     ) -> Result<Response, RestError> {
         let request = StatementRequestBody::parse(&call.body)?;
-        let mut session = self.session(&call);
+        let mut session = self.session(&call).await?;
         request.apply_to_session(&mut session);
         let to_rest_error =
             |error: Error| RestError::for_statement(&error, &request.statement, Vec::new());

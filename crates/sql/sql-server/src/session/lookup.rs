@@ -182,10 +182,15 @@ impl Session {
         };
         let topics = vec![lookup.table.topic.clone()];
         self.require_read(&topics)?;
+
+        let reader = self
+            .permissions
+            .as_ref()
+            .map(|permissions| &permissions.user);
         let Some(copy) = engine
             .shared
             .materialized_tables
-            .get_or_materialize(&lookup.table)
+            .get_or_materialize(&lookup.table, reader)
             .await?
         else {
             return Ok(None);

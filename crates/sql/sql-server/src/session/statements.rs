@@ -368,7 +368,7 @@ impl Session {
         );
         // A query that can no longer be planned is still described, with the reason in place of its plan.
         let plan = query
-            .plan(&engine.shared.schemas())
+            .plan(&engine.shared.schemas_of(engine.user.clone()))
             .map_or_else(|error| error.to_string(), |plan| plan.describe_plan());
         Query::from_plan_text(&format!(
             "{}\n{status}\n{plan}\n{}",

@@ -1,19 +1,23 @@
 //! Validates a statement against the current state and computes the records that apply it.
 
-use super::{ApplyChangeError, CommandTopic};
 use crate::error::Error;
+use crate::names::{self, ForeignPrivateNames, Visibility};
 use crate::partitioning::{check_internal_topic_names, choose_partitioning};
-use crate::permissions::{Permissions, User};
+use crate::permissions::Permissions;
+use crate::query_resources;
 use crate::query_runner::query_not_found;
 use crate::registry::SchemaRegistrar;
+use crate::routing::Tokens;
 use crate::session;
 use crate::shared_state::{CommandResult, EngineRequest};
 use crate::stored_state::{
     CommandRecord, NewQueryIdentity, StoredQuery, StoredState, catalog_diff_records,
 };
 use crate::topics::TopicPreparer;
+use crate::user_clients::UserClient;
 use authorizer::{Operation, Resource};
-use sql_planner::{Catalog, PersistentQuery, QueryControl, StatementOutcome};
+use sql_planner::{Catalog, PersistentQuery, QueryControl, SchemaLookup, StatementOutcome};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Maximum total size in bytes of one user's stored streams, tables, types and queries.
@@ -52,121 +56,150 @@ fn source_kind(is_table: bool) -> &'static str {
     if is_table { "table" } else { "stream" }
 }
 
-impl CommandTopic {
-    /// Validates a statement and computes its records. `number` is the change's unique sequence number.
-    pub(super) async fn plan_change(
-        &self,
-        stored: &StoredState,
-        request: &EngineRequest,
-        number: i64,
-    ) -> Result<PlannedChange, ApplyChangeError> {
-        let (client, permissions) = (self.log.client(), request.permissions.as_ref());
-        let mut catalog = stored.catalog.with_session_settings(&request.session);
-        let hidden = permissions
-            .map(|permissions| permissions.restrict_catalog(&mut catalog))
-            .unwrap_or_default();
+/// Plans one user's statement. It has that user's client, and no access to the engine's.
+pub(super) struct ChangePlanner<'a> {
+    pub(super) stored: &'a StoredState,
+    pub(super) client: &'a UserClient,
+    /// `None` if the cluster has no ACLs.
+    pub(super) permissions: Option<&'a Permissions>,
+    /// The schemas that the user may read.
+    pub(super) schemas: Arc<dyn SchemaLookup>,
+    pub(super) registrar: SchemaRegistrar<'a>,
+    /// The names of all topics, if the cluster has ACLs.
+    pub(super) topic_names: &'a [String],
+    /// The change's unique sequence number.
+    pub(super) number: i64,
+}
+
+impl ChangePlanner<'_> {
+    /// Validates a statement, creates the topics that it needs, and computes its records.
+    pub(super) async fn plan(&self, request: &EngineRequest) -> Result<PlannedChange, Error> {
+        let mut catalog = self.stored.catalog.with_session_settings(&request.session);
         let statement = catalog.substitute_variables(&request.statement)?;
-        let (before, outcome) = loop {
-            let before = catalog.clone();
-            match catalog.execute(&statement) {
-                Ok(outcome) => break (before, outcome),
-                Err(error) => match &error.missing_source_name {
-                    Some(name)
-                        if session::infer_stream(&mut catalog, client, permissions, name)
-                            .await? => {}
-                    _ => return Err(error.into()),
-                },
-            }
-        };
-        let outcome = self
-            .with_partitioning(stored, (&before, &statement), outcome)
-            .await?;
+        let hidden = self.restrict_catalog(&mut catalog, &statement);
+
+        let (before, outcome) = self.execute(&mut catalog, &statement).await?;
         let records = catalog_diff_records(&before, &catalog);
-        let mut changed = records
-            .iter()
-            .filter_map(|(key, _)| key.strip_prefix("source/"));
-        if let Some(name) = changed.find(|name| hidden.contains(*name)) {
-            let reason =
-                format!("{name} already exists, and you are not authorized to describe its topic");
-            return Err(Error::Forbidden(reason).into());
+        if let Some((key, _)) = records.iter().find(|(key, _)| hidden.contains(key)) {
+            return Err(names::name_is_taken(key));
         }
-        let mut decision = match &outcome {
+
+        let outcome = self.with_partitioning(&before, &statement, outcome).await?;
+        let mut change = match &outcome {
             StatementOutcome::SourceDeclared(source) => {
                 let command = format!("{}/{}/create", source_kind(source.is_table), source.name);
-                PlannedChange::new(records, number, command, format!("created {}", source.name))
+                let message = format!("created {}", source.name);
+                PlannedChange::new(records, self.number, command, message)
             }
             StatementOutcome::StartPersistentQuery(query) => {
-                let author = permissions.map(|permissions| permissions.user.clone());
-                self.plan_query_start(
-                    stored,
-                    &catalog,
-                    (&statement, author),
-                    (query, number),
-                    records,
-                )?
+                self.plan_query_start(&catalog, &statement, query, records)?
             }
             StatementOutcome::ControlQuery { action, query } => {
-                plan_query_control(stored, *action, query.as_deref(), number)?
+                plan_query_control(self.stored, *action, query.as_deref(), self.number)?
             }
-            StatementOutcome::Done(text) => {
-                plan_alter_or_drop(stored, &before, records, number, text.clone(), None)?
-            }
+            StatementOutcome::Done(text) => plan_alter_or_drop(
+                self.stored,
+                &before,
+                records,
+                self.number,
+                text.clone(),
+                None,
+            )?,
             StatementOutcome::DeleteTopic(topic) => {
                 let text = format!("deleted topic {topic}");
-                plan_alter_or_drop(stored, &before, records, number, text, Some(topic.clone()))?
+                plan_alter_or_drop(
+                    self.stored,
+                    &before,
+                    records,
+                    self.number,
+                    text,
+                    Some(topic.clone()),
+                )?
             }
-            _ => {
-                return Err(ApplyChangeError::Permanent(Error::other(
-                    "this statement changes nothing",
-                )));
-            }
+            _ => return Err(Error::other("this statement changes nothing")),
         };
-        permissions.map_or(Ok(()), |permissions| {
-            authorize_change(stored, permissions, &decision)
-        })?;
-        decision
-            .records
-            .extend(ownership_records(stored, permissions, &decision.records));
-        let next = stored.with_records(&decision.records)?;
-        permissions.map_or(Ok(()), |permissions| {
-            check_quota(stored, &next, permissions)
-        })?;
-        let topics = TopicPreparer {
-            client,
-            registrar: SchemaRegistrar::Cluster(client),
-            permissions,
-        };
-        match &outcome {
-            StatementOutcome::SourceDeclared(source) => topics.prepare_source_topic(source).await?,
-            StatementOutcome::StartPersistentQuery(query) => {
-                if stored.catalog.source(&query.into.name).is_none() {
-                    topics.check_topic_of_new_view(query, None).await?;
-                }
-                topics.prepare_result_topic(query).await?;
-            }
-            _ => {}
+
+        if let Some(permissions) = self.permissions {
+            authorize_change(self.stored, permissions, &change)?;
+            self.record_new_names(permissions, &mut change)?;
         }
-        Ok(decision)
+        change
+            .records
+            .extend(ownership_tombstones(self.stored, &change.records));
+
+        let next = self.stored.with_records(&change.records)?;
+        if let Some(permissions) = self.permissions {
+            check_quota(self.stored, &next, permissions)?;
+        }
+
+        self.prepare_topics(&outcome).await?;
+        Ok(change)
+    }
+
+    /// Removes what the user may not refer to in `statement`. Returns the record keys of the removed declarations.
+    fn restrict_catalog(&self, catalog: &mut Catalog, statement: &str) -> BTreeSet<String> {
+        let Some(permissions) = self.permissions else {
+            return BTreeSet::new();
+        };
+
+        let is_drop = Tokens::new(statement).next_is_any(&["DROP"]);
+        let foreign_names = if is_drop && permissions.is_administrator() {
+            ForeignPrivateNames::Included
+        } else {
+            ForeignPrivateNames::Hidden
+        };
+
+        names::restrict_catalog(catalog, self.stored, permissions, foreign_names)
+    }
+
+    /// Executes the statement in `catalog`, after declaring the topics that it uses as streams. Returns the catalog
+    /// with those streams but without the statement's changes, and the outcome.
+    async fn execute(
+        &self,
+        catalog: &mut Catalog,
+        statement: &str,
+    ) -> Result<(Catalog, StatementOutcome), Error> {
+        loop {
+            let before = catalog.clone();
+            let error = match catalog.execute(statement) {
+                Ok(outcome) => return Ok((before, outcome)),
+                Err(error) => error,
+            };
+
+            let Some(name) = &error.missing_source_name else {
+                return Err(error.into());
+            };
+            if !session::infer_stream(catalog, self.client, self.permissions, name).await? {
+                return Err(error.into());
+            }
+        }
+    }
+
+    /// Returns the stored query that `query` replaces, if any.
+    fn replaced_by(&self, query: &PersistentQuery) -> Option<&Arc<StoredQuery>> {
+        if !is_create_as_select(query) {
+            return None;
+        }
+
+        let mut queries = self.stored.queries.values();
+        queries.find(|old| old.creates_output(&query.into.name))
     }
 
     /// Sets the partitioning if `outcome` starts a query. A query that replaces another one takes over its state, and
     /// therefore its partitioning and state layout. `before` is the catalog from before `statement`.
     async fn with_partitioning(
         &self,
-        stored: &StoredState,
-        (before, statement): (&Catalog, &str),
+        before: &Catalog,
+        statement: &str,
         outcome: StatementOutcome,
     ) -> Result<StatementOutcome, Error> {
         let StatementOutcome::StartPersistentQuery(query) = &outcome else {
             return Ok(outcome);
         };
-        let replaced = stored
-            .queries
-            .values()
-            .find(|old| old.creates_output(&query.into.name));
-        let query = match replaced.filter(|_| is_create_as_select(query)) {
+
+        let query = match self.replaced_by(query) {
             Some(old) => old.plan_replacement(before.clone(), statement)?,
-            None => query.with_partitioning(choose_partitioning(self.log.client(), query).await?),
+            None => query.with_partitioning(choose_partitioning(self.client, query).await?),
         };
         Ok(StatementOutcome::StartPersistentQuery(Arc::new(query)))
     }
@@ -174,41 +207,22 @@ impl CommandTopic {
     /// Computes the records that start a persistent query or replace an existing one.
     fn plan_query_start(
         &self,
-        stored: &StoredState,
         catalog: &Catalog,
-        (statement, author): (&str, Option<User>),
-        (query, number): (&Arc<PersistentQuery>, i64),
+        statement: &str,
+        query: &PersistentQuery,
         mut records: Vec<CommandRecord>,
-    ) -> Result<PlannedChange, ApplyChangeError> {
-        let into = &query.into;
-        let id = format!("{}_{}_{number}", query.kind, into.name);
-        let mut beginning = NewQueryIdentity {
-            application: format!("sql-{}", sanitize_id(&id)),
-            id,
-            author,
-        };
-        if let Some(old) = stored
-            .queries
-            .values()
-            .find(|old| old.creates_output(&into.name))
-            .filter(|_| is_create_as_select(query))
-        {
-            let name = &into.name;
-            if !query.can_resume_from(&*old.plan(&self.shared.schemas())?) {
-                return Err(ApplyChangeError::Permanent(Error::other(format!(
-                    "the new query cannot reuse the state of {name}; use another name, or DROP {name} first, which \
-                     discards that state"
-                ))));
-            }
-            beginning = NewQueryIdentity {
-                id: old.id.clone(),
-                application: old.application.clone(),
-                ..beginning
-            };
+    ) -> Result<PlannedChange, Error> {
+        let identity = self.identity_of(query)?;
+        check_internal_topic_names(query, &identity.application)?;
+        if let Some(author) = self.permissions {
+            author.require_to_run(query)?;
+            query_resources::authorize(author, query, &identity.application)?;
         }
-        check_internal_topic_names(query, &beginning.application)?;
-        let new_query = StoredQuery::new(beginning, statement, query, catalog)?;
+
+        let new_query = StoredQuery::new(identity, statement, query, catalog)?;
         records.push(new_query.to_record());
+
+        let into = &query.into;
         let action = if is_create_as_select(query) {
             "create"
         } else {
@@ -219,9 +233,91 @@ impl CommandTopic {
             "{} is written to the topic {} by query {}",
             into.name, into.topic, new_query.id
         );
-        let mut decision = PlannedChange::new(records, number, command, message);
-        decision.result.query = Some(new_query.id);
-        Ok(decision)
+
+        let mut change = PlannedChange::new(records, self.number, command, message);
+        change.result.query = Some(new_query.id);
+        Ok(change)
+    }
+
+    /// Returns the identity of a new query. A replacement keeps the IDs of its predecessor, and thereby its state.
+    fn identity_of(&self, query: &PersistentQuery) -> Result<NewQueryIdentity, Error> {
+        let name = &query.into.name;
+        let author = self.permissions.map(|permissions| permissions.user.clone());
+
+        if let Some(old) = self.replaced_by(query) {
+            if !query.can_resume_from(&*old.plan(&self.schemas)?) {
+                return Err(Error::other(format!(
+                    "the new query cannot reuse the state of {name}; use another name, or DROP {name} first, which \
+                     discards that state"
+                )));
+            }
+
+            return Ok(NewQueryIdentity {
+                id: old.id.clone(),
+                application: old.application.clone(),
+                author,
+            });
+        }
+
+        let id = format!("{}_{name}_{}", query.kind, self.number);
+        let application = match author {
+            Some(_) => query_resources::authored_application_id(query, self.number),
+            None => format!("sql-{}", sanitize_id(&id)),
+        };
+        Ok(NewQueryIdentity {
+            id,
+            application,
+            author,
+        })
+    }
+
+    /// Adds the records that store the owner and the visibility of each new stream, table or type.
+    fn record_new_names(
+        &self,
+        permissions: &Permissions,
+        change: &mut PlannedChange,
+    ) -> Result<(), Error> {
+        let owner = &permissions.user.principal;
+
+        let mut added = Vec::new();
+        for (key, value) in &change.records {
+            let is_new = value.is_some() && !self.stored.contains(key);
+            if !is_new || key.starts_with("query/") {
+                continue;
+            }
+
+            added.push((format!("owner/{key}"), Some(owner.clone())));
+
+            let visibility =
+                names::visibility_of_new_name(key, self.stored, permissions, self.topic_names)?;
+            if visibility == Visibility::Private {
+                added.push((format!("private/{key}"), Some(owner.clone())));
+                change.result.message += "; only you can use this name, because you may not create and delete a topic that has it";
+            }
+        }
+
+        // A declaration must not be readable before the record that makes it private.
+        change.records.splice(0..0, added);
+        Ok(())
+    }
+
+    async fn prepare_topics(&self, outcome: &StatementOutcome) -> Result<(), Error> {
+        let topics = TopicPreparer {
+            client: self.client,
+            registrar: self.registrar,
+            permissions: self.permissions,
+        };
+
+        match outcome {
+            StatementOutcome::SourceDeclared(source) => topics.prepare_source_topic(source).await,
+            StatementOutcome::StartPersistentQuery(query) => {
+                if self.stored.catalog.source(&query.into.name).is_none() {
+                    topics.check_topic_of_new_view(query, None).await?;
+                }
+                topics.prepare_result_topic(query).await
+            }
+            _ => Ok(()),
+        }
     }
 }
 
@@ -247,10 +343,23 @@ fn authorize_change(
             .require(Operation::Alter, Resource::CLUSTER)
             .map_err(denied)?;
     }
-    decision
-        .topic_to_delete
-        .iter()
-        .try_for_each(|topic| permissions.require(Operation::Delete, Resource::topic(topic)))
+
+    let Some(topic) = &decision.topic_to_delete else {
+        return Ok(());
+    };
+
+    // The owner of a private name chose its topic, which an administrator's script may not expect.
+    for (key, _) in &decision.records {
+        let name = names::name_in(key);
+        if stored.is_private_to_another(key, &permissions.user.principal) && name != topic {
+            return Err(Error::Forbidden(format!(
+                "{name} is a private name of another user; DROP it without DELETE TOPIC, and then delete topic \
+                 {topic} if you intend to"
+            )));
+        }
+    }
+
+    permissions.require(Operation::Delete, Resource::topic(topic))
 }
 
 /// Rejects a change that would make the total size of the user's stored definitions exceed [`USER_BYTES_MAX`]. Users
@@ -271,26 +380,20 @@ fn check_quota(
     })
 }
 
-/// Returns the command topic records that track ownership: one that stores the owner of each new stream, table or type,
-/// and a tombstone for the owner of each one that is dropped.
-fn ownership_records(
-    stored: &StoredState,
-    permissions: Option<&Permissions>,
-    records: &[CommandRecord],
-) -> Vec<CommandRecord> {
-    let owner = |(key, value): &CommandRecord| match value {
-        Some(_) if !stored.contains(key) => Some((
-            format!("owner/{key}"),
-            Some(permissions?.user.principal.clone()),
-        )),
-        None if stored.owners.contains_key(key) => Some((format!("owner/{key}"), None)),
-        _ => None,
-    };
-    records
-        .iter()
-        .filter(|(key, _)| !key.starts_with("query/"))
-        .filter_map(owner)
-        .collect()
+/// Returns the tombstones for the owner and the visibility of each stream, table or type that `records` drop.
+fn ownership_tombstones(stored: &StoredState, records: &[CommandRecord]) -> Vec<CommandRecord> {
+    let mut tombstones = Vec::new();
+
+    for (key, _) in records.iter().filter(|(_, value)| value.is_none()) {
+        if stored.private_keys.contains(key) {
+            tombstones.push((format!("private/{key}"), None));
+        }
+        if stored.owners.contains_key(key) {
+            tombstones.push((format!("owner/{key}"), None));
+        }
+    }
+
+    tombstones
 }
 
 /// Returns whether a query creates its output stream or table, as opposed to inserting into it.
@@ -322,12 +425,12 @@ fn plan_query_control(
     action: QueryControl,
     id: Option<&str>,
     number: i64,
-) -> Result<PlannedChange, ApplyChangeError> {
+) -> Result<PlannedChange, Error> {
     let is_match =
         |query: &&Arc<StoredQuery>| id.is_none_or(|id| id.eq_ignore_ascii_case(&query.id));
     let matching: Vec<&Arc<StoredQuery>> = stored.queries.values().filter(is_match).collect();
     if let Some(id) = id.filter(|_| matching.is_empty()) {
-        return Err(ApplyChangeError::Permanent(query_not_found(id)));
+        return Err(query_not_found(id));
     }
     let record = |query: &&Arc<StoredQuery>| match action {
         QueryControl::Terminate => (format!("query/{}", query.id), None),
@@ -365,7 +468,7 @@ fn plan_alter_or_drop(
     number: i64,
     text: String,
     topic_to_delete: Option<String>,
-) -> Result<PlannedChange, ApplyChangeError> {
+) -> Result<PlannedChange, Error> {
     let mut command = "catalog/-/change".to_owned();
     let changed = records
         .first()
@@ -399,9 +502,9 @@ fn plan_alter_or_drop(
             .collect();
         if !users.is_empty() {
             let users = users.join(", ");
-            return Err(ApplyChangeError::Permanent(Error::other(format!(
+            return Err(Error::other(format!(
                 "{name} is used by {users}; TERMINATE those queries first"
-            ))));
+            )));
         }
         let makers = stored
             .queries

@@ -1,0 +1,113 @@
+//! The consumer group, transactional IDs and topics that a persistent query uses besides its sources and its result.
+//!
+//! All their names start with the query's application ID. With ACLs, the query runs as its author, who therefore needs
+//! the same permissions on them as for a Kafka Streams application.
+
+use crate::error::Error;
+use crate::permissions::Permissions;
+use authorizer::{Operation, Resource};
+use config::{DERIVED_FROM_CONFIG, MAX_DERIVED_FROM_TOPICS};
+use sql_planner::PersistentQuery;
+use std::collections::BTreeSet;
+use streams::ErrorPolicy;
+
+/// The policy for unreadable and late records: send them to the topic `APPLICATION-dead`.
+pub(crate) const DEAD_LETTER_POLICY: ErrorPolicy = ErrorPolicy::DeadLetter(None);
+
+/// Returns the application ID of a query that runs as its author. It starts with the result topic's name, so that a
+/// prefixed ACL for the result also covers the query's other resources. `number` is unique in the cluster.
+pub(crate) fn authored_application_id(query: &PersistentQuery, number: i64) -> String {
+    format!("{}{number}", application_prefix(query))
+}
+
+fn application_prefix(query: &PersistentQuery) -> String {
+    format!("{}-sql-", query.into.topic)
+}
+
+/// Returns the name of the dead-letter topic of the query that runs as `application`.
+pub(crate) fn dead_letter_topic(application: &str) -> String {
+    DEAD_LETTER_POLICY
+        .dead_letter_topic(application)
+        .expect("the policy should use a topic")
+}
+
+/// Returns the query's changelog and repartition topics.
+pub(crate) fn internal_topics(
+    query: &PersistentQuery,
+    application: &str,
+) -> Result<Vec<String>, Error> {
+    let topology = query.topology(application).map_err(Error::other)?;
+
+    let mut internal = Vec::new();
+    for (index, name) in topology.topics().iter().enumerate() {
+        if topology.is_internal(index) {
+            internal.push(name.to_string());
+        }
+    }
+    Ok(internal)
+}
+
+/// Returns the topic config that keeps the query's internal topics from anyone who may not read its sources or result.
+pub(crate) fn derived_from_config(query: &PersistentQuery) -> (&'static str, String) {
+    let origins = Vec::from_iter(origins(query));
+
+    (DERIVED_FROM_CONFIG, origins.join(","))
+}
+
+fn origins(query: &PersistentQuery) -> BTreeSet<String> {
+    let mut origins = BTreeSet::from_iter(query.topics());
+    origins.insert(query.into.topic.clone());
+    origins
+}
+
+/// Checks that the author of a new query may use its resources, and delete them when the query is terminated.
+pub(crate) fn authorize(
+    author: &Permissions,
+    query: &PersistentQuery,
+    application: &str,
+) -> Result<(), Error> {
+    if origins(query).len() > MAX_DERIVED_FROM_TOPICS {
+        return Err(Error::other(format!(
+            "with ACLs, a query can read and write at most {MAX_DERIVED_FROM_TOPICS} topics; split the query"
+        )));
+    }
+
+    let mut topics = internal_topics(query, application)?;
+    if !topics.is_empty() {
+        // The query reads its internal topics, which are derived from its result.
+        author.require(Operation::Read, Resource::topic(&query.into.topic))?;
+    }
+    topics.push(dead_letter_topic(application));
+
+    require_resources(author, application, &topics).map_err(|error| {
+        let user = author.user.name();
+        let names = format!("'{}*'", application_prefix(query));
+        Error::Forbidden(format!(
+            "{error}; a query needs a group, transactional IDs and topics of its own, which this command allows: \
+             thalweg acl allow {user} all --topic {names} --group {names} --transactional-id {names}"
+        ))
+    })
+}
+
+fn require_resources(
+    author: &Permissions,
+    application: &str,
+    topics: &[String],
+) -> Result<(), Error> {
+    for operation in [Operation::Read, Operation::Delete] {
+        author.require(operation, Resource::group(application))?;
+    }
+
+    // Each server appends its own ID, so only an ACL that covers the common prefix is sufficient.
+    let id_prefix = format!("{application}-");
+    author.require(Operation::Write, Resource::transactional_id(&id_prefix))?;
+
+    for topic in topics {
+        author.require_to_create_topic(topic)?;
+        for operation in [Operation::Read, Operation::Write, Operation::Delete] {
+            author.require(operation, Resource::topic(topic))?;
+        }
+    }
+
+    Ok(())
+}
