@@ -4,6 +4,8 @@
 //! Each statement runs in a separate process, so that it cannot exhaust the memory of the console or the schema
 //! registry.
 
+mod cluster_authorizer;
+
 use auth::{Credentials, Secret};
 use cli_common::output::{self, Failure};
 use cli_common::sql::{
@@ -11,12 +13,14 @@ use cli_common::sql::{
     console_row_limit_warning,
 };
 use cli_common::time::now_ms;
+use cluster_authorizer::ClusterAuthorizer;
 use schema_registry::AuthenticatedUsers;
 use serde_json::{Value as Json, json};
 use sql_planner::{Catalog, StatementOutcome, Type, Value};
 use sql_server::{BuiltInRegistry, Error, QueryTimeouts, RowSink, Session, StatementResult};
 use std::sync::Arc;
 use std::time::Duration;
+use supervisor::ClusterAccess;
 
 const CONSOLE_QUERY_TIMEOUTS: QueryTimeouts = QueryTimeouts {
     stall_timeout: Duration::from_secs(30),
@@ -45,16 +49,8 @@ async fn run_statement(request: ConsoleStatement) -> Result<(), Failure> {
             },
             None => Credentials::Bearer(Secret::new(secret)),
         });
-    // Anonymous users need no check here. If other machines can reach the web console, it has already rejected
-    // anonymous users before starting this process.
-    let users = AuthenticatedUsers::new(
-        "thalweg-console",
-        "Console",
-        request.access.auth_config()?,
-        false,
-    );
-    let user = users
-        .authenticate(credentials, request.host)
+    let user = console_users(&request.access)?
+        .authenticate(credentials.clone(), request.host)
         .await
         .map_err(|error| Failure::msg(error.message))?;
     let cluster = request.access.cluster()?;
@@ -62,8 +58,16 @@ async fn run_statement(request: ConsoleStatement) -> Result<(), Failure> {
         Some(client) => client.clone(),
         None => schema_registry::connect(cluster.clone(), "thalweg-console").await,
     };
-    let mut catalog =
-        Catalog::new(now_ms).with_schema_lookup(Arc::new(BuiltInRegistry::new(cluster)));
+
+    // The registry is read with the console's identity, so the user's permissions are checked for each schema.
+    let authorizer = ClusterAuthorizer::new(request.access.clone(), credentials);
+    let sql_user = sql_server::User {
+        principal: user.to_string(),
+        host: request.host,
+    };
+    let schemas = BuiltInRegistry::new(cluster).for_user(sql_user, Arc::new(authorizer));
+
+    let mut catalog = Catalog::new(now_ms).with_schema_lookup(schemas);
     // Leave half of the memory to the rest of the process, so that a large query spills or fails with a message.
     catalog.set_property(
         "statement_memory_limit",
@@ -76,6 +80,17 @@ async fn run_statement(request: ConsoleStatement) -> Result<(), Failure> {
         )),
         outcome => Ok(outcome?),
     }
+}
+
+fn console_users(access: &ClusterAccess) -> Result<AuthenticatedUsers, Failure> {
+    // Anonymous users need no check here. If other machines can reach the web console, it has already rejected
+    // anonymous users before starting this process.
+    Ok(AuthenticatedUsers::new(
+        "thalweg-console",
+        "Console",
+        access.auth_config()?,
+        false,
+    ))
 }
 
 /// Runs a statement. The console has checked that it changes nothing.

@@ -144,42 +144,19 @@ pub(crate) async fn get_record(
     let position = parse_position(&partition, &offset)?;
 
     service.refresh_schemas().await;
-    let renderer = RecordRenderer {
-        masks: service.settings.masks.for_topic(&topic),
-        reader: &service.reader,
-    };
-    let mut found = None;
-    visit_records(
-        &ctx,
-        &topic,
-        &BTreeSet::from([position]),
-        &mut |partition, record| {
-            let schema_id = |bytes: Option<&[u8]>, name| {
-                service
-                    .reader
-                    .lock()
-                    .schema_id(bytes?, header(record, name))
-            };
-            let key_id = schema_id(record.key, wire_format::KEY_HEADER);
-            let value_id = schema_id(record.value, wire_format::VALUE_HEADER);
-            found = Some((
-                render_full_record(&renderer, partition, record),
-                [("key", key_id), ("value", value_id)],
-            ));
-        },
-    )
-    .await?;
-    let not_found = || {
-        HttpError::new(
-            404,
-            format!(
-                "{topic}-{} has no record at offset {}",
-                position.0, position.1
-            ),
-        )
-    };
-    let (mut rendered, schema_ids) = found.ok_or_else(not_found)?;
-    for (field, id) in schema_ids {
+    let masks = service.settings.masks.for_topic(&topic);
+    let mut renderer = RecordRenderer::new(masks, &service.reader, &ctx.user);
+
+    // The record's schemas are known only after it has been read.
+    let (mut rendered, schema_ids) = render_record_at(&ctx, &renderer, &topic, position).await?;
+    if renderer
+        .authorize_schema_ids(schema_ids.into_iter().flatten().collect())
+        .await?
+    {
+        (rendered, _) = render_record_at(&ctx, &renderer, &topic, position).await?;
+    }
+
+    for (field, id) in ["key", "value"].into_iter().zip(schema_ids) {
         // Binary data can start like a schema ID by chance, so name the schema only if it decoded the data.
         let is_decoded = matches!(
             rendered[field]["format"].as_str(),
@@ -193,6 +170,31 @@ pub(crate) async fn get_record(
     Ok(ok_json_response(&rendered))
 }
 
+/// Returns a rendered record, and the schema IDs of its key and value.
+async fn render_record_at(
+    ctx: &UserContext,
+    renderer: &RecordRenderer<'_>,
+    topic: &str,
+    position: PartitionAndOffset,
+) -> Result<(Value, [Option<i32>; 2]), HttpError> {
+    let mut found = None;
+    let mut render = |partition, record: &RecordView<'_>| {
+        found = Some((
+            render_full_record(renderer, partition, record),
+            renderer.schema_ids(record),
+        ));
+    };
+    visit_records(ctx, topic, &BTreeSet::from([position]), &mut render).await?;
+
+    let (partition, offset) = position;
+    found.ok_or_else(|| {
+        HttpError::new(
+            404,
+            format!("{topic}-{partition} has no record at offset {offset}"),
+        )
+    })
+}
+
 fn render_full_record(
     renderer: &RecordRenderer<'_>,
     partition: i32,
@@ -203,7 +205,8 @@ fn render_full_record(
     let raw_value = record.value.filter(|_| !renderer.masks.masks_value());
     let part = |part: &DecodedField<'_>, raw: Option<&[u8]>, schema: &str| {
         let mut rendered = part.full_view(raw);
-        let editable = raw.and_then(|raw| {
+        let decodable = raw.filter(|raw| renderer.may_decode(raw, header(record, schema)));
+        let editable = decodable.and_then(|raw| {
             editable_json::to_editable_json(
                 &mut renderer.reader.lock(),
                 raw,

@@ -2,9 +2,11 @@
 //! every digit.
 
 use crate::masking::TopicMasks;
+use crate::response::HttpError;
 use crate::{dead_letters, response};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use client::PartitionRecords;
 use parking_lot::Mutex;
 use record::RecordView;
 use record_filter::filter::{DecodedRecord, Headers, decode_integer};
@@ -12,9 +14,12 @@ use record_filter::json;
 use schema_formats::avro::JsonForm;
 use schema_formats::data::SchemaRecordDecoder;
 use schema_formats::{Schema, SchemaType, wire_format};
+use schema_registry::User;
 use serde_json::{Value, json};
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::fmt::Write;
+use std::ops::ControlFlow;
 
 /// Maximum bytes of a key or value in a record list.
 const PREVIEW_BYTES: usize = 600;
@@ -161,9 +166,101 @@ pub(crate) fn payload_label(part: &DecodedField<'_>) -> Option<&'static str> {
 pub(crate) struct RecordRenderer<'a> {
     pub(crate) masks: TopicMasks,
     pub(crate) reader: &'a Mutex<SchemaRecordDecoder>,
+    user: &'a User,
+    readable: ReadableSchemas,
 }
 
-impl RecordRenderer<'_> {
+/// The schemas with which a renderer decodes records. It shows any other record as bytes.
+enum ReadableSchemas {
+    /// The user has the console's own permissions.
+    All,
+    Only(BTreeSet<i32>),
+}
+
+impl<'a> RecordRenderer<'a> {
+    /// Creates a renderer for `user`. Call [`RecordRenderer::authorize_schemas`] before you render fetched records.
+    pub(crate) fn new(
+        masks: TopicMasks,
+        reader: &'a Mutex<SchemaRecordDecoder>,
+        user: &'a User,
+    ) -> RecordRenderer<'a> {
+        let readable = match user.client() {
+            Some(_) => ReadableSchemas::Only(BTreeSet::new()),
+            None => ReadableSchemas::All,
+        };
+
+        RecordRenderer {
+            masks,
+            reader,
+            user,
+            readable,
+        }
+    }
+
+    /// Returns the IDs of the registered schemas that the key and the value of `record` reference.
+    pub(crate) fn schema_ids(&self, record: &RecordView<'_>) -> [Option<i32>; 2] {
+        let id =
+            |bytes: Option<&[u8]>, name| self.reader.lock().schema_id(bytes?, header(record, name));
+
+        [
+            id(record.key, wire_format::KEY_HEADER),
+            id(record.value, wire_format::VALUE_HEADER),
+        ]
+    }
+
+    /// Checks which of the schemas in `records` the user may read.
+    pub(crate) async fn authorize_schemas(
+        &mut self,
+        records: &PartitionRecords,
+    ) -> Result<(), HttpError> {
+        let is_unrestricted = matches!(self.readable, ReadableSchemas::All);
+        if is_unrestricted || self.reader.lock().state().is_empty() {
+            return Ok(());
+        }
+
+        let mut ids = BTreeSet::new();
+        // The pass that renders the records reports a damaged batch.
+        drop(records.for_each(&mut |record| {
+            ids.extend(self.schema_ids(record).into_iter().flatten());
+            ControlFlow::Continue(())
+        }));
+
+        self.authorize_schema_ids(ids).await?;
+        Ok(())
+    }
+
+    /// Checks which of the schemas `ids` the user may read. Returns whether that changes how records are rendered.
+    pub(crate) async fn authorize_schema_ids(
+        &mut self,
+        ids: BTreeSet<i32>,
+    ) -> Result<bool, HttpError> {
+        let ReadableSchemas::Only(readable) = &mut self.readable else {
+            return Ok(false);
+        };
+        let state = self.reader.lock().state().clone();
+
+        let mut allowed = BTreeSet::new();
+        for id in ids {
+            if self.user.may_read_schema(&state, id).await? {
+                allowed.insert(id);
+            }
+        }
+
+        let has_changed = allowed != *readable;
+        *readable = allowed;
+        Ok(has_changed)
+    }
+
+    /// Returns whether the user may read the schema that a key or value references. True if it references none.
+    pub(crate) fn may_decode(&self, bytes: &[u8], header: Option<&[u8]>) -> bool {
+        let ReadableSchemas::Only(readable) = &self.readable else {
+            return true;
+        };
+
+        let id = self.reader.lock().schema_id(bytes, header);
+        id.is_none_or(|id| readable.contains(&id))
+    }
+
     pub(crate) fn key<'r>(&self, record: &RecordView<'r>) -> Option<DecodedField<'r>> {
         let part = self.decode_field(record.key?, header(record, wire_format::KEY_HEADER));
         Some(DecodedField {
@@ -206,9 +303,11 @@ impl RecordRenderer<'_> {
     }
 
     fn decode_field<'r>(&self, bytes: &'r [u8], header: Option<&[u8]>) -> DecodedField<'r> {
-        if header.is_none() && wire_format::split_schema_id(bytes).is_none() {
+        let may_name_schema = header.is_some() || wire_format::split_schema_id(bytes).is_some();
+        if !may_name_schema || !self.may_decode(bytes, header) {
             return DecodedField::without_schema(Cow::Borrowed(bytes));
         }
+
         let named = self
             .reader
             .lock()

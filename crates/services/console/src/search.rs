@@ -171,10 +171,11 @@ async fn search(
         offset_reset: client::OffsetResetPolicy::Earliest,
         ..ConsumerOptions::default()
     };
-    let renderer = RecordRenderer {
-        masks: service.settings.masks.for_topic(topic),
-        reader: &service.reader,
-    };
+    let renderer = RecordRenderer::new(
+        service.settings.masks.for_topic(topic),
+        &service.reader,
+        &ctx.user,
+    );
     let mut search = Search {
         topic,
         criteria,
@@ -250,6 +251,7 @@ impl Search<'_> {
             // task scans, and lets other users' requests run.
             tokio::task::yield_now().await;
             for records in polled {
+                self.renderer.authorize_schemas(&records).await?;
                 self.scan_records(&records).await?;
             }
         }
@@ -378,10 +380,11 @@ async fn tail(
     partitions: &[i32],
     lines: &BodySender,
 ) -> Result<(), SearchAbortReason> {
-    let renderer = RecordRenderer {
-        masks: service.settings.masks.for_topic(topic),
-        reader: &service.reader,
-    };
+    let mut renderer = RecordRenderer::new(
+        service.settings.masks.for_topic(topic),
+        &service.reader,
+        &ctx.user,
+    );
     let options = ConsumerOptions {
         isolation: criteria.isolation,
         offset_reset: client::OffsetResetPolicy::Latest,
@@ -405,6 +408,8 @@ async fn tail(
             continue;
         };
         for records in polled? {
+            renderer.authorize_schemas(&records).await?;
+
             let (mut found, mut lacks_schema) = (VecDeque::new(), false);
             records.for_each(&mut |record| {
                 lacks_schema |= renderer.lacks_schema(record);

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::MutexGuard;
 use tokio::time::Instant;
 
 /// The error code for a record that cannot be decoded in the format that the consumer instance was created with.
@@ -265,12 +266,37 @@ impl UserProxy {
                         })?
                     }
                 };
+                if !self.may_decode(reader, bytes, header).await? {
+                    let reason = format!(
+                        "{} is not authorized to read the record's schema",
+                        self.user
+                    );
+                    return Err(unreadable(reason));
+                }
+
                 let (schema, data) = found;
                 schema
                     .decode(&data, JsonForm::Avro)
                     .map_err(|reason| unreadable(reason.0))
             }
         }
+    }
+
+    /// Returns whether the user may read the schema that a key or value references. Releases the shared decoder first,
+    /// so that other users do not wait for this user's request to the cluster.
+    async fn may_decode(
+        &self,
+        reader: MutexGuard<'_, SchemaRecordDecoder>,
+        bytes: &[u8],
+        header: Option<&[u8]>,
+    ) -> Result<bool, ProxyError> {
+        let Some(id) = reader.schema_id(bytes, header) else {
+            return Ok(false);
+        };
+        let state = reader.state().clone();
+        drop(reader);
+
+        Ok(self.user.may_read_schema(&state, id).await?)
     }
 
     /// Detects the format of a key or value and decodes it to the JSON form that the v3 produce API accepts.
@@ -305,6 +331,12 @@ impl UserProxy {
                         .flatten();
                 }
             }
+
+            // Without a definite permission, the record is returned as bytes.
+            if !matches!(self.may_decode(reader, bytes, header).await, Ok(true)) {
+                found = None;
+            }
+
             let read = found.and_then(|(schema, data)| {
                 Some((schema.kind(), schema.decode(&data, JsonForm::Avro).ok()?))
             });

@@ -8,6 +8,7 @@
 mod documented_router;
 mod follower;
 mod response_cache;
+mod schema_access;
 mod topic;
 mod users;
 

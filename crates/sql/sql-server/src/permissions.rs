@@ -160,6 +160,19 @@ impl Permissions {
     }
 }
 
+impl BuiltInRegistry {
+    /// Returns a view of this registry with only the schemas that `authorizer` lets `user` read.
+    pub fn for_user(self, user: User, authorizer: Arc<dyn Authorizer>) -> Arc<dyn SchemaLookup> {
+        let permissions = Permissions {
+            user,
+            authorizer,
+            schemas: Arc::new(self),
+        };
+
+        permissions.schema_lookup()
+    }
+}
+
 /// A view of the schema registry, limited to the schemas that one user may read.
 struct UserSchemas {
     permissions: Permissions,

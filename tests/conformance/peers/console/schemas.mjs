@@ -286,9 +286,9 @@ async function permissions() {
   ]) await expectStatus(call(api + path, { method, data, user: alice }), 403);
   const foreignBytes = Buffer.from([0, 0, 0, 0, ids[0], 65]).toString("base64");
   const { offset } = await expectStatus(post(`${secured}/api/topics/mine/records`, { partition: 0, value: { base64: foreignBytes } }, alice), 200);
-  for (const [user, subject] of [[alice, null], [admin, "secret-value"]]) {
-    const { schema } = (await call(`${secured}/api/topics/mine/records/0/${offset}`, { user })).body.value;
-    ensure(schema.subject === subject, `${user} sees the schema ${JSON.stringify(schema)}`);
+  for (const [user, subject] of [[alice, undefined], [admin, "secret-value"]]) {
+    const { value } = (await call(`${secured}/api/topics/mine/records/0/${offset}`, { user })).body;
+    ensure(value.schema?.subject === subject && (value.format === "avro") === (user === admin), `${user} sees ${JSON.stringify(value)}`);
   }
 
   allowFailedRequests();

@@ -521,7 +521,7 @@ pub(super) fn query_acls_apply(context: &ScenarioContext<'_>) -> Result<(), Test
 
     tenants::check_names(&node)?;
     tenants::check_internal_topics(&node)?;
-    tenants::check_schemas_of_declared_streams(&node)?;
+    tenants::check_foreign_schemas(&node)?;
 
     // Each user has a quota for the size of stored statements, so one user's large type definitions cannot prevent
     // other users from creating queries.

@@ -160,6 +160,15 @@ impl<'a> TopicEncoder<'a> {
         let json = input["json"].as_str();
         let keeps_schema = source_id.is_some() && fits_topic && input["message"].is_null();
         if let (Some(text), Some((bytes, header)), true) = (json, source, keeps_schema) {
+            // A mismatch would reveal the schema's field names.
+            if let Some(id) = source_id {
+                let needed = RequiredPermission::for_schema_subjects(&self.state, id);
+                self.ctx
+                    .user
+                    .check_permissions(self.client_ip, &needed)
+                    .await?;
+            }
+
             let edited = editable_json::encode_edited_json(
                 &mut self.service.reader.lock(),
                 text,

@@ -100,10 +100,11 @@ impl DownloadWriter<'_> {
         criteria: &SearchCriteria,
         ranges: Vec<(i32, Range<i64>)>,
     ) -> Result<(), SearchAbortReason> {
-        let renderer = RecordRenderer {
-            masks: service.settings.masks.for_topic(self.topic),
-            reader: &service.reader,
-        };
+        let mut renderer = RecordRenderer::new(
+            service.settings.masks.for_topic(self.topic),
+            &service.reader,
+            &ctx.user,
+        );
         if self.format == Format::Csv {
             self.body_sender
                 .send(CSV_HEADER_ROW.into())
@@ -130,6 +131,7 @@ impl DownloadWriter<'_> {
                     .map_err(still)??
                 {
                     next = next.max(records.next_offset());
+                    renderer.authorize_schemas(&records).await?;
                     let text = self.format_records(&renderer, criteria, &records, range.end)?;
                     if !text.is_empty() {
                         self.body_sender

@@ -127,6 +127,12 @@ pub struct RegistryState {
 }
 
 impl RegistryState {
+    /// Returns whether no schema is registered, in any context.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.ids.is_empty()
+    }
+
     /// Applies a record from the topic.
     pub fn apply(&mut self, key: &[u8], value: Option<&[u8]>, written: Timestamp) {
         let Some(key) = RecordKey::parse(key) else {

@@ -2,8 +2,9 @@
 
 use super::{ADMIN_CREDENTIALS, ALICE_CREDENTIALS, CLIENT_HOST, Node, cluster_id};
 use conformance::error::{TestError, ensure};
-use conformance::process::{CLIENT_DEADLINE, poll_until};
+use conformance::process::{CLIENT_DEADLINE, poll_until, run};
 use serde_json::json;
+use std::process::Command;
 
 impl Node {
     /// Runs any kind of statement, and checks that the response contains `expected`.
@@ -190,8 +191,8 @@ pub(super) fn check_internal_topics(node: &Node) -> Result<(), TestError> {
     )
 }
 
-/// A stream that is already declared does not decode a record with a schema that its reader may not read.
-pub(super) fn check_schemas_of_declared_streams(node: &Node) -> Result<(), TestError> {
+/// No service decodes a record with a schema that its reader may not read.
+pub(super) fn check_foreign_schemas(node: &Node) -> Result<(), TestError> {
     let declare = "CREATE STREAM hr_avro (hidden STRING) WITH (KAFKA_TOPIC = 'hr-avro', VALUE_FORMAT = 'AVRO')";
     node.run_as_admin("topic create hr-avro")?;
     node.expect_sql(200, ALICE_CREDENTIALS, declare, "")?;
@@ -212,5 +213,28 @@ pub(super) fn check_schemas_of_declared_streams(node: &Node) -> Result<(), TestE
 
     let select = "SELECT hidden FROM hr_avro";
     node.expect_sql(200, ADMIN_CREDENTIALS, select, "text")?;
-    node.expect_sql(400, ALICE_CREDENTIALS, select, "not authorized")
+    node.expect_sql(400, ALICE_CREDENTIALS, select, "not authorized")?;
+
+    // The same holds for the other services that decode records.
+    for url in [
+        format!("{}/api/topics/hr-avro/download?as=csv", node.console),
+        format!(
+            "{}/topics/hr-avro/partitions/0/records?offset=0&format=avro",
+            node.proxy
+        ),
+    ] {
+        for user in [ADMIN_CREDENTIALS, ALICE_CREDENTIALS] {
+            let response = run(
+                Command::new("curl").args(["-sS", "-u", user, &url]),
+                CLIENT_DEADLINE,
+            )?
+            .stdout_text();
+
+            let is_decoded = response.contains("hidden");
+            ensure(is_decoded == (user == ADMIN_CREDENTIALS), || {
+                format!("{user}: {url}: {response}")
+            })?;
+        }
+    }
+    Ok(())
 }
