@@ -3,6 +3,7 @@
 //! All configuration errors are detected at startup. The SASL exchanges themselves are implemented in `security`;
 //! per-connection state is in `sasl`.
 
+mod certificates;
 mod gssapi;
 pub(crate) mod sasl;
 mod tokens;
@@ -15,7 +16,7 @@ use auth::{
 use config::{Listener, NodeConfig, SecurityProtocol};
 use gssapi::GssapiConfig;
 use metadata::MetadataImage;
-use network::{ClientSecurity, ConnectionInfo, TlsServer, TlsSettings, random_hex};
+use network::{ClientSecurity, ConnectionInfo, StoreFiles, TlsServer, TlsSettings, random_hex};
 use node_context::{BROKER_CONFIGS, NodeContext};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -56,10 +57,13 @@ pub struct Authentication {
 #[derive(Debug, Default)]
 struct DynamicSecurityConfig {
     configs: BTreeMap<String, String>,
-    /// Whether the settings have been applied.
-    is_applied: bool,
-    /// Whether any dynamic settings have ever been applied.
-    was_ever_applied: bool,
+    /// The settings that are in use. They differ from `configs` while there is a `failure`.
+    applied: BTreeMap<String, String>,
+    /// Why `configs` could not be applied.
+    failure: Option<String>,
+    /// Whether the settings that the node found at its start have been applied. They are not checked as a renewal of
+    /// the static ones, from which several valid changes may separate them.
+    has_started: bool,
 }
 
 type AuthByListener = BTreeMap<String, Arc<ListenerAuthConfig>>;
@@ -107,7 +111,7 @@ impl Authentication {
             listeners,
             inter_broker_security,
             controller_security,
-        } = LoadedSecurityConfig::read(config)?;
+        } = LoadedSecurityConfig::read(config, &StoreFiles::default())?;
         let tls = listeners
             .iter()
             .filter_map(|(name, login)| Some((name.clone(), login.tls.clone()?)))
@@ -139,24 +143,43 @@ impl Authentication {
     pub fn on_metadata_update(&self, image: &MetadataImage) {
         let configs = dynamic_configs(&self.config, image);
         let mut following = self.dynamic_config.lock();
+
         if following.configs != configs {
             following.configs = configs;
             if let Err(reason) = self.apply_dynamic_config(&mut following) {
                 tracing::error!(%reason, "failed to apply the updated TLS and authentication settings");
             }
         }
+
+        following.has_started |= following.failure.is_none();
+    }
+
+    /// Returns the dynamic TLS and SASL configs that are in use.
+    pub fn applied_dynamic_configs(&self) -> BTreeMap<String, String> {
+        self.dynamic_config.lock().applied.clone()
     }
 
     fn apply_dynamic_config(
         &self,
         following: &mut DynamicSecurityConfig,
     ) -> Result<(), ConfigError> {
-        let loaded = LoadedSecurityConfig::load_with_overrides(&self.config, &following.configs);
-        following.is_applied = loaded.is_ok();
-        following.was_ever_applied |= following.is_applied;
+        let loaded = if following.has_started {
+            self.load_renewal(&following.configs)
+        } else {
+            LoadedSecurityConfig::load_with_overrides(
+                &self.config,
+                &following.configs,
+                &StoreFiles::default(),
+            )
+        };
+
+        following.failure = loaded.as_ref().err().map(ToString::to_string);
+        following.has_started |= loaded.is_ok();
         self.rejects_secured_connections
-            .store(!following.was_ever_applied, Ordering::Release);
+            .store(!following.has_started, Ordering::Release);
+
         self.activate_security_config(loaded?);
+        following.applied.clone_from(&following.configs);
         tracing::info!("applied the updated TLS and authentication settings to new connections");
         Ok(())
     }
@@ -176,19 +199,15 @@ impl Authentication {
         &self,
         changed: &BTreeMap<String, String>,
     ) -> Result<(), ConfigError> {
-        let listeners = LoadedSecurityConfig::load_with_overrides(&self.config, changed)?.listeners;
+        // In Kafka, setting a config to its current value reloads its file, so a refused file must fail that request.
+        let is_reload = *changed == self.applied_dynamic_configs();
+        let loaded = if is_reload {
+            self.load_checked(changed, &StoreFiles::default())?
+        } else {
+            self.load_renewal(changed)?
+        };
 
-        for (name, current) in &self.tls {
-            if let Some(new) = listeners
-                .get(name)
-                .and_then(|listener| listener.tls.as_ref())
-            {
-                current
-                    .check_renewal(new)
-                    .map_err(|reason| format!("listener {name}: {reason}"))?;
-            }
-        }
-
+        let listeners = loaded.listeners;
         let is_locked = |name: &&String| {
             listeners[*name].mechanisms.is_empty() && !self.mechanisms(name).is_empty()
         };
@@ -242,38 +261,13 @@ impl Authentication {
         match &self.inter_broker_security {
             Some(shared) => Ok(Some(Arc::clone(shared))),
             // The listener is PLAINTEXT, or this standalone node has no credentials for it.
-            None => inter_broker_security(&self.config),
+            None => inter_broker_security(&self.config, &StoreFiles::default()),
         }
     }
 
     /// Returns a listener's TLS server, if it uses TLS.
     pub fn tls(&self, listener: &str) -> Option<Arc<TlsServer>> {
         self.tls.get(listener).cloned()
-    }
-
-    /// Returns the listener name, store name and expiry time of each keystore and truststore that a listener uses.
-    pub fn certificate_expiries(&self) -> Vec<(&str, &'static str, types::Timestamp)> {
-        let mut expiries = Vec::new();
-        for (listener, tls) in &self.tls {
-            expiries.extend(
-                tls.certificate_expiries()
-                    .into_iter()
-                    .map(|(store, at)| (listener.as_str(), store, at)),
-            );
-        }
-        expiries
-    }
-
-    /// Logs a warning for each keystore and truststore that expires soon, or has expired.
-    pub fn warn_of_expiry(&self, now: types::Timestamp) {
-        for (listener, store, expires_at) in self.certificate_expiries() {
-            if let Some(warning) = network::expiry_warning(now, expires_at) {
-                tracing::warn!(
-                    listener,
-                    "the certificate in the {store} {warning}; replace its file"
-                );
-            }
-        }
     }
 
     /// Returns whether TLS or SASL is configured for any connection. If not, there is no need to call
@@ -285,18 +279,14 @@ impl Authentication {
 
     /// Reloads keys and certificates that have changed. May block on a file or on an OAuth provider.
     pub fn reload_changed_credentials(&self) {
-        self.tls.values().for_each(|tls| tls.reload_if_changed());
+        self.reload_changed_tls_files();
         self.listeners
             .load_full()
             .values()
             .filter_map(|listener| listener.oauth_validator())
             .for_each(OauthTokenValidator::refresh_keys);
-        self.inter_broker_security
-            .iter()
-            .chain(&self.controller_security)
-            .for_each(|security| security.reload_if_changed());
         let mut following = self.dynamic_config.lock();
-        if !following.is_applied && !following.configs.is_empty() {
+        if following.failure.is_some() {
             // Ignore the result of this retry. The failure was already logged when the settings changed, and
             // `apply_dynamic_config` logs a success itself.
             let _ignored = self.apply_dynamic_config(&mut following);
@@ -367,11 +357,12 @@ struct LoadedSecurityConfig {
 }
 
 impl LoadedSecurityConfig {
-    fn read(config: &NodeConfig) -> Result<LoadedSecurityConfig, ConfigError> {
+    /// Loads the settings. The contents in `files` take precedence over the files on disk.
+    fn read(config: &NodeConfig, files: &StoreFiles) -> Result<LoadedSecurityConfig, ConfigError> {
         let mut listeners = BTreeMap::new();
         for listener in &config.listeners {
             let name = &listener.name;
-            let login = listener_auth_config(config, listener)
+            let login = listener_auth_config(config, listener, files)
                 .map_err(|reason| format!("listener {name}: {reason}"))?;
             listeners.insert(name.clone(), Arc::new(login));
         }
@@ -381,14 +372,16 @@ impl LoadedSecurityConfig {
         let is_standalone = config.roles.broker
             && config.roles.controller
             && config.controller_listener().is_none();
-        let inter_broker_security = match inter_broker_security(config) {
+        let inter_broker_security = match inter_broker_security(config, files) {
             Err(_) if is_standalone => None,
             loaded => loaded?,
         };
         let controller_security = match config.controller_listener() {
-            Some(listener) => {
-                outbound_security(config, (listener, "sasl.mechanism.controller.protocol"))?
-            }
+            Some(listener) => outbound_security(
+                config,
+                (listener, "sasl.mechanism.controller.protocol"),
+                files,
+            )?,
             None => None,
         };
         Ok(LoadedSecurityConfig {
@@ -401,6 +394,7 @@ impl LoadedSecurityConfig {
     fn load_with_overrides(
         config: &NodeConfig,
         dynamic: &BTreeMap<String, String>,
+        files: &StoreFiles,
     ) -> Result<LoadedSecurityConfig, ConfigError> {
         let dynamic = dynamic
             .iter()
@@ -409,12 +403,16 @@ impl LoadedSecurityConfig {
             &config
                 .with_dynamic_configs(dynamic)
                 .map_err(|errors| errors.join("; "))?,
+            files,
         )
     }
 }
 
 /// Returns the dynamic TLS, SASL and listener configs that are set for this specific broker.
-pub fn dynamic_configs(config: &NodeConfig, image: &MetadataImage) -> BTreeMap<String, String> {
+pub(crate) fn dynamic_configs(
+    config: &NodeConfig,
+    image: &MetadataImage,
+) -> BTreeMap<String, String> {
     let broker = config.node_id.to_string();
     let set = image
         .configs(BROKER_CONFIGS, &broker)
@@ -439,13 +437,14 @@ pub fn token_key(config: &NodeConfig) -> Option<TokenKey> {
 fn listener_auth_config(
     config: &NodeConfig,
     listener: &Listener,
+    files: &StoreFiles,
 ) -> Result<ListenerAuthConfig, ConfigError> {
     let Listener { name, protocol, .. } = listener;
     let value = |config_name: &str| config.listener_value(name, config_name).map(str::to_owned);
 
     let mut tls = None;
     if protocol.has_tls() {
-        let mut settings = TlsSettings::from_configs(&value)?;
+        let mut settings = TlsSettings::from_configs(&value)?.starting_with(files.clone());
         if shares_files_with_peers(config, listener) {
             settings = settings.for_peers();
         }
@@ -563,13 +562,17 @@ fn load_mechanism_config(
 }
 
 /// Returns the security settings for this node's connections to the inter-broker listener.
-fn inter_broker_security(config: &NodeConfig) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
+fn inter_broker_security(
+    config: &NodeConfig,
+    files: &StoreFiles,
+) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
     outbound_security(
         config,
         (
             config.inter_broker_listener().to_owned(),
             "sasl.mechanism.inter.broker.protocol",
         ),
+        files,
     )
 }
 
@@ -577,6 +580,7 @@ fn inter_broker_security(config: &NodeConfig) -> Result<Option<Arc<ClientSecurit
 fn outbound_security(
     config: &NodeConfig,
     (listener, mechanism): (String, &str),
+    files: &StoreFiles,
 ) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
     let protocol = config.security_protocol_for(&listener);
     if protocol == SecurityProtocol::Plaintext {
@@ -595,11 +599,16 @@ fn outbound_security(
     };
 
     let is_standalone = config.controller_listener().is_none();
-    let security = if is_standalone {
-        ClientSecurity::read(&value)
-    } else {
-        ClientSecurity::read_for_peers(&value)
-    };
+    let files = files.clone();
+    let security = ClientSecurity::read_for_node(&value, move |settings| {
+        let settings = settings.starting_with(files);
+
+        if is_standalone {
+            settings
+        } else {
+            settings.for_peers()
+        }
+    });
 
     security.map_err(|reason| {
         let has_login = value("sasl.jaas.config").is_some_and(|jaas| !jaas.trim().is_empty());

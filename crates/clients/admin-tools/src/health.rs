@@ -1,5 +1,6 @@
 //! Cluster health checks. Each problem is reported with its cause and a suggested fix.
 
+mod certificates;
 mod findings;
 mod mirrors;
 mod partitions;
@@ -33,6 +34,8 @@ pub enum HealthSeverity {
     Degraded,
     /// Clients are served, and a replica is catching up without help.
     Recovering,
+    /// Nothing is wrong yet, but will be without action, as when a certificate expires soon.
+    Advisory,
 }
 
 impl HealthSeverity {
@@ -42,8 +45,14 @@ impl HealthSeverity {
         match self {
             HealthSeverity::Outage | HealthSeverity::UnderMinIsr => "critical",
             HealthSeverity::Degraded => "error",
-            HealthSeverity::Recovering => "warning",
+            HealthSeverity::Recovering | HealthSeverity::Advisory => "warning",
         }
+    }
+
+    /// Returns whether the [label](HealthSeverity::label) is `warning`.
+    #[must_use]
+    pub fn is_warning(self) -> bool {
+        self >= HealthSeverity::Recovering
     }
 }
 
@@ -117,11 +126,31 @@ pub struct ClusterHealth {
     pub quorum: Option<QuorumDescription>,
 }
 
-/// Checks the health of brokers, controllers and partitions.
+impl ClusterHealth {
+    /// Returns whether all problems are [advisory](HealthSeverity::Advisory).
+    #[must_use]
+    pub fn is_healthy(&self) -> bool {
+        self.problems
+            .iter()
+            .all(|problem| problem.severity == HealthSeverity::Advisory)
+    }
+}
+
+/// Checks the health of brokers, controllers and partitions. Leaves out advisory problems, which should not block an
+/// operation.
 ///
 /// # Errors
 /// Fails if no broker responds.
 pub async fn check_health(admin: &Admin) -> Result<ClusterHealth, Error> {
+    let mut health = check_cluster(admin).await?;
+    health
+        .problems
+        .retain(|problem| problem.severity != HealthSeverity::Advisory);
+
+    Ok(health)
+}
+
+async fn check_cluster(admin: &Admin) -> Result<ClusterHealth, Error> {
     let cluster = admin.describe_cluster().await?;
     let topics = admin.list_topics().await?;
     let mut problems = Vec::new();
@@ -163,6 +192,7 @@ pub async fn check_health(admin: &Admin) -> Result<ClusterHealth, Error> {
     for (broker, path) in &facts.slow_dirs {
         problems.push(slow_disk_problem(*broker, path));
     }
+    problems.extend(facts.certificate_problems.iter().cloned());
     problems.sort_by(|a, b| a.subject.cmp(&b.subject));
     for topic in &topics {
         problems.extend(
@@ -212,13 +242,13 @@ async fn stale_broker_problems(
         .collect()
 }
 
-/// Checks mirrors in addition to [`check_health`]. Their problems often originate in another cluster, so
-/// they belong in a report, but should not block an operation such as resizing this one.
+/// Like [`check_health`], with advisory problems and those of mirrors. The latter often originate in another cluster,
+/// so they belong in a report, but should not block an operation such as resizing this one.
 ///
 /// # Errors
 /// Fails if no broker responds.
 pub async fn check_health_with_mirrors(admin: &Admin) -> Result<ClusterHealth, Error> {
-    let (health, mirrors) = tokio::join!(check_health(admin,), admin.describe_mirrors(None));
+    let (health, mirrors) = tokio::join!(check_cluster(admin), admin.describe_mirrors(None));
     let mut health = health?;
     // Apache Kafka has no mirrors.
     let mirrors = mirrors.or_else(|error| {

@@ -37,11 +37,11 @@ pub(crate) struct SaslLogin {
 }
 
 /// Who opens the connections.
-#[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
     Client,
-    /// A node, to another node.
-    Peer,
+    /// A node, with a function that completes its TLS settings.
+    #[cfg(feature = "tls")]
+    Node(Box<dyn FnOnce(TlsSettings) -> TlsSettings>),
 }
 
 /// The source of a login's credentials.
@@ -74,18 +74,24 @@ impl ClientSecurity {
         ClientSecurity::from_properties_with_sasl(get_config, Role::Client, &login)
     }
 
-    /// Like [`ClientSecurity::read`], for a node's connections to other nodes. The node then does not switch to a
-    /// certificate that they would reject.
+    /// Like [`ClientSecurity::read`], for a node's own connections. `complete_tls` adds the TLS settings that are not
+    /// configs, such as [`TlsSettings::for_peers`].
     ///
     /// # Errors
     ///
     /// See [`ClientSecurity::read`].
-    pub fn read_for_peers(
+    #[cfg(feature = "tls")]
+    pub fn read_for_node(
         get_config: &dyn Fn(&str) -> Option<String>,
+        complete_tls: impl FnOnce(TlsSettings) -> TlsSettings + 'static,
     ) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
         let login = || SaslLogin::from_configs(get_config);
 
-        ClientSecurity::from_properties_with_sasl(get_config, Role::Peer, &login)
+        ClientSecurity::from_properties_with_sasl(
+            get_config,
+            Role::Node(Box::new(complete_tls)),
+            &login,
+        )
     }
 
     #[cfg_attr(
@@ -134,6 +140,19 @@ impl ClientSecurity {
     pub fn reload_if_changed(&self) {
         if let Some(tls) = &self.0.load().tls {
             tls.reload_if_changed();
+        }
+    }
+
+    /// Checks that the certificates of `other` may replace those of these settings.
+    ///
+    /// # Errors
+    ///
+    /// See [`TlsClient::check_renewal`].
+    #[cfg(feature = "tls")]
+    pub fn check_renewal(&self, other: &ClientSecurity) -> Result<(), ConfigError> {
+        match (&self.0.load().tls, &other.0.load().tls) {
+            (Some(current), Some(new)) => current.check_renewal(new),
+            _ => Ok(()),
         }
     }
 
@@ -336,8 +355,8 @@ fn tls_client(
     role: Role,
 ) -> Result<TlsClient, ConfigError> {
     let mut settings = TlsSettings::from_configs(get_config)?;
-    if role == Role::Peer {
-        settings = settings.for_peers();
+    if let Role::Node(complete_tls) = role {
+        settings = complete_tls(settings);
     }
 
     // In Kafka, an empty value disables hostname verification.

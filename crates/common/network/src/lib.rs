@@ -50,5 +50,7 @@ pub use service::{
 };
 pub use shutdown::{ShutdownSignal, ShutdownTrigger};
 pub use timers::TimerPool;
-pub use tls::{ClientAuth, TlsClient, TlsServer, TlsSettings, TlsSocket, expiry_warning};
+pub use tls::{
+    ClientAuth, StoreFiles, TlsClient, TlsServer, TlsSettings, TlsSocket, expiry_warning,
+};
 pub use watched::Watched;

@@ -50,6 +50,15 @@ pub const STALLED_LOG_DIR_TAG: u32 = 10_012;
 /// [`REPLICA_STATUS_TAG`]. Its value is empty.
 pub const SLOW_LOG_DIR_TAG: u32 = 10_110;
 
+/// The tag for a broker's certificate that expires first, in the response to a DescribeLogDirs request with
+/// [`REPLICA_STATUS_TAG`]. The value is the remaining time in ms as an `int64`, which is negative after the expiry,
+/// followed by the certificate's location as UTF-8, such as `keystore of listener CLIENT`.
+pub const CERTIFICATE_EXPIRY_TAG: u32 = 10_140;
+
+/// The tag that marks a broker that has refused its latest TLS files or security settings, in the response to a
+/// DescribeLogDirs request with [`REPLICA_STATUS_TAG`]. The value is the reason as UTF-8.
+pub const REFUSED_SECURITY_CHANGE_TAG: u32 = 10_141;
+
 /// The tag of an AssignReplicasToDirs request in which a broker reports which of its disks are full, and how long
 /// their syncs take. The encoding is defined in crates/kraft/controller/src/disk_report.rs.
 pub const DISK_REPORT_TAG: u32 = 10_111;

@@ -8,6 +8,7 @@ mod cert_verification;
 mod read_ahead;
 mod renewal;
 mod settings;
+mod store_files;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -20,6 +21,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 use std::{fmt, io};
+pub use store_files::StoreFiles;
 use tokio::net::TcpStream;
 use tokio::time::{Duration, Instant};
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream, server};
@@ -46,15 +48,27 @@ struct ReloadableTlsConfig<C> {
     config: ArcSwap<C>,
     /// The certificates in `config`.
     certificates: ArcSwap<Certificates>,
-    /// The size and modification time of the keystore and truststore files when they were last read, used to detect
-    /// changes.
+    /// The state of the keystore and truststore files when they were last read, used to detect changes.
     file_states: Mutex<Vec<FileState>>,
-    /// When to retry the last reload, if it failed.
-    retry_at: Mutex<Option<Instant>>,
+    /// Set while the files are not the ones in use.
+    failure: Mutex<Option<ReloadFailure>>,
 }
 
-/// A file's path, along with its size and modification time (`None` if the file is missing).
-type FileState = (PathBuf, Option<(u64, SystemTime)>);
+struct ReloadFailure {
+    reason: String,
+    retry_at: Instant,
+}
+
+#[derive(PartialEq, Eq)]
+enum FileState {
+    Missing,
+    OnDisk {
+        bytes: u64,
+        modified: SystemTime,
+    },
+    /// The contents come from the process's provider.
+    Provided(Arc<[u8]>),
+}
 
 impl<C> fmt::Debug for ReloadableTlsConfig<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -69,77 +83,110 @@ impl<C> ReloadableTlsConfig<C> {
         settings: TlsSettings,
         build_config: fn(&TlsSettings) -> Result<C, ConfigError>,
     ) -> Result<Self, ConfigError> {
-        let file_states = Mutex::new(read_file_states(&settings));
-        let config = ArcSwap::from_pointee(build_config(&settings)?);
-        let certificates = ArcSwap::from_pointee(Certificates::load(&settings)?);
+        let file_states;
+        let snapshot;
+        if settings.files.is_empty() {
+            let provided = provided_files(&settings);
+            file_states = read_file_states(&settings, &provided);
+            snapshot = settings.snapshot(&provided);
+        } else {
+            file_states = Vec::new();
+            snapshot = settings.snapshot(&settings.files);
+        }
 
         Ok(Self {
+            config: ArcSwap::from_pointee(build_config(&snapshot)?),
+            certificates: ArcSwap::from_pointee(Certificates::load(&snapshot)?),
             settings,
             build_config,
-            config,
-            certificates,
-            file_states,
-            retry_at: Mutex::default(),
+            file_states: Mutex::new(file_states),
+            failure: Mutex::default(),
         })
     }
 
     /// Reloads the files if any has changed.
     fn reload_if_changed(&self) {
-        let now = read_file_states(&self.settings);
         let mut seen = self.file_states.lock();
-        let mut retry_at = self.retry_at.lock();
-        if *seen == now && retry_at.is_none_or(|at| Instant::now() < at) {
+        let provided = provided_files(&self.settings);
+        let file_states = read_file_states(&self.settings, &provided);
+
+        let retry_at = self.failure.lock().as_ref().map(|failure| failure.retry_at);
+        if *seen == file_states && retry_at.is_none_or(|at| Instant::now() < at) {
             return;
         }
-        *retry_at = None;
-        match self.load_renewal(&now) {
-            Ok((config, certificates)) => {
-                self.config.store(Arc::new(config));
-                self.certificates.store(Arc::new(certificates));
-                tracing::info!(store_paths = %format_paths(&now), "reloaded TLS files; new connections will use them");
-            }
-            Err(reason) => {
-                *retry_at = Some(Instant::now() + RELOAD_RETRY_INTERVAL);
-                tracing::error!(store_paths = %format_paths(&now), %reason, "failed to reload TLS files; keeping the previous ones")
-            }
-        }
+
         // Record the new file state even if loading fails. A file that is only partly written now will change again,
         // which triggers another reload.
-        *seen = now;
+        *seen = file_states;
+
+        let store_paths = format_paths(&self.settings);
+        *self.failure.lock() = match self.install(&self.settings.snapshot(&provided)) {
+            Ok(()) => {
+                tracing::info!(%store_paths, "reloaded TLS files; new connections will use them");
+                None
+            }
+            Err(reason) => {
+                tracing::error!(%store_paths, %reason, "failed to reload TLS files; keeping the previous ones");
+                Some(ReloadFailure {
+                    reason: reason.to_string(),
+                    retry_at: Instant::now() + RELOAD_RETRY_INTERVAL,
+                })
+            }
+        };
     }
 
-    /// Loads and checks the files, which had `file_states` just before.
-    fn load_renewal(&self, file_states: &[FileState]) -> Result<(C, Certificates), ConfigError> {
-        let config = (self.build_config)(&self.settings)?;
-        let certificates = Certificates::load(&self.settings)?;
+    /// Loads and checks the files in `snapshot`, and uses them for new connections.
+    fn install(&self, snapshot: &TlsSettings) -> Result<(), ConfigError> {
+        let config = (self.build_config)(snapshot)?;
+        let certificates = Certificates::load(snapshot)?;
+        certificates.check_renewal(&self.certificates.load(), snapshot)?;
 
-        // Otherwise, the certificates that are checked may not be those in the config.
-        if read_file_states(&self.settings) != file_states {
-            return Err("the files changed while they were being read".into());
-        }
+        self.config.store(Arc::new(config));
+        self.certificates.store(Arc::new(certificates));
+        Ok(())
+    }
 
-        certificates.check_renewal(&self.certificates.load(), &self.settings)?;
-        Ok((config, certificates))
+    fn check_renewal(&self, other: &Self) -> Result<(), ConfigError> {
+        let previous = self.certificates.load();
+
+        other
+            .certificates
+            .load()
+            .check_renewal(&previous, &other.settings)
     }
 }
 
-fn read_file_states(settings: &TlsSettings) -> Vec<FileState> {
-    let state = |path: &PathBuf| {
-        let found = std::fs::metadata(path).ok();
-        (
-            path.clone(),
-            found.and_then(|found| Some((found.len(), found.modified().ok()?))),
-        )
+/// Returns the files of the process's provider, without calling it if the settings name no file.
+fn provided_files(settings: &TlsSettings) -> StoreFiles {
+    match settings.store_paths().next() {
+        Some(_) => StoreFiles::provided(),
+        None => StoreFiles::default(),
+    }
+}
+
+fn read_file_states(settings: &TlsSettings, provided: &StoreFiles) -> Vec<FileState> {
+    let on_disk = |path: &PathBuf| {
+        let metadata = std::fs::metadata(path).ok()?;
+
+        Some(FileState::OnDisk {
+            bytes: metadata.len(),
+            modified: metadata.modified().ok()?,
+        })
     };
+    let state = |path: &PathBuf| match provided.get(path) {
+        Some(contents) => FileState::Provided(Arc::clone(contents)),
+        None => on_disk(path).unwrap_or(FileState::Missing),
+    };
+
     settings.store_paths().map(state).collect()
 }
 
-fn format_paths(files: &[FileState]) -> String {
-    files
-        .iter()
-        .map(|(path, _)| path.display().to_string())
-        .collect::<Vec<_>>()
-        .join(", ")
+fn format_paths(settings: &TlsSettings) -> String {
+    let paths = settings
+        .store_paths()
+        .map(|path| path.display().to_string());
+
+    Vec::from_iter(paths).join(", ")
 }
 
 /// The TLS configuration of a listener.
@@ -175,13 +222,22 @@ impl TlsServer {
     ///
     /// Fails if its certificate has expired, has other names, or would be rejected by other nodes.
     pub fn check_renewal(&self, other: &TlsServer) -> Result<(), ConfigError> {
-        let previous = self.0.load().certificates.load_full();
-        let other = other.0.load();
+        self.0.load().check_renewal(&other.0.load())
+    }
 
-        other
-            .certificates
-            .load()
-            .check_renewal(&previous, &other.settings)
+    /// Returns the contents of the files that are in use.
+    #[must_use]
+    pub fn accepted_files(&self) -> StoreFiles {
+        self.0.load().certificates.load().files.clone()
+    }
+
+    /// Returns why the files on disk are not in use, if the last reload failed.
+    #[must_use]
+    pub fn reload_failure(&self) -> Option<String> {
+        let current = self.0.load();
+        let failure = current.failure.lock();
+
+        failure.as_ref().map(|failure| failure.reason.clone())
     }
 
     /// Replaces this TLS configuration with that of `other`. The change affects only new connections.
@@ -269,6 +325,15 @@ impl TlsClient {
     /// Reloads the files if any has changed.
     pub fn reload_if_changed(&self) {
         self.0.reload_if_changed();
+    }
+
+    /// Checks that `other` may replace this configuration.
+    ///
+    /// # Errors
+    ///
+    /// See [`TlsServer::check_renewal`].
+    pub fn check_renewal(&self, other: &TlsClient) -> Result<(), ConfigError> {
+        self.0.check_renewal(&other.0)
     }
 
     /// Runs the client side of the TLS handshake, expecting the server to be `host`. Reloads the files first if any has

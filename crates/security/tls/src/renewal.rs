@@ -4,6 +4,7 @@
 
 use crate::cert_verification::{ClientVerifier, ServerVerifier};
 use crate::settings::{ClientAuth, TlsSettings};
+use crate::store_files::StoreFiles;
 use rustls::RootCertStore;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -19,6 +20,8 @@ pub(super) struct Certificates {
     /// The own certificate, followed by its issuers. Empty without a keystore.
     chain: Vec<CertificateDer<'static>>,
     trusted: Option<(RootCertStore, Vec<CertificateDer<'static>>)>,
+    /// The files that hold these certificates.
+    pub(super) files: StoreFiles,
 }
 
 impl Certificates {
@@ -35,7 +38,11 @@ impl Certificates {
             None
         };
 
-        Ok(Certificates { chain, trusted })
+        Ok(Certificates {
+            chain,
+            trusted,
+            files: settings.files.clone(),
+        })
     }
 
     /// Checks that these certificates, which were loaded with `settings`, can replace `previous`.

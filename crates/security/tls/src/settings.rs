@@ -1,6 +1,7 @@
 //! Kafka's `ssl.*` configs and their conversion to rustls configs.
 
 use super::cert_verification::{ClientVerifier, ServerVerifier};
+use super::store_files::StoreFiles;
 use auth::{KeyEntry, KeyStore, Secret, StoreKind};
 use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::crypto::{CryptoProvider, SupportedKxGroup, ring};
@@ -56,12 +57,12 @@ struct StoreSettings {
 }
 
 impl StoreSettings {
-    fn load(&self) -> Result<KeyStore, ConfigError> {
+    fn load(&self, files: &StoreFiles) -> Result<KeyStore, ConfigError> {
         let bytes = match &self.source {
-            StoreSource::File(path) => {
-                std::fs::read(path).map_err(|error| self.error_message(&error.to_string()))?
-            }
-            StoreSource::Inline(text) => text.expose_secret().as_bytes().to_vec(),
+            StoreSource::File(path) => files
+                .get_or_read(path)
+                .map_err(|error| self.error_message(&error.to_string()))?,
+            StoreSource::Inline(text) => Arc::from(text.expose_secret().as_bytes()),
         };
         let read = KeyStore::read(
             &bytes,
@@ -101,6 +102,8 @@ pub struct TlsSettings {
     pub(super) allows_san_changes: bool,
     /// Whether the nodes connect to each other with these settings.
     pub(super) is_for_peers: bool,
+    /// The contents that are used instead of the files on disk.
+    pub(super) files: StoreFiles,
 }
 
 impl TlsSettings {
@@ -139,6 +142,7 @@ impl TlsSettings {
             allows_dn_changes: is_allowed("ssl.allow.dn.changes"),
             allows_san_changes: is_allowed("ssl.allow.san.changes"),
             is_for_peers: false,
+            files: StoreFiles::default(),
             keys: key_source(&value)?,
             truststore: parse_truststore(&value)?,
             client_auth,
@@ -168,6 +172,27 @@ impl TlsSettings {
             is_for_peers: true,
             ..self
         }
+    }
+
+    /// Makes a client or server start with the contents in `files`. At its first reload, it treats the files on disk
+    /// as replacements of those.
+    #[must_use]
+    pub fn starting_with(self, files: StoreFiles) -> Self {
+        Self { files, ..self }
+    }
+
+    /// Returns settings that always load the same contents: those in `preferred`, or else those that are on disk now.
+    pub(super) fn snapshot(&self, preferred: &StoreFiles) -> TlsSettings {
+        let mut files = StoreFiles::default();
+
+        for path in self.store_paths() {
+            // Loading the store reports the error. A listener that does not need its truststore never loads it.
+            if let Ok(contents) = preferred.get_or_read(path) {
+                files.insert(path, contents);
+            }
+        }
+
+        self.clone().starting_with(files)
     }
 
     /// Returns the paths of the keystore and truststore files.
@@ -218,7 +243,7 @@ impl TlsSettings {
             return Ok(None);
         };
         let KeyEntry { key, chain } = store
-            .load()?
+            .load(&self.files)?
             .keys
             .into_iter()
             .next()
@@ -243,7 +268,7 @@ impl TlsSettings {
             return Ok(None);
         };
         let mut roots = RootCertStore::empty();
-        let loaded = store.load()?;
+        let loaded = store.load(&self.files)?;
         // One file may serve as both keystore and truststore. In that case, the certificate chain that belongs to its
         // private key is trusted too.
         let of_keys = loaded.keys.into_iter().flat_map(|entry| entry.chain);

@@ -8,7 +8,7 @@ use crate::caller::Caller;
 use crate::query::Query;
 use crate::response::{HandlerResult, HttpError, ok_json_response};
 use crate::{LATEST_TIMESTAMP, UserContext, cluster, produce};
-use admin_tools::{ClusterHealth, HealthFinding, HealthSeverity};
+use admin_tools::{ClusterHealth, HealthFinding};
 use client::{BrokerNode, BrokerStatus, Error, Isolation, LogDirDescription};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -152,7 +152,7 @@ fn notice_json(weight: &str, subject: &str, text: String, next: String, page: St
 /// Returns a notice for each cause of the cluster's health problems, the most serious first.
 fn health_notices(health: &ClusterHealth) -> Vec<Value> {
     let notice = |finding: &HealthFinding| {
-        let severity = if finding.severity == HealthSeverity::Recovering {
+        let severity = if finding.severity.is_warning() {
             "warning"
         } else {
             "error"

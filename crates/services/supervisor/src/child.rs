@@ -4,12 +4,13 @@
 use crate::access::AccessError;
 use crate::limits::{exit_with_parent, limit_memory};
 use crate::protocol::{
-    HelloMessage, LaunchConfig, NodeApi, NodeCall, OwnedAction, RELEASE_VERSION, ServicePort,
-    StoredCredential, send,
+    EncodedFiles, HelloMessage, LaunchConfig, NodeApi, NodeCall, OwnedAction, RELEASE_VERSION,
+    ServicePort, StoredCredential, fingerprint, send,
 };
 use auth::{ScramCredential, ScramHash};
 use authorizer::{Action, Principal};
 use http_server::{Listener, ListenerLimits, MemoryBudget};
+use network::StoreFiles;
 use parking_lot::Mutex;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use schema_registry::{AuthConfig, AuthzDecision};
@@ -48,7 +49,7 @@ pub struct SupervisedProcess {
 
 impl SupervisedProcess {
     /// Reads the launch configuration from the parent node. From then on, this process exits if it exceeds its memory
-    /// limit or if the node exits.
+    /// limit or if the node exits, and it takes its TLS files from the node.
     ///
     /// # Errors
     /// See [`AttachError`].
@@ -76,9 +77,17 @@ impl SupervisedProcess {
             .zip(sockets)
             .map(|(spec, socket)| (spec.port, socket, spec.is_secure))
             .collect();
+
+        let node = Arc::new(NodeConnection {
+            socket: Mutex::new(socket),
+            tls_files: Mutex::default(),
+        });
+        let provider = Arc::clone(&node);
+        StoreFiles::set_provider(move || provider.tls_files());
+
         Ok(SupervisedProcess {
             launch_config,
-            node: Arc::new(NodeConnection(Mutex::new(socket))),
+            node,
             limits,
             sockets,
         })
@@ -150,7 +159,11 @@ impl SupervisedProcess {
 }
 
 /// A child's connection to its node. Calls block the calling thread for one round trip over a Unix socket.
-pub struct NodeConnection(Mutex<BufReader<UnixStream>>);
+pub struct NodeConnection {
+    socket: Mutex<BufReader<UnixStream>>,
+    /// The TLS files that the node sent last.
+    tls_files: Mutex<StoreFiles>,
+}
 
 impl NodeConnection {
     /// Reports that this process is serving its ports. It must repeat this every few seconds, or the node kills it.
@@ -161,7 +174,7 @@ impl NodeConnection {
     /// Sends a call to the parent node and returns the response. Exits this process if the node cannot be reached,
     /// because requests cannot be authorized safely without the node.
     fn call<T: DeserializeOwned>(&self, call: &NodeCall) -> T {
-        let mut socket = self.0.lock();
+        let mut socket = self.socket.lock();
         send(socket.get_ref(), call)
             .and_then(|()| receive(&mut socket))
             .unwrap_or_else(|_| std::process::exit(1))
@@ -191,6 +204,22 @@ impl NodeApi for NodeConnection {
             }),
             is_allowed,
         })
+    }
+
+    fn tls_files(&self) -> StoreFiles {
+        let mut files = self.tls_files.lock();
+        let call = NodeCall::TlsFiles {
+            known: fingerprint(&files),
+        };
+
+        if let Some(changed) = self.call::<Option<EncodedFiles>>(&call) {
+            *files = StoreFiles::default();
+            for (path, contents) in changed {
+                files.insert(&path, contents.into());
+            }
+        }
+
+        files.clone()
     }
 
     fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {

@@ -3,10 +3,13 @@
 use crate::access::ClusterAccess;
 use auth::{ScramCredential, ScramHash};
 use authorizer::{Action, Operation, Principal, Resource, ResourceType};
+use network::StoreFiles;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Write};
 use std::net::IpAddr;
+use std::path::PathBuf;
 
 /// The release of this executable.
 pub(crate) const RELEASE_VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -74,6 +77,9 @@ pub trait NodeApi: Send + Sync {
 
     /// Returns a user's SCRAM credential, with which the Postgres port verifies a login.
     fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential>;
+
+    /// Returns the contents of the keystores and truststores that the node has accepted.
+    fn tls_files(&self) -> StoreFiles;
 }
 
 /// A request from a child process to its parent node. The node sends exactly one response to each request.
@@ -92,6 +98,9 @@ pub(crate) enum NodeCall {
         action: OwnedAction,
         is_allowed: bool,
     },
+    /// Asks for the node's TLS files. The response is [`EncodedFiles`], or `null` if the files still have the
+    /// [`fingerprint`] that the child knows.
+    TlsFiles { known: u64 },
     /// Looks up a user's SCRAM credential. The response is an optional [`StoredCredential`].
     ScramCredential { is_sha512: bool, user: String },
 }
@@ -141,6 +150,17 @@ pub(crate) struct StoredCredential {
     pub(crate) stored_key: Vec<u8>,
     pub(crate) server_key: Vec<u8>,
     pub(crate) iterations: i32,
+}
+
+/// The wire form of [`StoreFiles`]: the path and contents of each file.
+pub(crate) type EncodedFiles = Vec<(PathBuf, Vec<u8>)>;
+
+/// Returns a number that changes with the files.
+pub(crate) fn fingerprint(files: &StoreFiles) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    files.hash(&mut hasher);
+
+    hasher.finish()
 }
 
 /// Writes one message as a JSON line.

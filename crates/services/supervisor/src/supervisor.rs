@@ -12,8 +12,8 @@
 
 use crate::limits::{OUT_OF_MEMORY_STATUS, anonymous_rss_bytes};
 use crate::protocol::{
-    HelloMessage, LaunchConfig, MAX_NODE_CALL_BYTES, NodeApi, NodeCall, PortSpec, RELEASE_VERSION,
-    ServicePort, StoredCredential, send,
+    EncodedFiles, HelloMessage, LaunchConfig, MAX_NODE_CALL_BYTES, NodeApi, NodeCall, PortSpec,
+    RELEASE_VERSION, ServicePort, StoredCredential, fingerprint, send,
 };
 use auth::ScramHash;
 use http_server::Listener;
@@ -328,6 +328,18 @@ impl SupervisorShared {
                     node.audit(&api, &action, is_allowed);
                 }
                 send(socket, &())
+            }
+            NodeCall::TlsFiles { known } => {
+                let files = node.map(NodeApi::tls_files).unwrap_or_default();
+                let encoded = files
+                    .iter()
+                    .map(|(path, contents)| (path.to_owned(), contents.to_vec()));
+                let has_changed = fingerprint(&files) != known;
+
+                send(
+                    socket,
+                    &has_changed.then(|| EncodedFiles::from_iter(encoded)),
+                )
             }
             NodeCall::ScramCredential { is_sha512, user } => {
                 let hash = if is_sha512 {

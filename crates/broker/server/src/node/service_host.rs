@@ -2,7 +2,7 @@
 //! log.
 
 use apis::Broker;
-use apis::authentication::{dynamic_configs, scram_credential};
+use apis::authentication::scram_credential;
 use apis::request::audit::AuditEvent;
 use auth::{ScramCredential, ScramHash};
 use authorizer::Action;
@@ -23,7 +23,7 @@ impl ServiceHost {
     #[must_use]
     pub fn config(&self) -> Arc<NodeConfig> {
         let config = &self.broker.context.config;
-        let dynamic = dynamic_configs(config, &self.broker.context.image());
+        let dynamic = self.broker.authentication.applied_dynamic_configs();
         let pairs = dynamic
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()));
@@ -33,6 +33,12 @@ impl ServiceHost {
             .then(|| config.with_dynamic_configs(pairs).ok())
             .flatten();
         changed.map_or_else(|| Arc::clone(config), Arc::new)
+    }
+
+    /// Returns the contents of the keystores and truststores that the node has accepted.
+    #[must_use]
+    pub fn tls_files(&self) -> network::StoreFiles {
+        self.broker.authentication.current_tls_files()
     }
 
     /// Returns the `host:port` at which clients on this machine can reach a listener. The host is the advertised host,

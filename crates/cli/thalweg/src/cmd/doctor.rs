@@ -5,7 +5,7 @@ mod machine;
 mod object_store;
 mod reachability;
 
-use admin_tools::{HealthFinding, HealthSeverity};
+use admin_tools::HealthFinding;
 use clap::Args;
 use cli_common::examples;
 use cli_common::options::{ConnectionArgs, OutputFormat};
@@ -135,7 +135,7 @@ async fn check_cluster(client: &Client, bootstrap: &str) -> Result<Vec<Finding>,
             .into_iter()
             .map(|finding| {
                 let cause = finding.text();
-                match finding.severity == HealthSeverity::Recovering {
+                match finding.severity.is_warning() {
                     true => Finding::warning(finding.subject, cause, finding.fix),
                     false => Finding::error(finding.subject, cause, finding.fix),
                 }

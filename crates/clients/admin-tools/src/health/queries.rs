@@ -1,6 +1,7 @@
 //! Collects the facts that explain health problems. A failed query makes the explanation less specific, but does not
 //! fail the health check, which is needed most when brokers do not respond.
 
+use super::certificates;
 use super::partitions::{ClusterFacts, ReplicaStatuses, out_of_sync};
 use crate::topic_limits::{MAX_TOPICS_PER_REQUEST, topic_limits};
 use client::{Admin, BrokerNode, Channel, ChannelError, ChannelOptions, Error, TopicMetadata};
@@ -211,6 +212,9 @@ impl ClusterFacts {
             }
         };
 
+        self.certificate_problems
+            .extend(certificates::diagnose(broker, &report.tags));
+
         let with_broker = |dir: String| (broker, dir);
         self.full_dirs
             .extend(report.full_dirs.into_iter().map(with_broker));
@@ -242,6 +246,8 @@ fn status_request(partitions: BTreeMap<&str, Vec<i32>>) -> DescribeLogDirsReques
 #[derive(Default)]
 struct BrokerReport {
     statuses: ReplicaStatuses,
+    /// The tagged fields of the response, which describe the certificates.
+    tags: UnknownTags,
     full_dirs: Vec<String>,
     stalled_dirs: Vec<String>,
     slow_dirs: Vec<String>,
@@ -273,7 +279,10 @@ async fn query_broker_once(
     let response = frame.decode()?;
     Error::check_error_code("cannot describe the log dirs", response.error_code, None)?;
 
-    let mut report = BrokerReport::default();
+    let mut report = BrokerReport {
+        tags: response.unknown_tags.clone(),
+        ..BrokerReport::default()
+    };
     for dir in &response.results {
         if dir.unknown_tags.get(FULL_LOG_DIR_TAG).is_some() {
             report.full_dirs.push(dir.log_dir.to_string());

@@ -7,8 +7,8 @@ use metadata::DemotionReason;
 use network::Reply;
 use partition::ReplicaManager;
 use protocol::custom_tagged_fields::{
-    FULL_LOG_DIR_TAG, REPLICA_STATUS_TAG, SLOW_LOG_DIR_TAG, STALLED_LOG_DIR_TAG,
-    UNCLEANABLE_PARTITION_TAG,
+    CERTIFICATE_EXPIRY_TAG, FULL_LOG_DIR_TAG, REFUSED_SECURITY_CHANGE_TAG, REPLICA_STATUS_TAG,
+    SLOW_LOG_DIR_TAG, STALLED_LOG_DIR_TAG, UNCLEANABLE_PARTITION_TAG,
 };
 use protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use protocol::messages::describe_log_dirs_response::{
@@ -149,10 +149,41 @@ pub(crate) fn handle(
             ..DescribeLogDirsResult::default()
         }
     });
+
+    let unknown_tags = match statuses {
+        Some(_) => certificate_tags(broker),
+        None => UnknownTags::default(),
+    };
+
     caller.reply_now(&DescribeLogDirsResponse {
         results: results.collect(),
+        unknown_tags,
         ..DescribeLogDirsResponse::default()
     })
+}
+
+/// Returns the state of the broker's certificates, for health checks.
+fn certificate_tags(broker: &Broker) -> UnknownTags {
+    let mut tags = UnknownTags::default();
+
+    let expiries = broker.authentication.certificate_expiries();
+    if let Some((listener, store, expires_at)) = expiries.into_iter().min_by_key(|(.., at)| *at) {
+        let remaining_ms = expires_at
+            .0
+            .saturating_sub(broker.context.clock.wall_time().0);
+        let location = format!("{store} of listener {listener}");
+
+        tags.push(
+            CERTIFICATE_EXPIRY_TAG,
+            [&remaining_ms.to_be_bytes(), location.as_bytes()].concat(),
+        );
+    }
+
+    if let Some(reason) = broker.authentication.refusal() {
+        tags.push(REFUSED_SECURITY_CHANGE_TAG, reason.into_bytes());
+    }
+
+    tags
 }
 
 /// Returns the status of each replica that has a problem. Later steps take precedence, because they find the causes of

@@ -22,7 +22,7 @@ pub(super) async fn await_healthy(connection: &ConnectionArgs) -> Result<Cluster
     loop {
         let result = admin_tools::check_health_with_mirrors(&admin).await;
         let may_improve = match &result {
-            Ok(health) => !health.problems.is_empty(),
+            Ok(health) => !health.is_healthy(),
             Err(error) => error.is_retriable(),
         };
         if !may_improve || Instant::now() >= deadline {
@@ -33,8 +33,9 @@ pub(super) async fn await_healthy(connection: &ConnectionArgs) -> Result<Cluster
     }
 }
 
-/// Prints the result of a health check. Fails if it has a problem.
+/// Prints the result of a health check. Fails if it has a problem that is not advisory.
 pub(super) fn report(health: ClusterHealth, format: OutputFormat) -> Result<(), Failure> {
+    let is_healthy = health.is_healthy();
     let ClusterHealth {
         problems,
         brokers,
@@ -51,23 +52,25 @@ pub(super) fn report(health: ClusterHealth, format: OutputFormat) -> Result<(), 
 
     if format == OutputFormat::Json {
         output::print_json_line(&json!({
-            "healthy": problems.is_empty(), "brokers": brokers, "partitions": partitions,
+            "healthy": is_healthy, "brokers": brokers, "partitions": partitions,
             "findings": findings.iter().map(finding_to_json).collect::<Vec<_>>(),
             "problems": problems.iter().map(problem_to_json).collect::<Vec<_>>(),
         }))?;
-    } else if problems.is_empty() {
-        output::print_line(format_args!(
-            "{} {}",
-            Style::Good.stdout("healthy:"),
-            sizes.join(", ")
-        ))?;
     } else {
+        if is_healthy {
+            output::print_line(format_args!(
+                "{} {}",
+                Style::Good.stdout("healthy:"),
+                sizes.join(", ")
+            ))?;
+        }
+
         format_findings(&findings)
             .iter()
             .try_for_each(output::print_line)?;
     }
 
-    if problems.is_empty() {
+    if is_healthy {
         Ok(())
     } else {
         Err(Failure::msg(summarize(&problems, partitions)))
@@ -84,7 +87,7 @@ fn format_findings(findings: &[HealthFinding]) -> Vec<String> {
         fix,
     } in findings.iter().take(MAX_LISTED_FINDINGS)
     {
-        let style = if *severity == HealthSeverity::Recovering {
+        let style = if severity.is_warning() {
             Style::Warning
         } else {
             Style::Bad

@@ -471,6 +471,10 @@ impl NodeApi for ServiceHostAdapter {
         self.0.audit(api, action, is_allowed);
     }
 
+    fn tls_files(&self) -> network::StoreFiles {
+        self.0.tls_files()
+    }
+
     fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
         self.0.scram_credential(hash, user)
     }
