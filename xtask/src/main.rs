@@ -37,7 +37,7 @@ usage: cargo xtask TASK [ARGUMENT..]
 
   every commit:     test, ci, tidy, libraries
   long checks:      nightly, sim, fuzz, crash, soak, upgrade, mirroring, rust-client, engines, object-stores,
-                    containers, kubernetes
+                    certificates, containers, kubernetes
   comparisons:      diff, migration, kafka-tests, sql-diff, bench, measurements
   other checks:     advisories, workflows
   generated files:  codegen, book, console-libraries
@@ -107,6 +107,7 @@ fn run(root: &Path, task: &str, args: &[String]) -> Result<(), String> {
         "upgrade" => upgrade::run(root, &words),
         "mirroring" => run_harness("conformance", &["--mirroring"]),
         "rust-client" => run_harness("conformance", &["--rust-client"]),
+        "certificates" => run_harness("conformance", &["--certificates"]),
         "engines" => run_harness("conformance", &["--engines"]),
         "object-stores" => run_harness("conformance", &["--object-stores"]),
         "containers" => containers::run(root, args),

@@ -4,8 +4,8 @@
 //! contain one of the given names, or all by default. They run sequentially, each with its own node and data directory,
 //! and results are printed in the format of cargo's test runner. Processes that are given the same `--share` directory
 //! divide the scenarios among themselves. `--object-stores [NAME..]` runs the scenarios of `cargo xtask object-stores`
-//! instead. `--engines`, `--measurements`, `--mirroring` and `--rust-client` do the same for the tasks with those
-//! names.
+//! instead. `--certificates`, `--engines`, `--measurements`, `--mirroring` and `--rust-client` do the same for the
+//! tasks with those names.
 //!
 //! The harness shares no code with the node. `--diff PAGE [--only clients|requests]` compares Thalweg with Apache Kafka
 //! and writes the differences to `PAGE` (`cargo xtask diff`). For environment variables, see
@@ -43,6 +43,9 @@ fn main() -> ExitCode {
         }
         [flag, words @ ..] if flag == "--measurements" => {
             run(scenarios::MEASUREMENT_SCENARIOS, words, None)
+        }
+        [flag, words @ ..] if flag == "--certificates" => {
+            run(scenarios::CERTIFICATE_SCENARIOS, words, None)
         }
         [flag, words @ ..] if flag == "--engines" => run(scenarios::ENGINE_SCENARIOS, words, None),
         [flag, words @ ..] if flag == "--mirroring" => {

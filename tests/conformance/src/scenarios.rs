@@ -88,6 +88,12 @@ pub(crate) const MEASUREMENT_SCENARIOS: &[(&str, Scenario)] = &[
     ("figures_of_schemas_and_http", schema_benchmarks::measure_schemas_and_http),
 ];
 
+/// The scenarios of `cargo xtask certificates`. They are not among [`ALL_SCENARIOS`], because they run under load.
+#[rustfmt::skip]
+pub(crate) const CERTIFICATE_SCENARIOS: &[(&str, Scenario)] = &[
+    ("cluster_gains_a_node_and_changes_its_ca_under_load", guide::security::certificates::changes_cause_no_client_error),
+];
+
 /// The scenarios of `cargo xtask engines`. They are not among [`ALL_SCENARIOS`], because the engines are large
 /// downloads and slow to start.
 #[rustfmt::skip]

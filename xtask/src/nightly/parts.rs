@@ -121,6 +121,7 @@ pub(super) static PARTS: [Part; 28] = [
             vec![
                 "THALWEG_CONFORMANCE_LONG=1 THALWEG_RUST_CLIENT=1 cargo xtask test conformance"
                     .into(),
+                "cargo xtask certificates".into(),
             ]
         },
     },

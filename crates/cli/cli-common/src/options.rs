@@ -420,7 +420,8 @@ impl LogOptions {
     }
 }
 
-fn parse_timeout(text: &str) -> Result<Duration, String> {
+/// Parses a timeout such as `90s` or `5m`. A plain number is in seconds.
+pub fn parse_timeout(text: &str) -> Result<Duration, String> {
     let timeout = text
         .parse()
         .map(Duration::from_secs)

@@ -173,6 +173,7 @@ fn check_all_pages_covered() -> Result<(), TestError> {
         }
         if !GUIDE_PAGES.contains(&&*name)
             && name != SECURITY_PAGE
+            && name != security::certificates::PAGE
             && name != CLUSTER_PAGE
             && name != KUBERNETES_PAGE
             && name != CONTAINER_PAGE

@@ -254,6 +254,10 @@ fn run_example(shell: &Shell, example: &str) -> Result<(), TestError> {
     if example.starts_with("thalweg security init") {
         line = format!("rm -rf security && {line}");
     }
+    // The nodes that these steps would check are not running.
+    if example.contains("rotate-ca reissue") || example.contains("rotate-ca finish") {
+        line.push_str(" --skip-node 1,2,3,4");
+    }
     if example.contains(" payments") {
         let ids = shell.run_for_stdout("thalweg transaction list -o json")?;
         let id = ids

@@ -1,17 +1,23 @@
-//! `thalweg security`: sets up a secure cluster, and issues certificates to users.
+//! `thalweg security`: sets up a secure cluster, adds nodes to it, and issues and replaces its certificates.
 
+mod add_node;
 mod certificate_authority;
 pub(crate) mod client_files;
+mod cluster_state;
 mod files;
 mod init;
+mod name_constraints;
 mod node_config;
 mod nodes;
+mod renew;
+mod replacement;
+mod rotate_ca;
 
-use certificate_authority::CertificateAuthority;
 use clap::Subcommand;
 use cli_common::examples;
 use cli_common::options::OutputArgs;
 use cli_common::output::{Failure, print_result};
+use cluster_state::ClusterState;
 use files::{absolute_path, escape_property, write_secret, write_world_readable};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -22,7 +28,8 @@ pub(crate) enum SecurityCommand {
     #[command(after_help = examples!(
         "thalweg security init",
         "thalweg security init --host localhost,localhost,localhost",
-        "thalweg security init --host one.example,two.example,three.example --services http",
+        "thalweg security init --host one.example --domain example --services http",
+        "thalweg security init --host a.kafka.example,b.kafka.example,c.kafka.example",
     ))]
     Init(init::InitArgs),
     /// Issue a client certificate to a user; for a user with a password, see `thalweg user create`
@@ -37,11 +44,23 @@ pub(crate) enum SecurityCommand {
         #[command(flatten)]
         format: OutputArgs,
     },
+    /// Create the directory of another node, which joins the cluster without a restart of the others
+    #[command(after_help = examples!("thalweg security add-node d.kafka.example"))]
+    AddNode(add_node::AddNodeArgs),
+    /// Replace the keys and certificates of nodes and users, and keep the previous ones
+    #[command(after_help = examples!("thalweg security renew", "thalweg security renew node-1 alice --dry-run"))]
+    Renew(renew::RenewArgs),
+    /// Replace the certificate authority of a running cluster, in three steps
+    #[command(subcommand)]
+    RotateCa(rotate_ca::RotationStep),
 }
 
 pub(crate) fn run(command: &SecurityCommand) -> Result<(), Failure> {
     match command {
         SecurityCommand::Init(args) => init::run(args),
+        SecurityCommand::AddNode(args) => add_node::run(args),
+        SecurityCommand::Renew(args) => renew::run(args),
+        SecurityCommand::RotateCa(step) => rotate_ca::run(step),
         SecurityCommand::User { name, dir, format } => {
             let path = issue_user_certificate(dir, name)?;
             print_result(
@@ -55,14 +74,14 @@ pub(crate) fn run(command: &SecurityCommand) -> Result<(), Failure> {
 
 /// Writes a user's key and certificate, and a client config that uses them. Returns the path of the config.
 fn issue_user_certificate(dir: &Path, name: &str) -> Result<PathBuf, Failure> {
-    let authority = CertificateAuthority::load(dir)?;
+    let authority = ClusterState::load(dir)?.signing_ca(dir)?;
     let dir = absolute_path(dir)?;
     let bootstrap = files::read(&dir.join(files::BOOTSTRAP_FILE))?;
     let (key, config) = (
         dir.join(format!("{name}.pem")),
         dir.join(format!("{name}.properties")),
     );
-    write_secret(&key, &authority.issue(name, None)?)?;
+    write_secret(&key, &authority.issue_for_user(name)?)?;
     let [key, trusted] = [key, dir.join(certificate_authority::CA_CERT_FILE)]
         .map(|path| escape_property(&path.to_string_lossy()));
     let text = format!(

@@ -20,7 +20,7 @@ use cli_common::output::Failure;
 use cli_common::properties::{load_properties, resolve_placeholders};
 use config::{NodeConfig, Properties};
 pub(crate) use format::at_startup::{DefaultClusterId, format_at_startup};
-pub(crate) use format::cluster::format_cluster;
+pub(crate) use format::cluster::{format_cluster, format_joining_node};
 pub(crate) use format::{format_empty, format_with_cluster_id, new_cluster_id};
 use std::path::{Path, PathBuf};
 

@@ -1,6 +1,8 @@
 //! Runs the guide's security page: three nodes with all services from one `thalweg security init`, and real clients
 //! with the generated files. The page uses the default ports, so it runs in its own network namespace.
 
+pub(in crate::scenarios) mod certificates;
+
 use super::{DISPLAY_ONLY_BLOCK_TYPES, SECURITY_PAGE, thalweg_binary};
 use conformance::error::{ErrorContext, TestError, ensure, fail};
 use conformance::external_tools;
@@ -32,8 +34,8 @@ const REJECTED_COMMANDS: [(&str, &str); 9] = [
         "user bob already exists",
     ),
     (
-        "thalweg user create node-1 --generate",
-        "node-1 is reserved for a certificate",
+        "thalweg user create node --generate",
+        "node is reserved for a certificate",
     ),
     ("thalweg user delete alice", "user alice does not exist"),
     (
@@ -109,6 +111,32 @@ const USE_OWN_SUBJECT: &str = "thalweg user create frank --client-files frank; t
     frank schema register rates-value int.avsc; frank schema check rates-value int.avsc
     frank schema show rates-value; frank schema show --id 1; frank schema compatibility rates-value";
 
+/// Gives node 1 a certificate that other nodes would reject, and then one that expires soon. The services keep the
+/// certificate that the node uses, and the health check, `doctor` and the console report both.
+const REPLACE_CERTIFICATE: &str = r#"install_certificate() {
+      openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -subj /CN=node-1 -out csr
+      printf 'subjectAltName=DNS:localhost,IP:127.0.0.1,IP:::1\nextendedKeyUsage=%s\n' $1 > extensions
+      openssl x509 -req -in csr -CA security/ca.pem -CAkey security/ca-key.pem -days 10 -extfile extensions >> key
+      mv key security/node-1/node.pem
+    }
+    served() { openssl s_client -connect 127.0.0.1:$1 </dev/null 2>/dev/null | openssl x509 -noout -serial; }
+    set -x; before=$(served 8082)
+
+    install_certificate serverAuth
+    test $(served 8082) = $before; test $(served 8088) = $before
+    if thalweg cluster health > report; then exit 1; fi
+    grep 'error: broker 1 has refused its new TLS files' report
+
+    install_certificate serverAuth,clientAuth
+    test $(served 8082) != $before; test $(served 8088) != $before
+    thalweg cluster health --wait > report
+    grep 'warning: broker 1 has a certificate that expires in 9 days' report
+    { thalweg doctor || true; } > report; grep 'expires in 9 days' report
+    curl -fsS -K security/clients/admin/curlrc https://localhost:8080/api/overview > report
+    grep 'expires in 9 days' report
+    curl -fsS http://127.0.0.1:9404/metrics > report; grep ^thalweg_certificate_expiry_timestamp_seconds report
+    until grep -q alice security/node-*/audit.jsonl; do :; done"#;
+
 /// A reader's machine and terminal.
 struct Machine<'s> {
     ctx: &'s ScenarioContext<'s>,
@@ -122,20 +150,7 @@ struct Machine<'s> {
 pub(in crate::scenarios) fn secure_cluster_starts_without_warnings(
     ctx: &ScenarioContext<'_>,
 ) -> Result<(), TestError> {
-    if ctx.harness.target == BrokerKind::Kafka {
-        return Err(TestError::Skipped(
-            "the guide only applies to Thalweg".to_owned(),
-        ));
-    }
-    install_tools(ctx)?;
-    let (exports, last_output) = (String::new(), String::new());
-    let mut machine = Machine {
-        ctx,
-        network: Network::new(1)?,
-        exports,
-        last_output,
-        nodes: Vec::new(),
-    };
+    let mut machine = Machine::new(ctx)?;
     for block in code_blocks(SECURITY_PAGE)? {
         machine
             .run_block(&block)
@@ -168,6 +183,7 @@ pub(in crate::scenarios) fn secure_cluster_starts_without_warnings(
     REJECTED_LOGINS
         .into_iter()
         .try_for_each(|(line, error)| machine.expect_error(line, error))?;
+    run(&mut machine.shell(REPLACE_CERTIFICATE), CLIENT_DEADLINE)?;
     stop_node(machine.nodes.remove(0))?;
     // The client files name every node, so they keep working without the first one.
     run(&mut machine.shell(WITHOUT_FIRST_NODE), CLIENT_DEADLINE)?;
@@ -180,7 +196,13 @@ fn stop_node(node: ChildProcess) -> Result<(), TestError> {
     node.send_sigterm()?;
     node.await_exit(CLIENT_DEADLINE)?;
     check_log(&node.output_text(), |line| {
-        line.contains("authentication failed") || line.contains("TLS failed")
+        let expected = [
+            "authentication failed",
+            "TLS failed",
+            "failed to reload TLS files",
+        ];
+
+        expected.iter().any(|text| line.contains(text))
     })?;
     let status = node.terminate(CLIENT_DEADLINE)?;
     ensure(status.success(), || format!("a node exited with {status}"))
@@ -213,6 +235,7 @@ fn install_tools(ctx: &ScenarioContext<'_>) -> Result<(), TestError> {
         std::path::absolute(thalweg_binary(ctx)?).context("resolving the binary's path")?;
     external_tools::kcat_binary()?;
     external_tools::psql_binary()?;
+    external_tools::debian_binary("openssl", "version")?;
     write_script(&bin.join("thalweg"), &Command::new(thalweg))?;
     write_script(
         &bin.join("python3"),
@@ -234,7 +257,24 @@ fn write_script(path: &Path, command: &Command) -> Result<(), TestError> {
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).context(path.display())
 }
 
-impl Machine<'_> {
+impl<'s> Machine<'s> {
+    fn new(ctx: &'s ScenarioContext<'s>) -> Result<Machine<'s>, TestError> {
+        if ctx.harness.target == BrokerKind::Kafka {
+            return Err(TestError::Skipped(
+                "the guide only applies to Thalweg".to_owned(),
+            ));
+        }
+
+        install_tools(ctx)?;
+        Ok(Machine {
+            ctx,
+            network: Network::new(1)?,
+            exports: String::new(),
+            last_output: String::new(),
+            nodes: Vec::new(),
+        })
+    }
+
     fn shell(&self, text: &str) -> Command {
         let [program, namespace] = self.network.command_prefix(1);
         let path = format!(
@@ -288,7 +328,10 @@ impl Machine<'_> {
     }
 
     fn start_nodes(&mut self, text: &str) -> Result<(), TestError> {
-        for ((id, line), waiting) in (1..).zip(text.lines()).zip(WAITING_LINES) {
+        for line in text.lines() {
+            let id = self.nodes.len() + 1;
+            let waiting = WAITING_LINES.get(id - 1).unwrap_or(&"ready ");
+
             let log = self.ctx.path(&format!("node-{id}.log"));
             let node = ChildProcess::start(&mut self.shell(&format!("exec {line}")), &log)?;
             node.await_line(CLIENT_DEADLINE, |line| line.contains(waiting).then_some(()))?;

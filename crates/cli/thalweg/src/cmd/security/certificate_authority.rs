@@ -1,126 +1,194 @@
-//! A certificate authority that signs the certificates for the nodes and users of one cluster.
+//! A certificate authority (CA) that signs the certificates for the nodes and users of one cluster.
 
+use super::files;
+use super::name_constraints::NameConstraints;
+use super::nodes::Node;
 use cli_common::output::Failure;
 use cli_common::time::now_ms;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
+use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-/// File names of the CA's certificate and key.
+/// The file with the certificates of all trusted CAs: one, or two during a rotation.
 pub(super) const CA_CERT_FILE: &str = "ca.pem";
 pub(super) const CA_KEY_FILE: &str = "ca-key.pem";
+/// The file with the new CA's key during a rotation.
+pub(super) const NEXT_CA_KEY_FILE: &str = "next-ca-key.pem";
 
-const CA_COMMON_NAME: &str = "Thalweg cluster CA";
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// How long the CA certificate and the certificates that it issues are valid, in days. There is no revocation list, so
-/// use ACLs to revoke a user's access before the certificate expires.
-const CA_VALIDITY_DAYS: u32 = 3650;
-const CERT_VALIDITY_DAYS: u32 = 825;
+/// How long the CA certificate and the certificates that it issues are valid. There is no revocation list, so use ACLs
+/// to revoke a user's access before the certificate expires.
+const CA_VALIDITY: Duration = DAY.saturating_mul(3650);
+const CERT_VALIDITY: Duration = DAY.saturating_mul(825);
 
-/// A certificate authority and its private key.
+/// The public part of a CA.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct CaCertificate {
+    /// Counts the cluster's CAs from 1. It is part of the CA's name, so that no two trusted CAs have the same name.
+    pub(super) generation: u32,
+    pub(super) constraints: NameConstraints,
+    /// The end of the validity period, in milliseconds since the Unix epoch.
+    pub(super) expires_at_ms: i64,
+    pub(super) pem: String,
+}
+
+/// A CA with its private key.
 pub(super) struct CertificateAuthority {
     issuer: Issuer<'static, KeyPair>,
-    certificate_pem: String,
+    pub(super) certificate: CaCertificate,
+}
+
+impl CertificateAuthority {
+    /// Generates a CA.
+    pub(super) fn new(
+        generation: u32,
+        constraints: NameConstraints,
+    ) -> Result<CertificateAuthority, Failure> {
+        let key = generate_key()?;
+        let parameters = ca_params(generation, &constraints)?;
+        let signed = parameters.self_signed(&key).map_err(certificate_failure)?;
+
+        let certificate = CaCertificate {
+            generation,
+            constraints,
+            expires_at_ms: parameters.not_after.unix_timestamp() * 1_000,
+            pem: signed.pem(),
+        };
+
+        Ok(CertificateAuthority {
+            issuer: Issuer::new(parameters, key),
+            certificate,
+        })
+    }
+
+    /// Loads the key that belongs to `certificate`.
+    pub(super) fn load(
+        certificate: &CaCertificate,
+        key_path: &Path,
+    ) -> Result<CertificateAuthority, Failure> {
+        let key = KeyPair::from_pem(&files::read(key_path)?).map_err(|error| {
+            Failure::msg(format!(
+                "{} is not a private key: {error}",
+                key_path.display()
+            ))
+        })?;
+
+        if !is_certificate_of(&certificate.pem, &key) {
+            return Err(Failure::msg(format!(
+                "{} is not the key of this cluster's CA number {}: restore the right file",
+                key_path.display(),
+                certificate.generation
+            )));
+        }
+
+        let parameters = ca_params(certificate.generation, &certificate.constraints)?;
+        Ok(CertificateAuthority {
+            issuer: Issuer::new(parameters, key),
+            certificate: certificate.clone(),
+        })
+    }
+
+    /// Returns the CA's private key in PEM format.
+    pub(super) fn private_key_pem(&self) -> String {
+        self.issuer.key().serialize_pem()
+    }
+
+    /// Returns whether the CA expires before a certificate that it issues now.
+    pub(super) fn expires_before_its_certificates(&self) -> bool {
+        let remaining_ms = self.certificate.expires_at_ms.saturating_sub(now_ms());
+
+        i128::from(remaining_ms) < CERT_VALIDITY.as_millis().cast_signed()
+    }
+
+    /// Returns a new private key for `node`, its certificate and the CA certificate, in PEM format.
+    pub(super) fn issue_for_node(&self, node: &Node) -> Result<String, Failure> {
+        self.certificate.constraints.check(node)?;
+
+        // A node both accepts connections and connects to other nodes.
+        let mut parameters = cert_params(&node.name(), CERT_VALIDITY, node.certificate_names())?;
+        parameters.extended_key_usages = vec![
+            ExtendedKeyUsagePurpose::ClientAuth,
+            ExtendedKeyUsagePurpose::ServerAuth,
+        ];
+
+        self.issue(parameters)
+    }
+
+    /// Returns a new private key for a user, its certificate and the CA certificate, in PEM format.
+    pub(super) fn issue_for_user(&self, name: &str) -> Result<String, Failure> {
+        let mut parameters = cert_params(name, CERT_VALIDITY, Vec::new())?;
+        parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+
+        self.issue(parameters)
+    }
+
+    fn issue(&self, mut parameters: CertificateParams) -> Result<String, Failure> {
+        parameters.use_authority_key_identifier_extension = true;
+        parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+
+        let key = generate_key()?;
+        let certificate = parameters
+            .signed_by(&key, &self.issuer)
+            .map_err(certificate_failure)?;
+
+        Ok(format!(
+            "{}{}{}",
+            key.serialize_pem(),
+            certificate.pem(),
+            self.certificate.pem
+        ))
+    }
 }
 
 fn certificate_failure(error: rcgen::Error) -> Failure {
     Failure::msg(format!("failed to create a certificate: {error}"))
 }
 
-impl CertificateAuthority {
-    /// Generates a new certificate authority.
-    pub(super) fn new() -> Result<CertificateAuthority, Failure> {
-        let (key, parameters) = (
-            KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(certificate_failure)?,
-            Self::ca_params()?,
-        );
-        let certificate_pem = parameters
-            .self_signed(&key)
-            .map_err(certificate_failure)?
-            .pem();
-        Ok(CertificateAuthority {
-            issuer: Issuer::new(parameters, key),
-            certificate_pem,
-        })
-    }
-
-    /// Loads the certificate authority from `dir`.
-    pub(super) fn load(dir: &Path) -> Result<CertificateAuthority, Failure> {
-        let read = |name: &str| {
-            let path = dir.join(name);
-            let text = std::fs::read_to_string(&path);
-            text.map_err(|error| {
-                Failure::msg(format!(
-                    "{}: {error}; create the certificate authority with `thalweg security init`",
-                    path.display()
-                ))
-            })
-        };
-        let key = KeyPair::from_pem(&read(CA_KEY_FILE)?).map_err(certificate_failure)?;
-        Ok(CertificateAuthority {
-            issuer: Issuer::new(Self::ca_params()?, key),
-            certificate_pem: read(CA_CERT_FILE)?,
-        })
-    }
-
-    fn ca_params() -> Result<CertificateParams, Failure> {
-        let mut parameters = cert_params(CA_COMMON_NAME, CA_VALIDITY_DAYS, Vec::new())?;
-        parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        Ok(parameters)
-    }
-
-    /// Returns the CA certificate in PEM format.
-    pub(super) fn certificate_pem(&self) -> String {
-        self.certificate_pem.clone()
-    }
-
-    /// Returns the CA private key in PEM format.
-    pub(super) fn private_key_pem(&self) -> String {
-        self.issuer.key().serialize_pem()
-    }
-
-    /// Issues a certificate for a user or a node. Returns the private key, the certificate and the CA certificate in
-    /// PEM format. For a node, `host` is the name that clients and other nodes use to connect to it.
-    pub(super) fn issue(&self, name: &str, host: Option<&str>) -> Result<String, Failure> {
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(certificate_failure)?;
-        let mut hosts: Vec<String> = host.map(str::to_owned).into_iter().collect();
-        if host == Some("localhost") {
-            hosts.extend(["127.0.0.1".to_owned(), "::1".to_owned()]);
-        }
-        let mut parameters = cert_params(name, CERT_VALIDITY_DAYS, hosts)?;
-        parameters.use_authority_key_identifier_extension = true;
-        parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        if host.is_some() {
-            // A node's certificate also needs the server authentication usage, because a node both accepts connections
-            // and connects to other nodes.
-            parameters
-                .extended_key_usages
-                .push(ExtendedKeyUsagePurpose::ServerAuth);
-        }
-        let certificate = parameters
-            .signed_by(&key, &self.issuer)
-            .map_err(certificate_failure)?;
-        Ok(format!(
-            "{}{}{}",
-            key.serialize_pem(),
-            certificate.pem(),
-            self.certificate_pem
-        ))
-    }
+fn generate_key() -> Result<KeyPair, Failure> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(certificate_failure)
 }
 
-fn cert_params(name: &str, days: u32, hosts: Vec<String>) -> Result<CertificateParams, Failure> {
+/// Returns whether the certificate in `pem` contains the public half of `key`.
+fn is_certificate_of(pem: &str, key: &KeyPair) -> bool {
+    let Ok(store) = auth::KeyStore::read(pem.as_bytes(), auth::StoreKind::Pem, None, None) else {
+        return false;
+    };
+
+    let public_key = key.public_key_raw();
+    store.certificates.iter().any(|der| {
+        der.windows(public_key.len())
+            .any(|bytes| bytes == public_key)
+    })
+}
+
+fn ca_params(generation: u32, constraints: &NameConstraints) -> Result<CertificateParams, Failure> {
+    let name = format!("Thalweg cluster CA {generation}");
+
+    let mut parameters = cert_params(&name, CA_VALIDITY, Vec::new())?;
+    parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    parameters.name_constraints = Some(constraints.to_extension());
+
+    Ok(parameters)
+}
+
+fn cert_params(
+    name: &str,
+    validity: Duration,
+    hosts: Vec<String>,
+) -> Result<CertificateParams, Failure> {
     let mut parameters = CertificateParams::new(hosts).map_err(certificate_failure)?;
     parameters.distinguished_name = rcgen::DistinguishedName::new();
     parameters.distinguished_name.push(DnType::CommonName, name);
-    let now = SystemTime::UNIX_EPOCH + Duration::from_millis(now_ms().unsigned_abs());
+
     // Backdate the certificate by a day, so that machines whose clocks are behind still accept it.
+    let now = SystemTime::UNIX_EPOCH + Duration::from_millis(now_ms().unsigned_abs());
     parameters.not_before = (now - DAY).into();
-    parameters.not_after = (now + days * DAY).into();
+    parameters.not_after = (now + validity).into();
+
     Ok(parameters)
 }

@@ -4,9 +4,11 @@ use super::certificate_authority::CA_CERT_FILE;
 use super::files::{
     self, absolute_path, create_private_dir, escape_property, write_secret, write_world_readable,
 };
+use super::replacement::Replacement;
 use auth::{Mechanism, ScramHash};
 use cli_common::output::Failure;
 use config::Properties;
+use regex::{Captures, Regex};
 use std::path::Path;
 
 /// The file for `thalweg` and for Java clients.
@@ -171,10 +173,7 @@ impl ClientSettings {
             escape_property(&quote(login.user)),
             escape_property(&quote(login.password))
         ));
-        let pem = self
-            .ca_pem
-            .as_ref()
-            .map(|pem| pem.lines().collect::<Vec<_>>().join("\\n\\\n  "));
+        let pem = self.ca_pem.as_deref().map(pem_property_value);
         let truststore = |prefix: &str| {
             let pem = pem.as_ref()?;
             Some(format!(
@@ -262,6 +261,47 @@ impl ClientSettings {
         }
         lines.join("\n") + "\n"
     }
+}
+
+/// Adds the client files under [`files::CLIENTS_DIR`] to `replacement`, with `trusted_pem` as their CA certificates.
+/// Leaves out users who do not trust `ca_pem`, because their files are for another cluster.
+pub(super) fn replace_trusted_certificates(
+    ca_pem: &str,
+    trusted_pem: &str,
+    replacement: &mut Replacement<'_>,
+) -> Result<(), Failure> {
+    // Matches a property with its continuation lines.
+    let property =
+        Regex::new(r"(?m)^((?:schema\.registry\.)?ssl\.truststore\.certificates=)(?:.*\\\n)*.*")
+            .expect("the pattern is valid");
+    let value = pem_property_value(trusted_pem);
+    let dir = replacement.dir;
+
+    for user in files::list(&dir.join(files::CLIENTS_DIR))? {
+        let user_dir = Path::new(files::CLIENTS_DIR).join(user);
+        let ca_file = user_dir.join(CA_CERT_FILE);
+        if !dir.join(&ca_file).exists() || !files::read(&dir.join(&ca_file))?.contains(ca_pem) {
+            continue;
+        }
+
+        replacement.write(ca_file, trusted_pem);
+
+        let java_file = user_dir.join(JAVA_FILE);
+        if dir.join(&java_file).exists() {
+            let text = files::read(&dir.join(&java_file))?;
+            let text = property.replace_all(&text, |found: &Captures<'_>| {
+                format!("{}{value}", &found[1])
+            });
+            replacement.write(java_file, &text);
+        }
+    }
+
+    Ok(())
+}
+
+/// Formats PEM text as the value of a Java property, on continuation lines.
+fn pem_property_value(pem: &str) -> String {
+    Vec::from_iter(pem.lines()).join("\\n\\\n  ")
 }
 
 struct Login<'a> {

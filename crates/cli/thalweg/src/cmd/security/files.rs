@@ -1,5 +1,5 @@
-//! Names, permissions and escaping of the files that `thalweg security` writes. No file is ever overwritten, because a
-//! lost key or password cannot be recreated.
+//! Names, permissions and escaping of the files that `thalweg security` writes. These functions never overwrite a file,
+//! because a lost key or password cannot be recreated. `replacement` replaces files, and keeps the previous ones.
 
 use cli_common::output::Failure;
 use std::io::Write;
@@ -9,18 +9,24 @@ use std::path::{Path, PathBuf};
 pub(super) const DEFAULT_OUTPUT_DIR: &str = "security";
 /// The file with the addresses of the listeners that accept client certificates, for `thalweg security user`.
 pub(super) const BOOTSTRAP_FILE: &str = "bootstrap";
+/// The directory with a subdirectory of client files for each user.
+pub(super) const CLIENTS_DIR: &str = "clients";
+/// The names of a node's configuration and of its key and certificate, in the node's directory.
+pub(super) const CONFIG_FILE: &str = "server.properties";
+pub(super) const NODE_KEY_FILE: &str = "node.pem";
 
 /// Validates that a name can be used unescaped in a certificate, a file name and an ACL.
 pub(super) fn user_name(text: &str) -> Result<String, String> {
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | '@');
-    let is_reserved = text.starts_with("node-") || matches!(text, "ca" | "ca-key" | "ANONYMOUS");
+    let is_reserved = text.starts_with("node-")
+        || matches!(text, "node" | "ca" | "ca-key" | "next-ca-key" | "ANONYMOUS");
     if text.starts_with(|c: char| c.is_ascii_alphanumeric())
         && text.chars().all(fits)
         && !is_reserved
     {
         return Ok(text.to_owned());
     }
-    Err("a user name may contain letters, digits, `.`, `-`, `_` and `@`, and cannot be ca or a node name".to_owned())
+    Err("a user name may contain letters, digits, `.`, `-`, `_` and `@`, and cannot be ca, node or a node name".to_owned())
 }
 
 /// Returns the absolute form of `path`. Clients resolve a relative path against their working directory instead of the
@@ -43,6 +49,28 @@ pub(super) fn escape_property(value: &str) -> String {
 pub(super) fn read(path: &Path) -> Result<String, Failure> {
     std::fs::read_to_string(path)
         .map_err(|error| Failure::msg(format!("cannot read {}: {error}", path.display())))
+}
+
+/// Returns the names in a directory in alphabetical order, or none if it does not exist.
+pub(super) fn list(dir: &Path) -> Result<Vec<String>, Failure> {
+    if !dir.exists() {
+        return Ok(Vec::new());
+    }
+
+    let failure = |error| Failure::msg(format!("cannot list {}: {error}", dir.display()));
+    let mut names = Vec::new();
+    for entry in std::fs::read_dir(dir).map_err(failure)? {
+        names.push(
+            entry
+                .map_err(failure)?
+                .file_name()
+                .to_string_lossy()
+                .into_owned(),
+        );
+    }
+
+    names.sort();
+    Ok(names)
 }
 
 /// Creates a directory and its missing parents, so that only their owner may enter them.

@@ -6,22 +6,22 @@
 
 use super::certificate_authority::{CA_CERT_FILE, CA_KEY_FILE, CertificateAuthority};
 use super::client_files::{ClientSettings, JAVA_FILE, PASSWORD_FILE};
+use super::cluster_state::{ClusterState, FORMAT_VERSION, Rotation, STATE_FILE};
 use super::files::{
-    self, BOOTSTRAP_FILE, absolute_path, create_private_dir, write_secret, write_world_readable,
+    self, BOOTSTRAP_FILE, CLIENTS_DIR, CONFIG_FILE, absolute_path, create_private_dir,
+    write_secret, write_world_readable,
 };
-use super::node_config::{SERVICES, Service, server_properties};
+use super::name_constraints::{ConstraintArgs, NameConstraints};
+use super::node_config::{SERVICES, Service, write_node_dir};
 use super::nodes::{KAFKA_PORTS, Node, Port, addresses, parse_nodes};
-use crate::cmd::storage::{check_config, format_cluster};
+use crate::cmd::storage::{format_cluster, new_cluster_id};
 use auth::ScramHash;
 use clap::{Args, ValueEnum};
 use cli_common::options::{OutputArgs, OutputFormat};
 use cli_common::output::{Failure, print_json_line, print_line, print_warning};
-use cli_common::properties::load_properties;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use types::Uuid;
-
-const CLIENTS_DIR: &str = "clients";
 
 #[derive(Args)]
 pub(crate) struct InitArgs {
@@ -35,6 +35,8 @@ pub(crate) struct InitArgs {
         default_value = "localhost"
     )]
     host: Vec<String>,
+    #[command(flatten)]
+    constraints: ConstraintArgs,
     /// Name of the administrator, who gets a generated password
     #[arg(long, value_name = "NAME", default_value = "admin", value_parser = files::user_name)]
     admin: String,
@@ -67,6 +69,7 @@ impl ServiceSet {
         };
         KAFKA_PORTS
             .into_iter()
+            .chain([Port::Metrics])
             .chain(
                 SERVICES
                     .iter()
@@ -82,6 +85,7 @@ struct Plan<'a> {
     dir: &'a Path,
     admin: &'a str,
     nodes: Vec<Node>,
+    constraints: NameConstraints,
     /// The ports that each node listens on.
     ports: Vec<Port>,
 }
@@ -101,6 +105,7 @@ pub(super) fn run(args: &InitArgs) -> Result<(), Failure> {
     let plan = Plan {
         dir: &args.dir,
         admin: &args.admin,
+        constraints: NameConstraints::new(&args.constraints, &nodes),
         nodes,
         ports,
     };
@@ -120,7 +125,7 @@ pub(super) fn run(args: &InitArgs) -> Result<(), Failure> {
 
 impl Plan<'_> {
     fn config_path(&self, node: &Node) -> PathBuf {
-        self.dir.join(node.name()).join("server.properties")
+        self.dir.join(node.name()).join(CONFIG_FILE)
     }
 
     fn admin_dir(&self) -> PathBuf {
@@ -141,7 +146,14 @@ impl Plan<'_> {
                 dir.display()
             )));
         }
-        let names = [CA_KEY_FILE, CA_CERT_FILE, BOOTSTRAP_FILE, CLIENTS_DIR].map(str::to_owned);
+        let names = [
+            CA_KEY_FILE,
+            CA_CERT_FILE,
+            BOOTSTRAP_FILE,
+            STATE_FILE,
+            CLIENTS_DIR,
+        ]
+        .map(str::to_owned);
         let of_nodes = self
             .nodes
             .iter()
@@ -160,12 +172,39 @@ impl Plan<'_> {
 
     /// Writes all files, and returns the ID of the new cluster.
     fn write(&self) -> Result<Uuid, Failure> {
-        let (authority, password) = (CertificateAuthority::new()?, network::random_hex());
+        let authority = CertificateAuthority::new(1, self.constraints.clone())?;
+        let password = network::random_hex();
+        let cluster_id = new_cluster_id()?;
+        let state = ClusterState {
+            version: FORMAT_VERSION,
+            cluster_id: cluster_id.to_string(),
+            admin: self.admin.to_owned(),
+            replicas: self.nodes.len().min(3),
+            ports: self.ports.clone(),
+            nodes: self.nodes.clone(),
+            ca: authority.certificate.clone(),
+            rotation: Rotation::None,
+        };
+
         create_private_dir(self.dir)?;
         write_secret(&self.dir.join(CA_KEY_FILE), &authority.private_key_pem())?;
-        write_world_readable(&self.dir.join(CA_CERT_FILE), &authority.certificate_pem())?;
+        write_world_readable(&self.dir.join(CA_CERT_FILE), &state.trusted_pem())?;
+        write_world_readable(&self.dir.join(STATE_FILE), &state.to_json())?;
+
         let bootstrap = addresses(&self.nodes, Port::Internal);
         write_world_readable(&self.dir.join(BOOTSTRAP_FILE), &format!("{bootstrap}\n"))?;
+        self.write_admin_files(state.trusted_pem(), &password)?;
+
+        let mut configs = Vec::new();
+        for node in &self.nodes {
+            configs.push(write_node_dir(self.dir, node, &state, &authority)?);
+        }
+
+        format_cluster(&configs, cluster_id, self.admin, &password)?;
+        Ok(cluster_id)
+    }
+
+    fn write_admin_files(&self, ca_pem: String, password: &str) -> Result<(), Failure> {
         let registries: Vec<String> = self
             .nodes
             .iter()
@@ -174,7 +213,7 @@ impl Plan<'_> {
         let clients = ClientSettings {
             bootstrap: addresses(&self.nodes, Port::Client),
             uses_tls: true,
-            ca_pem: Some(authority.certificate_pem()),
+            ca_pem: Some(ca_pem),
             verifies_hostname: true,
             postgres: self
                 .ports
@@ -185,34 +224,13 @@ impl Plan<'_> {
                 .contains(&Port::SchemaRegistry)
                 .then(|| registries.join(",")),
         };
+
         clients.write(
             &self.admin_dir(),
             self.admin,
-            &password,
+            password,
             &[ScramHash::Sha256, ScramHash::Sha512],
-        )?;
-        let mut configs = Vec::new();
-        for node in &self.nodes {
-            let (dir, path) = (self.dir.join(node.name()), self.config_path(node));
-            create_private_dir(&dir)?;
-            let key = authority.issue(&node.name(), Some(&node.host))?;
-            write_secret(&dir.join("node.pem"), &key)?;
-            // This copy is for a node that is configured by hand, and stays here when the directory is moved.
-            write_secret(&dir.with_extension("pem"), &key)?;
-            write_world_readable(&dir.join(CA_CERT_FILE), &authority.certificate_pem())?;
-            write_world_readable(
-                &path,
-                &server_properties(node, &self.nodes, self.admin, &self.ports),
-            )?;
-            let source = path.display().to_string();
-            configs.push(check_config(
-                &load_properties(&path)?,
-                &source,
-                |warning| print_warning(warning),
-            )?);
-        }
-        cli_common::hardening::restrict_umask();
-        format_cluster(&configs, self.admin, &password)
+        )
     }
 
     fn to_json(&self, cluster_id: Uuid) -> Value {
@@ -293,9 +311,15 @@ impl Plan<'_> {
             };
             lines.extend(self.services().map(url));
         }
+
+        lines.push(format!(
+            "\nThe CA can sign for nodes in {}. To allow other hosts, start over with --domain or --ip-range.",
+            self.constraints
+        ));
+
         let key = self.dir.join(CA_KEY_FILE);
         lines.push(format!(
-            "\nDo not store {} on the nodes: it can sign a certificate for any user.",
+            "Do not store {} on the nodes: it can sign a certificate for any user.",
             key.display()
         ));
         lines

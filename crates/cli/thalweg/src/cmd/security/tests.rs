@@ -11,6 +11,8 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
 use test_util::TempDir;
 
+mod certificates;
+
 #[derive(Parser)]
 struct CommandLine {
     #[command(subcommand)]
@@ -118,6 +120,7 @@ fn reserved_and_invalid_user_names_are_rejected() {
         "",
         "ca",
         "ca-key",
+        "node",
         "node-1",
         "ANONYMOUS",
         "a,b",

@@ -1,10 +1,7 @@
-//! Formats all nodes of a new cluster on one machine, for `thalweg security init`.
+//! Formats the nodes of a cluster on one machine, for `thalweg security`.
 
 use super::scram::NewUser;
-use super::{
-    LogDirFormatSpec, all_dirs, default_feature_levels, new_cluster_id, os_seeded_rng,
-    standalone_voters,
-};
+use super::{LogDirFormatSpec, all_dirs, default_feature_levels, os_seeded_rng, standalone_voters};
 use auth::ScramHash;
 use cli_common::output::Failure;
 use config::NodeConfig;
@@ -13,13 +10,16 @@ use record::control::Voters;
 use types::Uuid;
 
 /// Formats the log directories of `configs` as the initial voters of a dynamic quorum, with one user who has both SCRAM
-/// mechanisms. Returns the new cluster ID. The directories must not exist yet.
+/// mechanisms. The directories must not exist yet.
 pub(crate) fn format_cluster(
     configs: &[NodeConfig],
+    cluster_id: Uuid,
     user: &str,
     password: &str,
-) -> Result<Uuid, Failure> {
-    let (cluster_id, mut rng) = (new_cluster_id()?, os_seeded_rng()?);
+) -> Result<(), Failure> {
+    cli_common::hardening::restrict_umask();
+
+    let mut rng = os_seeded_rng()?;
     let mut voters = Voters { voters: Vec::new() };
     for config in configs {
         voters
@@ -38,5 +38,20 @@ pub(crate) fn format_cluster(
         };
         spec.write(&all_dirs(config), &mut rng)?;
     }
-    Ok(cluster_id)
+    Ok(())
+}
+
+/// Formats the log directories of a node that joins an existing cluster. The directories must not exist yet.
+pub(crate) fn format_joining_node(config: &NodeConfig, cluster_id: &str) -> Result<(), Failure> {
+    cli_common::hardening::restrict_umask();
+
+    let spec = LogDirFormatSpec {
+        config,
+        cluster_id,
+        feature_levels: &default_feature_levels(MetadataVersion::LATEST, config),
+        voters: None,
+        users: &[],
+    };
+
+    spec.write(&all_dirs(config), &mut os_seeded_rng()?)
 }

@@ -1,0 +1,75 @@
+//! `thalweg security add-node`: writes the directory of another node. The running nodes need no change, because they
+//! trust the CA and give all node certificates the same user.
+
+use super::cluster_state::{ClusterState, STATE_FILE};
+use super::files::{self, CONFIG_FILE};
+use super::node_config::write_node_dir;
+use super::nodes::{NodeRole, append_node};
+use super::replacement::Replacement;
+use crate::cmd::storage::format_joining_node;
+use clap::Args;
+use cli_common::options::OutputArgs;
+use cli_common::output::{Failure, print_result};
+use serde_json::json;
+use std::path::PathBuf;
+
+#[derive(Args)]
+pub(crate) struct AddNodeArgs {
+    /// The node, as clients and other nodes reach it. PORT is the client port, as for `security init`
+    #[arg(value_name = "HOST[:PORT]")]
+    host: String,
+    /// Make the node a controller as well as a broker; it joins the quorum by itself
+    #[arg(long)]
+    controller: bool,
+    /// The directory created by `security init`
+    #[arg(long, value_name = "DIR", default_value = files::DEFAULT_OUTPUT_DIR)]
+    dir: PathBuf,
+    #[command(flatten)]
+    format: OutputArgs,
+}
+
+pub(super) fn run(args: &AddNodeArgs) -> Result<(), Failure> {
+    let dir = &args.dir;
+    let mut state = ClusterState::load(dir)?;
+    let authority = state.signing_ca(dir)?;
+
+    let role = if args.controller {
+        NodeRole::BrokerAndController
+    } else {
+        NodeRole::Broker
+    };
+    append_node(&mut state.nodes, &args.host, role, &state.ports).map_err(Failure::msg)?;
+    let node = state.nodes.last().expect("a node was just appended");
+
+    let config = write_node_dir(dir, node, &state, &authority)?;
+    format_joining_node(&config, &state.cluster_id)?;
+
+    let mut replacement = Replacement::new(dir);
+    replacement.write(STATE_FILE, &state.to_json());
+    replacement.apply()?;
+
+    let node_dir = dir.join(node.name());
+    let config_path = node_dir.join(CONFIG_FILE);
+    let start = if node.is_loopback() {
+        format!(
+            "Start it:\n  thalweg server --config {}",
+            config_path.display()
+        )
+    } else {
+        format!(
+            "Move the directory to {}, and start the node there:\n  thalweg server --config {}/{CONFIG_FILE}",
+            node.host,
+            node.name()
+        )
+    };
+
+    print_result(
+        args.format.output,
+        json!({"id": node.id, "config": config_path}),
+        format!(
+            "Created node {} in {}. {start}",
+            node.id,
+            node_dir.display()
+        ),
+    )
+}
