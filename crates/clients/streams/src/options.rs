@@ -183,10 +183,13 @@ impl StreamsOptions {
         let text = std::fs::read_to_string(path)
             .map_err(|error| Error::Invalid(format!("cannot read {}: {error}", path.display())))?;
         let properties =
-            config::resolve_placeholders(&Properties::parse(&text), &SystemEnvAndFiles);
-        StreamsOptions::from_properties(
-            &properties.map_err(|error| Error::Invalid(format!("{}: {error}", path.display())))?,
-        )
+            config::resolve_placeholders(&Properties::parse(&text), &SystemEnvAndFiles)
+                .map_err(|error| Error::Invalid(format!("{}: {error}", path.display())))?;
+
+        StreamsOptions::from_properties(&properties).map_err(|error| match error {
+            Error::Invalid(message) => Error::Invalid(properties.hide_resolved_values(&message)),
+            other => other,
+        })
     }
 
     /// Parses the configs of a Kafka Streams application, including TLS and SASL settings. Logs a warning for each

@@ -13,6 +13,7 @@ use crate::topic_policy::TopicPolicy;
 use crate::values::{ProcessRoles, RawConfigValues};
 use crate::{group_bounds, insecure_listeners, node_row, node_rows, providers};
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::PathBuf;
 use types::ConfigError;
 
@@ -29,8 +30,8 @@ pub struct QuorumVoter {
     pub endpoint: Endpoint,
 }
 
-/// A node's configuration.
-#[derive(Clone, Debug)]
+/// A node's configuration. `Debug` omits its values, because they include secrets.
+#[derive(Clone)]
 pub struct NodeConfig {
     /// process.roles.
     pub roles: ProcessRoles,
@@ -87,6 +88,14 @@ pub struct NodeConfig {
     listener_configs: ListenerConfigs,
 }
 
+impl fmt::Debug for NodeConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NodeConfig")
+            .field("node_id", &self.node_id)
+            .finish_non_exhaustive()
+    }
+}
+
 /// A parsed configuration and its warnings.
 #[derive(Clone, Debug)]
 pub struct ParsedConfig {
@@ -102,8 +111,17 @@ impl NodeConfig {
     /// # Errors
     ///
     /// Returns one message for each problem that prevents startup: invalid values, conflicting configs, and security
-    /// settings that this version of Thalweg does not implement.
+    /// settings that this version of Thalweg does not implement. No message quotes a value from a config provider.
     pub fn from_properties(properties: &Properties) -> Result<ParsedConfig, Vec<String>> {
+        Self::parse(properties).map_err(|errors| {
+            errors
+                .iter()
+                .map(|error| properties.hide_resolved_values(error))
+                .collect()
+        })
+    }
+
+    fn parse(properties: &Properties) -> Result<ParsedConfig, Vec<String>> {
         let mut errors = Vec::new();
         let mut warnings = Vec::new();
         let mut set = BTreeMap::new();

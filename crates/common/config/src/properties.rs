@@ -1,13 +1,39 @@
 //! Java's .properties format.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
-/// Keys and values of a properties file.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// Keys and values of a properties file. `Debug` shows only the keys, because any value can be a secret.
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Properties {
-    values: BTreeMap<String, String>,
+    values: BTreeMap<String, PropertyValue>,
     /// Keys that appear more than once. The last value wins.
     pub duplicate_keys: Vec<String>,
+}
+
+/// The value of a property. It implements neither `Debug` nor `Display`, so that it cannot be printed by accident.
+#[derive(Clone, PartialEq, Eq)]
+enum PropertyValue {
+    /// The text as the user wrote it.
+    Literal(String),
+    /// Text that contains what a config provider returned. Not even an error about the value may quote it.
+    Resolved(String),
+}
+
+impl PropertyValue {
+    fn expose(&self) -> &str {
+        match self {
+            PropertyValue::Literal(text) | PropertyValue::Resolved(text) => text,
+        }
+    }
+}
+
+impl fmt::Debug for Properties {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Properties")
+            .field("keys", &self.values.keys())
+            .finish_non_exhaustive()
+    }
 }
 
 impl Properties {
@@ -30,6 +56,7 @@ impl Properties {
                 logical.push_str(next.trim_start());
             }
             let (key, value) = split_key_value(&logical);
+            let value = PropertyValue::Literal(value);
             if properties.values.insert(key.clone(), value).is_some() {
                 properties.duplicate_keys.push(key);
             }
@@ -40,20 +67,70 @@ impl Properties {
     /// Returns the value of a key.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<&str> {
-        self.values.get(key).map(String::as_str)
+        self.values.get(key).map(PropertyValue::expose)
     }
 
     /// Sets a key, replacing any previous value.
     pub fn set(&mut self, key: impl Into<String>, value: impl Into<String>) {
-        self.values.insert(key.into(), value.into());
+        self.values
+            .insert(key.into(), PropertyValue::Literal(value.into()));
+    }
+
+    /// Sets a key to text that came from a config provider.
+    pub(crate) fn set_resolved(&mut self, key: &str, value: String) {
+        self.values
+            .insert(key.to_owned(), PropertyValue::Resolved(value));
+    }
+
+    /// Returns `message` with `[hidden]` in place of each value that came from a config provider. Pass every message
+    /// about invalid properties through this before you show it.
+    #[must_use]
+    pub fn hide_resolved_values(&self, message: &str) -> String {
+        let mut secrets = Vec::new();
+        for value in self.values.values() {
+            if let PropertyValue::Resolved(text) = value {
+                secrets.push(text.trim());
+                // An error about a list quotes only the invalid item.
+                secrets.extend(crate::list_items(text));
+            }
+        }
+        secrets.retain(|secret| !secret.is_empty());
+        // One secret may contain another.
+        secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+
+        secrets
+            .into_iter()
+            .fold(message.to_owned(), |message, secret| {
+                hide_word(&message, secret)
+            })
     }
 
     /// Iterates over all keys and values in key order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.values
             .iter()
-            .map(|(key, value)| (key.as_str(), value.as_str()))
+            .map(|(key, value)| (key.as_str(), value.expose()))
     }
+}
+
+/// Hides `secret` wherever it is not part of a longer word, so that a value such as `1` leaves `9091` readable.
+fn hide_word(message: &str, secret: &str) -> String {
+    let mut hidden = String::new();
+    let mut copied_bytes = 0;
+
+    for (start, _) in message.match_indices(secret) {
+        let end = start + secret.len();
+        let is_inside_word = message[..start].ends_with(char::is_alphanumeric)
+            || message[end..].starts_with(char::is_alphanumeric);
+
+        if !is_inside_word {
+            hidden.push_str(&message[copied_bytes..start]);
+            hidden.push_str("[hidden]");
+            copied_bytes = end;
+        }
+    }
+
+    hidden + &message[copied_bytes..]
 }
 
 /// Splits at the first `=`, `:` or white space that is not escaped, and resolves escapes.

@@ -51,7 +51,7 @@ enum ConfigProvider {
 /// The files and directories that a provider may read. Empty allows all.
 struct AllowedPaths(Vec<PathBuf>);
 
-/// Returns `properties` with every placeholder replaced by its value.
+/// Returns `properties` with every placeholder replaced by its value. See [`Properties::hide_resolved_values`].
 ///
 /// # Errors
 /// Returns an error if `config.providers` names an unsupported provider, or a placeholder cannot be resolved.
@@ -86,7 +86,9 @@ pub fn resolve_placeholders(
         }
         text.push_str(rest);
         check_resolved(key, &text)?;
-        resolved.set(key, text);
+        if text != value {
+            resolved.set_resolved(key, text);
+        }
     }
     Ok(resolved)
 }
@@ -314,6 +316,34 @@ mod tests {
             .as_deref(),
             Ok(rule)
         );
+    }
+
+    #[test]
+    fn resolved_value_is_in_no_error_or_debug_output() {
+        let resolve = |lines: &str| {
+            let node =
+                "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://127.0.0.1:9092";
+            let file = Properties::parse(&format!("{ALL_PROVIDERS_PROPERTIES}{node}\n{lines}"));
+            resolve_placeholders(&file, &FakeEnvAndFiles).unwrap()
+        };
+
+        let valid = resolve("ssl.key.password=${env:PASSWORD}");
+        let config = NodeConfig::from_properties(&valid).unwrap();
+        assert!(!format!("{valid:?} {config:?}").contains("from-env"));
+
+        for line in [
+            "num.partitions=${env:PASSWORD}",
+            "log.cleanup.policy=delete,${env:PASSWORD}",
+            "listeners=${env:PASSWORD}",
+        ] {
+            let errors = NodeConfig::from_properties(&resolve(line))
+                .unwrap_err()
+                .join("; ");
+            assert!(
+                errors.contains("[hidden]") && !errors.contains("from-env"),
+                "{errors}"
+            );
+        }
     }
 
     #[test]

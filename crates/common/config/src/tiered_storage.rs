@@ -12,8 +12,8 @@ use types::{ConfigError, LeaderEpoch, Uuid};
 /// The class name of Aiven's plugin, whose configs and object format this node supports.
 const AIVEN_PLUGIN_CLASS: &str = "io.aiven.kafka.tieredstorage.RemoteStorageManager";
 
-/// A node's tiered storage settings.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A node's tiered storage settings. `Debug` omits them, because they include the store's credentials.
+#[derive(Clone, PartialEq, Eq)]
 pub struct TieredStorageConfig {
     /// The remote store's configs, without their prefix.
     pub store: BTreeMap<String, String>,
@@ -21,6 +21,13 @@ pub struct TieredStorageConfig {
     pub metadata_partitions: i32,
     /// Replication factor of `__remote_log_metadata`.
     pub metadata_replicas: i16,
+}
+
+impl fmt::Debug for TieredStorageConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TieredStorageConfig")
+            .finish_non_exhaustive()
+    }
 }
 
 impl TieredStorageConfig {
@@ -37,7 +44,7 @@ impl TieredStorageConfig {
         if errors.is_empty() {
             Ok(parsed)
         } else {
-            Err(errors.join("; ").into())
+            Err(properties.hide_resolved_values(&errors.join("; ")).into())
         }
     }
 }
