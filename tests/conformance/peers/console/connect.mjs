@@ -136,6 +136,8 @@ async function edit() {
   await editConfig({ file: "elsewhere?password=********" });
   await waitForText("enter the complete value");
   await editConfig({ file: "export/orders?password=********", topics: "orders,payments" });
+  await waitForText("to change topics, enter database.password, file again");
+  await editConfig({ file: SINK_FILE, "database.password": "hunter2" });
   await page.getByRole("row", { name: "topics orders orders,payments" }).waitFor();
   await check("connector config review");
   await click("Apply");

@@ -56,7 +56,7 @@ export function editConnector(page, connector) {
     title: `Edit ${connector.name}`,
     action: "Apply",
     wide: true,
-    fields: () => [editor(connector.config, "Secrets appear as ********. Leave such a value unchanged to keep it, or replace all of it."), reference.view()],
+    fields: () => [editor(connector.config, "Secrets appear as ********. To change anything but tasks.max, enter each of them again in full."), reference.view()],
     review: async ({ config }) => [await reviewChanges(connector.name, parseConfig(config)), "The connector and its tasks restart with the new config."],
     submit: async ({ config }) => {
       await post(path("api", "connectors", connector.name, "config"), { config: parseConfig(config) });

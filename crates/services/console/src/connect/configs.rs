@@ -28,18 +28,15 @@ impl ConnectorConfig {
         let config = workers
             .get(&format!("/connectors/{}/config", path_segment(name)?))
             .await?;
-        let text =
-            |(name, value): (&String, &Value)| Some((name.clone(), value.as_str()?.to_owned()));
-        ConnectorConfig::with_rules(
-            workers,
-            config
-                .as_object()
-                .into_iter()
-                .flatten()
-                .filter_map(text)
-                .collect(),
-        )
-        .await
+
+        ConnectorConfig::with_rules(workers, text_values(&config)).await
+    }
+
+    /// Removes the secrets of this config, and those of `task_config`, from a trace. A task keeps its earlier
+    /// config, and its trace, until the changed connector has started.
+    pub(super) fn redact_trace(&self, task_config: &Value, trace: &str) -> String {
+        self.rules
+            .redact_text(&[&self.values, &text_values(task_config)], trace)
     }
 
     /// Reads the `config` of a request. Secrets that it leaves hidden are taken from `stored`.
@@ -105,7 +102,7 @@ impl ConnectorConfig {
     }
 
     pub(super) fn redact_text(&self, text: &str) -> String {
-        self.rules.redact_text(&self.values, text)
+        self.rules.redact_text(&[&self.values], text)
     }
 
     /// Sends a request about this connector, and removes the config's secrets from any error.
@@ -167,6 +164,14 @@ impl ConnectorConfig {
         let change = |name: &String| json!({"name": name, "from": stored.redacted_value(name), "to": self.redacted_value(name)});
         changed.map(change).collect()
     }
+}
+
+fn text_values(config: &Value) -> Config {
+    let entries = config.as_object().into_iter().flatten();
+
+    entries
+        .filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned())))
+        .collect()
 }
 
 /// Returns the prefix of a plugin's configs, if the config `name` selects a plugin.

@@ -6,6 +6,7 @@
 use crate::response::HttpError;
 use regex::{Captures, Regex};
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU8;
 use std::sync::LazyLock;
 
 /// The text that replaces a secret.
@@ -73,15 +74,13 @@ impl SecretRules {
         }
     }
 
-    /// Returns a trace or message without the secrets of `config`, and without anything that looks like a credential.
-    pub(super) fn redact_text(&self, config: &Config, text: &str) -> String {
-        let whole = config
-            .iter()
+    /// Returns a trace or message without the secrets of `configs`, and without anything that looks like a credential.
+    pub(super) fn redact_text(&self, configs: &[&Config], text: &str) -> String {
+        let entries = || configs.iter().copied().flatten();
+        let whole = entries()
             .filter(|(name, value)| self.is_secret(name, value))
             .map(|(_, value)| value.as_str());
-        let embedded = config
-            .values()
-            .flat_map(|value| EMBEDDED_SECRET.captures_iter(value));
+        let embedded = entries().flat_map(|(_, value)| EMBEDDED_SECRET.captures_iter(value));
         let embedded =
             embedded.map(|found| secret_match(&found).as_str().trim_matches(['"', '\'']));
         let mut secrets: Vec<&str> = whole
@@ -128,7 +127,8 @@ fn redact_embedded(text: &str) -> String {
 /// `stored`, and `edited_rules` to `edited`. Returns the names of those configs.
 ///
 /// # Errors
-/// Fails if a value with a hidden part was changed or moved, or would no longer be hidden after the edit.
+/// Fails if a value with a hidden part was changed or moved, or would no longer be hidden after the edit. Also fails if
+/// a secret is kept while another config changes: see [`find_unsafe_change`].
 pub(super) fn restore_secrets(
     (stored, stored_rules): (&Config, &SecretRules),
     (edited, edited_rules): (&mut Config, &SecretRules),
@@ -152,7 +152,45 @@ pub(super) fn restore_secrets(
         value.clone_from(original);
         restored.insert(name.clone());
     }
+
+    if !restored.is_empty()
+        && let Some(changed) = find_unsafe_change((stored, stored_rules), edited, &restored)
+    {
+        let secrets = Vec::from_iter(restored.iter().map(String::as_str)).join(", ");
+        let message = format!(
+            "to change {changed}, enter {secrets} again in full: a stored secret is used only with the config that \
+             it was entered for"
+        );
+        return Err(HttpError::new(422, message));
+    }
     Ok(restored)
+}
+
+/// Returns a config that was added, removed or changed, other than the number of tasks and the `restored` ones.
+///
+/// Only its plugin knows whether a config is an address, a proxy or a TLS setting, so any change could send a secret
+/// elsewhere. An error message could also quote the new value, which would be hidden only if it guessed the secret.
+/// Values are compared as the user sees them, so that a secret that was typed in counts as a change even if it is right.
+fn find_unsafe_change<'a>(
+    (stored, stored_rules): (&'a Config, &SecretRules),
+    edited: &'a Config,
+    restored: &BTreeSet<String>,
+) -> Option<&'a String> {
+    let is_safe = |name: &String| {
+        let shown = stored
+            .get(name)
+            .map(|value| stored_rules.redact_value(name, value));
+        let value = edited.get(name);
+        let is_task_count =
+            name == "tasks.max" && value.is_some_and(|count| count.parse::<NonZeroU8>().is_ok());
+
+        restored.contains(name) || shown.as_ref() == value || is_task_count
+    };
+
+    edited
+        .keys()
+        .chain(stored.keys())
+        .find(|name| !is_safe(name))
 }
 
 #[cfg(test)]
@@ -226,13 +264,60 @@ mod tests {
 
     #[test]
     fn trace_loses_known_and_recognizable_secrets() {
-        let config = config(&[("pin", "1234"), ("url", "db://app:hunter2@db")]);
-        let redacted = with_password("pin")
-            .redact_text(&config, "bad 1234, hunter2 or token=xyz\n\tat Token.java:7");
+        let current = config(&[("pin", "1234")]);
+        let earlier = config(&[("url", "db://app:hunter2@db")]);
+        let redacted = with_password("pin").redact_text(
+            &[&current, &earlier],
+            "bad 1234, hunter2 or token=xyz\n\tat Token.java:7",
+        );
         assert_eq!(
             redacted,
             "bad ********, ******** or token=********\n\tat Token.java:7"
         );
+    }
+
+    #[test]
+    fn stored_secret_is_not_combined_with_another_address_or_a_guess() {
+        let stored = config(&[
+            ("password", "right"),
+            ("token", "abc"),
+            ("host", "db"),
+            ("ssl", "true"),
+        ]);
+        let rules = SecretRules::default();
+        let edit = |name: &str, value: Option<&str>| {
+            let mut edited = config(&[
+                ("password", HIDDEN),
+                ("token", HIDDEN),
+                ("host", "db"),
+                ("ssl", "true"),
+            ]);
+            match value {
+                Some(value) => edited.insert(name.to_owned(), value.to_owned()),
+                None => edited.remove(name),
+            };
+
+            let restored = restore_secrets((&stored, &rules), (&mut edited, &rules));
+            restored
+                .map(drop)
+                .map_err(|error| error.message().to_owned())
+        };
+
+        assert_eq!(edit("tasks.max", Some("4")), Ok(()));
+        for (name, value) in [
+            ("host", Some("elsewhere")),
+            ("proxy", Some("elsewhere")),
+            ("ssl", None),
+        ] {
+            assert!(
+                edit(name, value).is_err_and(|message| message.contains(name)),
+                "{name}"
+            );
+        }
+        for name in ["tasks.max", "batch.size", "password"] {
+            assert!(edit(name, Some("right")).is_err(), "{name}");
+            assert_eq!(edit(name, Some("right")), edit(name, Some("wrong")));
+        }
     }
 
     #[test]

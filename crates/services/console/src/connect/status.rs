@@ -77,17 +77,30 @@ pub(super) async fn describe_connector(
         connector["type"] != "sink" || config.values.contains_key("topics.regex");
     let is_masked =
         !masks.is_empty() && (has_unlisted_topics || topics.any(|topic| masks.applies_to(topic)));
-    let trace = |status: &Value| {
-        json!(status["trace"].as_str().map(|text| if is_masked {
-            MASKED_TRACE.to_owned()
-        } else {
-            config.redact_text(text)
-        }))
+
+    let tasks = status["tasks"].as_array().map_or(&[][..], Vec::as_slice);
+    let task_configs = if tasks.iter().any(|task| task["trace"].is_string()) {
+        workers
+            .get(&format!("/connectors/{}/tasks", path_segment(name)?))
+            .await?
+    } else {
+        Value::Null
     };
-    connector["trace"] = trace(&status["connector"]);
-    for (index, task) in status["tasks"].as_array().into_iter().flatten().enumerate() {
-        connector["tasks"][index]["trace"] = trace(task);
+
+    let trace = |status: &Value, task_config: &Value| match status["trace"].as_str() {
+        None => Value::Null,
+        Some(_) if is_masked => json!(MASKED_TRACE),
+        Some(text) => json!(config.redact_trace(task_config, text)),
+    };
+    connector["trace"] = trace(&status["connector"], &Value::Null);
+    for (index, task) in tasks.iter().enumerate() {
+        let mut configs = task_configs.as_array().into_iter().flatten();
+        let own = configs.find(|one| one["id"]["task"] == task["id"]);
+
+        connector["tasks"][index]["trace"] =
+            trace(task, own.map_or(&Value::Null, |own| &own["config"]));
     }
+
     connector["config"] = config.redacted();
     Ok(connector)
 }
