@@ -13,6 +13,12 @@ pub enum BackupError {
     /// A request to the object store failed, or an object is corrupt.
     #[error(transparent)]
     Store(#[from] RemoteStorageError),
+    /// The object with this key is not encrypted, although the store is configured to encrypt.
+    #[error(
+        "{0} is not encrypted although encryption is enabled, so anyone who can write to the bucket may have created \
+         it; to restore a backup from before you enabled encryption, use --allow-unencrypted"
+    )]
+    Unencrypted(String),
     /// The state of the cluster or the store does not allow the operation.
     #[error("{0}")]
     Rejected(String),

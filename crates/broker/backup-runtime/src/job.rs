@@ -3,6 +3,7 @@
 mod groups;
 mod leaders;
 mod log_copy;
+mod size_limit;
 
 pub use leaders::MAX_PARTITIONS_PER_REQUEST;
 
@@ -14,6 +15,7 @@ use backup::{
 };
 use client::Admin;
 use metadata::MetadataImage;
+use remote_storage::MAX_DOCUMENT_BYTES;
 use std::sync::Arc;
 use std::time::Duration;
 use types::Uuid;
@@ -32,6 +34,9 @@ pub struct BackupJob<'a> {
     pub time_ms: i64,
     /// How long to wait for partition leaders to upload their segments.
     pub upload_timeout: Duration,
+    /// How long each step may keep starting to read groups or to copy compacted partitions. The rest keep their previous
+    /// state, so that users cannot delay a backup forever by storing more.
+    pub copy_timeout: Duration,
     /// `thalweg.backup.compacted.max.bytes`.
     pub compacted_max_bytes: u64,
     /// `remote.log.manager.copy.max.bytes.per.second`.
@@ -75,8 +80,19 @@ impl BackupJob<'_> {
         let (previous_name, previous) = match self.store.read_latest(&names, &mut Vec::new()).await
         {
             Err(error) if error.lacks_key_pair() => (None, None),
+            // Inheriting from it would encrypt whatever a writer to the bucket has put there.
+            Err(BackupError::Unencrypted(_)) => (None, None),
             read => read?.unzip(),
         };
+        let nothing_omitted_at_ms = match &previous {
+            Some(Backup {
+                omission: Some(omission),
+                ..
+            }) => omission.complete_at_ms,
+            Some(previous) => previous.time_ms,
+            None => self.time_ms,
+        };
+
         backup.inherit(
             previous,
             &self.store.list(&backup::records_dir(instance)).await?,
@@ -108,6 +124,8 @@ impl BackupJob<'_> {
         backup
             .topics
             .retain(|topic| image.topics().by_id(topic.id).is_some());
+        size_limit::fit(&mut backup, MAX_DOCUMENT_BYTES, nothing_omitted_at_ms);
+
         self.store
             .write(&name.key(), &to_json(&backup), self.bytes_per_second)
             .await?;

@@ -30,6 +30,8 @@ pub struct RestoreOptions {
     pub from_prefix: Option<String>,
     /// The ID of the backup, or `None` for the latest.
     pub backup_id: Option<Uuid>,
+    /// Whether to accept a backup that is not encrypted although `tiering` enables encryption.
+    pub allows_unencrypted: bool,
     /// The current time, in milliseconds since the Unix epoch.
     pub time_ms: i64,
 }
@@ -178,6 +180,10 @@ async fn open_store(admin: &Admin, options: &RestoreOptions) -> Result<BackupSto
         let reason = "--from-prefix names this cluster's own prefix; give this cluster another rsm.config.key.prefix, \
                       or use --take-over if the old cluster is gone";
         return Err(BackupError::Rejected(reason.to_owned()));
+    }
+
+    if options.allows_unencrypted {
+        return Ok(store.allowing_unencrypted());
     }
     Ok(store)
 }

@@ -5,7 +5,7 @@ use backup::{
     Backup, BackupName, CLUSTERS_DIR, DataLoss, FORMAT_VERSION, Heartbeat, InstanceId, Ownership,
     OwnershipStatus, RETAINED_BACKUPS, cluster_dir, records_dir,
 };
-use remote_storage::{DataKey, RemoteSegmentStore, RemoteStorageError};
+use remote_storage::{DataKey, Document, RemoteSegmentStore, RemoteStorageError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -17,13 +17,29 @@ const OWNERSHIP: &str = "ownership";
 /// The backups under the key prefix of an object store. Keys in this interface do not include the prefix.
 pub struct BackupStore {
     pub(crate) objects: Arc<RemoteSegmentStore>,
+    /// Whether reading an unencrypted backup or record chunk fails.
+    requires_encryption: bool,
 }
 
 impl BackupStore {
-    /// Wraps a store without sending any request.
+    /// Wraps a store without sending any request. If the store encrypts what it writes, unencrypted backups are refused.
     #[must_use]
     pub fn new(objects: Arc<RemoteSegmentStore>) -> BackupStore {
-        BackupStore { objects }
+        let keys = objects.settings().encryption.as_ref();
+        let requires_encryption = keys.is_some_and(|keys| keys.active.is_some());
+
+        BackupStore {
+            objects,
+            requires_encryption,
+        }
+    }
+
+    /// Returns a view of the same store that also reads unencrypted backups.
+    pub(crate) fn allowing_unencrypted(&self) -> BackupStore {
+        BackupStore {
+            objects: Arc::clone(&self.objects),
+            requires_encryption: false,
+        }
     }
 
     /// Lists the backups of one cluster or of all, sorted by cluster and then from oldest to newest.
@@ -46,7 +62,8 @@ impl BackupStore {
     /// Reads the last of `names` that is intact, and adds a message to `skipped` for each one after it.
     ///
     /// # Errors
-    /// Fails on an object store error, or if a backup needs another key pair or a later release.
+    /// Fails on an object store error, or if a backup needs another key pair or a later release, or if it is not
+    /// encrypted although it should be.
     pub async fn read_latest(
         &self,
         names: &[BackupName],
@@ -83,7 +100,8 @@ impl BackupStore {
             .iter()
             .partition(|name| losses.iter().any(|loss| loss.backup_id == name.id));
         for name in retained.iter().chain(before_losses) {
-            match self.read_backup(*name).await {
+            // A backup from before encryption was enabled keeps its chunks too.
+            match self.allowing_unencrypted().read_backup(*name).await {
                 // A damaged backup cannot be restored, so it needs no chunks.
                 Err(error) if error.is_damage() => {}
                 read => used.extend(read?.chunks().map(|chunk| chunk.key.clone())),
@@ -184,7 +202,17 @@ impl BackupStore {
         }
     }
 
+    /// Reads a backup object or a record chunk.
     pub(crate) async fn read(&self, key: &str) -> Result<Vec<u8>, BackupError> {
+        let document = self.read_document(key).await?;
+
+        if self.requires_encryption && !document.is_encrypted {
+            return Err(BackupError::Unencrypted(self.full_key(key)));
+        }
+        Ok(document.contents)
+    }
+
+    async fn read_document(&self, key: &str) -> Result<Document, BackupError> {
         match self.objects.get_document(&self.full_key(key)).await {
             // S3 reports a missing object as 403 unless the whole bucket may be listed.
             Err(RemoteStorageError::Unavailable(_)) if !self.list(key).await?.contains(key) => {
@@ -247,9 +275,9 @@ impl BackupStore {
         file: &str,
     ) -> Result<Option<T>, BackupError> {
         let key = cluster_dir(of) + file;
-        match self.read(&key).await {
+        match self.read_document(&key).await {
             Err(BackupError::Store(RemoteStorageError::NotFound(_))) => Ok(None),
-            read => from_json(&key, &read?).map(Some),
+            read => from_json(&key, &read?.contents).map(Some),
         }
     }
 

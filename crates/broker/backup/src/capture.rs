@@ -211,10 +211,14 @@ impl Backup {
         let times = included
             .flat_map(|topic| &topic.partitions)
             .map(|partition| partition.complete_at_ms);
-        times.fold(self.groups_complete_at_ms, i64::min)
+        let omitted = self.omission.iter().map(|omission| omission.complete_at_ms);
+
+        times
+            .chain(omitted)
+            .fold(self.groups_complete_at_ms, i64::min)
     }
 
-    /// Describes what this backup failed to store, with one line for the groups and at most one for each topic.
+    /// Describes what this backup failed to store, with at most one line for omissions, the groups and each topic.
     #[must_use]
     pub fn problems(&self) -> Vec<String> {
         let of_topics = self.topics.iter().filter_map(|topic| {
@@ -227,11 +231,16 @@ impl Backup {
                 others => format!("{}-{index} and {others} more: {problem}", topic.name),
             })
         });
-        self.groups_problem
+        let omitted = self
+            .omission
             .iter()
-            .map(|problem| format!("group offsets: {problem}"))
-            .chain(of_topics)
-            .collect()
+            .map(|omission| omission.description.clone());
+        let of_groups = self
+            .groups_problem
+            .iter()
+            .map(|problem| format!("group offsets: {problem}"));
+
+        omitted.chain(of_groups).chain(of_topics).collect()
     }
 
     /// Returns the chunks of all copied partitions.

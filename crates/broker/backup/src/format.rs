@@ -54,6 +54,18 @@ pub struct Backup {
     /// The recent losses of records that had been backed up, oldest first.
     #[serde(default)]
     pub losses: Vec<DataLoss>,
+    /// What was left out because the backup object would have been too large.
+    #[serde(default)]
+    pub omission: Option<Omission>,
+}
+
+/// Topics, group offsets or group configs that a backup lacks entirely.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Omission {
+    /// How much is missing, with an example.
+    pub description: String,
+    /// The start of the last backup that omitted nothing.
+    pub complete_at_ms: i64,
 }
 
 /// A loss of backed-up records in a cluster that kept running, as when every replica of a partition loses its disk.

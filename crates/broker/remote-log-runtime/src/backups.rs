@@ -24,6 +24,8 @@ const MAX_RETRY_DELAY: Duration = Duration::from_mins(5);
 /// The bounds on how long a backup waits for uploads. Between them, it waits for one backup interval.
 const MIN_UPLOAD_TIMEOUT: Duration = Duration::from_mins(1);
 const MAX_UPLOAD_TIMEOUT: Duration = Duration::from_mins(10);
+/// The least time that a backup has for reading groups and for copying compacted partitions, however short its interval.
+const MIN_COPY_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// The coordinator's state. It is reset when another broker becomes the coordinator.
 #[derive(Default)]
@@ -235,6 +237,7 @@ impl Coordinator {
                     Duration::from_millis(interval_ms).clamp(MIN_UPLOAD_TIMEOUT, MAX_UPLOAD_TIMEOUT)
                 }
             },
+            copy_timeout: Duration::from_millis(config.backup_interval_ms()).max(MIN_COPY_TIMEOUT),
             compacted_max_bytes: config.backup_compacted_max_bytes(),
             bytes_per_second: config.remote_copy_bytes_per_second(),
         };

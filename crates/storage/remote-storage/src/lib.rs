@@ -26,6 +26,6 @@ pub use settings::{
     Backend, EncryptionSettings, GoogleCredentials, KeyFiles, Secret, StoreSettings, Truststore,
 };
 pub use store::{
-    CHECK_DIR_PREFIX, CheckStep, DataKey, RemoteSegmentStore, RemoteStorageError,
-    STORE_STATUS_CONFIG, StoreCheckError, UploadSource,
+    CHECK_DIR_PREFIX, CheckStep, DataKey, Document, MAX_DOCUMENT_BYTES, RemoteSegmentStore,
+    RemoteStorageError, STORE_STATUS_CONFIG, StoreCheckError, UploadSource,
 };

@@ -6,6 +6,7 @@ mod log_object;
 mod read_back;
 
 pub use check::{CHECK_DIR_PREFIX, CheckStep, STORE_STATUS_CONFIG, StoreCheckError};
+pub use documents::{Document, MAX_DOCUMENT_BYTES};
 
 use crate::backends::{self, BackendClient};
 use crate::buffers::BufferPool;

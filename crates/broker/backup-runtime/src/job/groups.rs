@@ -6,10 +6,13 @@ use backup::{Backup, GroupBackup, GroupOffset};
 use client::{Isolation, ListedGroup};
 use futures_util::{StreamExt, stream};
 use std::collections::BTreeSet;
+use tokio::time::Instant;
 use types::{LeaderEpoch, NodeId};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 const MAX_CONCURRENT_GROUPS: usize = 16;
+/// The length of a reported problem. It can quote a group ID, and must fit into a string of the Kafka protocol.
+const MAX_PROBLEM_CHARS: usize = 1_000;
 
 impl BackupJob<'_> {
     /// Updates the groups that `backup` has inherited.
@@ -18,7 +21,7 @@ impl BackupJob<'_> {
             .try_read_groups(backup)
             .await
             .err()
-            .map(|error| error.to_string());
+            .map(|error| error.to_string().chars().take(MAX_PROBLEM_CHARS).collect());
         backup.groups.retain(|_, group| !group.offsets.is_empty());
         if backup.groups_problem.is_none() {
             backup.groups_complete_at_ms = self.time_ms;
@@ -40,7 +43,10 @@ impl BackupJob<'_> {
                 "a partition of {OFFSETS_TOPIC} was offline or changed leaders"
             )));
         }
-        let reads = stream::iter(&listed).map(async |group| (group, self.read_group(group).await));
+
+        let deadline = Instant::now() + self.copy_timeout;
+        let reads = stream::iter(&listed)
+            .map(async |group| (group, self.read_group(group, deadline).await));
         let mut reads = reads.buffer_unordered(MAX_CONCURRENT_GROUPS);
         while let Some((group, read)) = reads.next().await {
             result = result
@@ -61,7 +67,17 @@ impl BackupJob<'_> {
             .collect()
     }
 
-    async fn read_group(&self, group: &ListedGroup) -> Result<GroupBackup, BackupError> {
+    async fn read_group(
+        &self,
+        group: &ListedGroup,
+        deadline: Instant,
+    ) -> Result<GroupBackup, BackupError> {
+        if Instant::now() >= deadline {
+            return Err(BackupError::Rejected(
+                "there was no time left to read all groups".to_owned(),
+            ));
+        }
+
         let (image, is_share_group) = (
             (self.image)(),
             group.group_type.eq_ignore_ascii_case("share"),

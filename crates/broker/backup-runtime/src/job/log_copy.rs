@@ -15,25 +15,35 @@ const MAX_CONCURRENT_COPIES: usize = 4;
 impl BackupJob<'_> {
     /// Updates the copies of the compacted partitions that their leaders have described.
     pub(super) async fn copy_logs(&self, name: BackupName, tasks: &mut [PartitionTask<'_>]) {
-        let ready = tasks
+        let mut ready: Vec<_> = tasks
             .iter_mut()
-            .filter(|task| task.coverage == Coverage::Copied && task.backup.problem.is_none());
-        let copies =
-            stream::iter(ready).for_each_concurrent(MAX_CONCURRENT_COPIES, async |task| match self
-                .copy_log(name, task)
-                .await
-            {
+            .filter(|task| task.coverage == Coverage::Copied && task.backup.problem.is_none())
+            .collect();
+        // If time runs out, the partitions that were skipped go first in the next backup.
+        ready.sort_by_key(|task| (task.backup.complete_at_ms, task.local_bytes));
+
+        let deadline = Instant::now() + self.copy_timeout;
+        let copy =
+            async |task: &mut PartitionTask<'_>| match self.copy_log(name, task, deadline).await {
                 Ok(copy) => task.backup.copy = copy,
                 Err(error) => task.backup.problem = Some(error.to_string()),
-            });
-        copies.await;
+            };
+        stream::iter(ready)
+            .for_each_concurrent(MAX_CONCURRENT_COPIES, |task| copy(task))
+            .await;
     }
 
     async fn copy_log(
         &self,
         name: BackupName,
         task: &PartitionTask<'_>,
+        deadline: Instant,
     ) -> Result<LogCopy, BackupError> {
+        if Instant::now() >= deadline {
+            let reason = "there was no time left to copy the log; the next backup starts with it";
+            return Err(BackupError::Rejected(reason.to_owned()));
+        }
+
         self.check_size(task, task.local_bytes.unwrap_or(0))?;
         let key_pair = self
             .store
@@ -76,7 +86,17 @@ impl BackupJob<'_> {
             .await?;
         let timeout = self.admin.client().options().api_timeout;
         let mut deadline = Instant::now() + timeout;
+        let mut catch_up_deadline = None;
         while position < end {
+            // A producer that is faster than the copy would otherwise keep it running forever.
+            if position >= task.backup.high_watermark {
+                let now = Instant::now();
+                if now >= *catch_up_deadline.get_or_insert(now + self.copy_timeout) {
+                    let reason = "the log grows faster than it can be copied";
+                    return Err(BackupError::Rejected(reason.to_owned()));
+                }
+            }
+
             let stalled = |_| BackupError::Rejected(format!("timed out reading offset {position}"));
             let polled = tokio::time::timeout_at(deadline, consumer.poll())
                 .await

@@ -108,7 +108,7 @@ impl RestorePlan {
         Ok(())
     }
 
-    pub(super) async fn restore_groups(&self) -> Result<(), BackupError> {
+    pub(super) async fn restore_groups(&mut self) -> Result<(), BackupError> {
         let names = self
             .backup
             .topics
@@ -117,10 +117,13 @@ impl RestorePlan {
             .collect();
         let restored = stream::iter(&self.backup.groups)
             .map(|(id, group)| self.restore_group(id, group, &names));
-        restored
+        let warnings: Vec<_> = restored
             .buffer_unordered(MAX_CONCURRENCY)
             .try_collect()
-            .await
+            .await?;
+
+        self.warnings.extend(warnings.into_iter().flatten());
+        Ok(())
     }
 
     /// Restores users, quotas and ACLs. The ACLs come last, because they may restrict the user who runs the restore.
@@ -171,12 +174,13 @@ impl RestorePlan {
         Ok(())
     }
 
+    /// Returns a warning if this cluster rejects the group, because one user's group must not block the restore.
     async fn restore_group(
         &self,
         id: &str,
         group: &GroupBackup,
         names: &BTreeMap<Uuid, &String>,
-    ) -> Result<(), BackupError> {
+    ) -> Result<Option<String>, BackupError> {
         let offsets = group.offsets.iter().filter_map(|entry| {
             let offset = self
                 .logs
@@ -205,12 +209,25 @@ impl RestorePlan {
         } else {
             self.admin.commit_group_offsets(id, &offsets).await
         };
-        restored.map_err(|error| match error.code() {
-            Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => BackupError::Rejected(
-                format!("cannot restore the offsets of group {id}: stop its consumers"),
-            ),
-            _ => error.into(),
-        })
+        let Err(error) = restored else {
+            return Ok(None);
+        };
+
+        match error.code() {
+            Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => {
+                Err(BackupError::Rejected(format!(
+                    "cannot restore the offsets of group {id}: stop its consumers"
+                )))
+            }
+            Some(
+                ErrorCode::OffsetMetadataTooLarge
+                | ErrorCode::InvalidCommitOffsetSize
+                | ErrorCode::InvalidGroupId,
+            ) => Ok(Some(format!(
+                "not all offsets of group {id} were restored: {error}"
+            ))),
+            _ => Err(error.into()),
+        }
     }
 
     async fn restore_metadata(

@@ -10,7 +10,15 @@ use object_store::ObjectStoreExt;
 use remote_log::layout::{self, Encryption, Manifest, ObjectDecodeError};
 
 /// The maximum size of a document, both stored and decoded.
-const MAX_DOCUMENT_BYTES: usize = 256 << 20;
+pub const MAX_DOCUMENT_BYTES: usize = 256 << 20;
+
+/// The decoded contents of a document. It does not implement `Debug`, because a backup contains credentials.
+pub struct Document {
+    /// The bytes that were written.
+    pub contents: Vec<u8>,
+    /// Whether the object was encrypted. Anyone who can write to the store can create one that is not.
+    pub is_encrypted: bool,
+}
 
 impl DataKey {
     /// The key for a document that every cluster must be able to read, whatever its key pairs.
@@ -66,7 +74,7 @@ impl RemoteSegmentStore {
     /// # Errors
     ///
     /// Fails on an object store error, if the document is missing or corrupt, or if this node lacks its key pair.
-    pub async fn get_document(&self, key: &str) -> Result<Vec<u8>, RemoteStorageError> {
+    pub async fn get_document(&self, key: &str) -> Result<Document, RemoteStorageError> {
         let decoded = self.decode_document(&self.get_object(key).await?).await;
         decoded.map_err(|source| RemoteStorageError::Corrupt {
             key: key.to_owned(),
@@ -99,7 +107,7 @@ impl RemoteSegmentStore {
         .await
     }
 
-    async fn decode_document(&self, object: &[u8]) -> Result<Vec<u8>, ObjectDecodeError> {
+    async fn decode_document(&self, object: &[u8]) -> Result<Document, ObjectDecodeError> {
         let mut parts = object.splitn(2, |byte| *byte == b'\n');
         let header = serde_json::from_slice::<(usize, u32, Option<Encryption>)>(
             parts.next().unwrap_or_default(),
@@ -109,11 +117,16 @@ impl RemoteSegmentStore {
             header.ok_or(ObjectDecodeError::Document("its header is invalid"))?;
         let body = parts.next().filter(|body| record::crc32c(body) == checksum);
         let body = body.ok_or(ObjectDecodeError::Document("its checksum does not match"))?;
-        match encryption {
+
+        let contents = match &encryption {
             Some(encryption) => {
-                layout::open_chunk(&self.cipher(&encryption).await?.decrypt(body)?, len)
+                layout::open_chunk(&self.cipher(encryption).await?.decrypt(body)?, len)?
             }
-            None => layout::open_chunk(body, len),
-        }
+            None => layout::open_chunk(body, len)?,
+        };
+        Ok(Document {
+            contents,
+            is_encrypted: encryption.is_some(),
+        })
     }
 }

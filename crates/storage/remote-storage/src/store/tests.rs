@@ -540,7 +540,10 @@ fn document_is_encrypted_and_never_read_with_other_contents() {
                 .put_document("doc", b"a secret", &store.generate_data_key().unwrap())
                 .await
                 .unwrap();
-            assert_eq!(store.get_document("doc").await.unwrap(), b"a secret");
+            assert_eq!(
+                store.get_document("doc").await.unwrap().contents,
+                b"a secret"
+            );
             std::fs::read(scratch.join("doc")).unwrap()
         };
         assert!(!String::from_utf8_lossy(&write(&encrypting).await).contains("secret"));
@@ -548,6 +551,7 @@ fn document_is_encrypted_and_never_read_with_other_contents() {
             plain
                 .get_document("doc")
                 .await
+                .map(drop)
                 .unwrap_err()
                 .to_string()
                 .contains("encrypted with key new")

@@ -1,5 +1,8 @@
 //! Cluster backups and restores, with a directory as the object store.
 
+mod encryption;
+mod tenants;
+
 use super::health::await_problem;
 use super::nodes::{Cluster, QuorumLayout, SINGLE_NODE_CONFIGS, features_at, wait_until};
 use super::tiered_storage::{list_objects, tiered_storage_configs};
@@ -42,6 +45,7 @@ struct TestCluster {
     tiering: TieredStorageConfig,
     /// The backup that this cluster restores, or `None` for the latest.
     backup_id: Option<Uuid>,
+    allows_unencrypted: bool,
 }
 
 impl TestCluster {
@@ -95,6 +99,7 @@ impl TestCluster {
             admin,
             tiering,
             backup_id: None,
+            allows_unencrypted: false,
         }
     }
 
@@ -168,6 +173,7 @@ impl TestCluster {
             tiering: self.tiering.clone(),
             from_prefix,
             backup_id: self.backup_id,
+            allows_unencrypted: self.allows_unencrypted,
             time_ms,
         };
         RestorePlan::new(self.admin.clone(), options, &|_| {}).await
@@ -955,49 +961,4 @@ async fn cluster_that_lost_its_logs_but_not_its_metadata_keeps_its_last_good_bac
     old.nodes.advance_minutes(8 * 24 * 60);
     old.back_up().await;
     assert_eq!(objects(&store, ".backup").len(), 3);
-}
-
-#[tokio::test]
-async fn backups_and_restores_do_not_need_retired_key_pairs() {
-    const PUBLIC: &str = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../../storage/remote-log/testdata/test-only-public.pem"
-    );
-    const PRIVATE: &str = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../../storage/remote-log/testdata/test-only-private.pem"
-    );
-    let keys = |active: &'static str, all: &'static str| -> Configs {
-        let name = |suffix: &str| &*format!("rsm.config.encryption.{suffix}").leak();
-        let files = [("public", PUBLIC), ("private", PRIVATE)]
-            .map(|(kind, file)| (name(&format!("key.pairs.{active}.{kind}.key.file")), file));
-        [
-            &[
-                (name("enabled"), "true"),
-                (name("key.pair.id"), active),
-                (name("key.pairs"), all),
-            ],
-            &files[..],
-        ]
-        .concat()
-        .leak()
-    };
-    let store = TempDir::new("backups");
-    let mut cluster = TestCluster::start(&store, 0, 1, keys("a", "a")).await;
-    cluster.create("c", COMPACTED, 0..3).await;
-    // The first change keeps the old key pair for one more backup, and the second removes it immediately.
-    for (number, active, all) in [(1, "b", "a,b"), (2, "c", "c")] {
-        cluster.back_up().await;
-        cluster.nodes.stop(1).await;
-        cluster
-            .nodes
-            .remove_configs("rsm.config.encryption.key.pairs.b.");
-        cluster.nodes.add_configs(keys(active, all));
-        cluster.nodes.start_node(1);
-        cluster.back_up().await;
-        cluster.nodes.kill(1).await;
-        cluster = TestCluster::start(&store, number, 1, keys(active, active)).await;
-        cluster.restore(None).await;
-        cluster.assert_values("c", 0..3).await;
-    }
 }

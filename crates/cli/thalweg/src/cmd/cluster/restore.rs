@@ -29,6 +29,10 @@ pub(crate) struct RestoreArgs {
     /// The backup to restore [default: the latest intact one]
     #[arg(long, value_name = "ID")]
     backup: Option<Uuid>,
+    /// Accept an unencrypted backup although the configuration enables encryption; anyone who can write to the bucket
+    /// can forge one
+    #[arg(long)]
+    allow_unencrypted: bool,
     /// Check the backup and show the recovery points without changing anything
     #[arg(long)]
     dry_run: bool,
@@ -44,6 +48,7 @@ pub(super) async fn run(
         tiering,
         from_prefix: args.from_prefix,
         backup_id: args.backup,
+        allows_unencrypted: args.allow_unencrypted,
         time_ms: now_ms(),
     };
     let progress = |step: &str| {
