@@ -433,6 +433,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("thalweg.disk.slow.threshold.ms", "The sync latency from which a log directory counts as slow, if it is also five times that of the other brokers. Its replicas then hand over leadership, and leave the ISRs that can spare them. 0 disables this for the broker."),
     ("thalweg.disk.stall.timeout.ms", "How long one disk operation may take before the node hands its leaderships to other nodes and closes its client connections, until the disk responds again. 0 disables stall detection."),
     ("thalweg.group.lag.history", "Whether group lag is sampled every minute and retained for a month in the topic `__thalweg_group_lag`."),
+    ("thalweg.impersonation.users", "The users that may impersonate other users, as a node's services do, in the format of `super.users`. Empty means the nodes: the super users on the inter-broker listener, and of those only `thalweg.certificate.only.users` if that is set and the listener uses certificates."),
     ("thalweg.insecure.listeners", "Whether listeners that require no password can bind to non-loopback addresses. If false, a node with such a listener refuses to start."),
     ("thalweg.insecure.metrics", "Whether `thalweg.metrics.listen` can bind to a non-loopback address. That port requires no password and reveals topic and group names. `thalweg.insecure.listeners` also allows it."),
     ("thalweg.log.scrub.bytes.per.second", "The maximum rate in bytes per second at which a node reads its logs to verify their checksums."),

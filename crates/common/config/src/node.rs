@@ -381,6 +381,8 @@ pub const NODE_CONFIG_DEFS: &[ConfigDef] = &[
     ConfigDef { name: "thalweg.disk.stall.timeout.ms", config_type: ConfigType::Int, default: Some("20000"), valid_values_rule: "[0,...]", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     // Thalweg-specific: whether consumer group lag history is kept for a month.
     ConfigDef { name: "thalweg.group.lag.history", config_type: ConfigType::Boolean, default: Some("true"), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
+    // Thalweg-specific: who may act as another user.
+    ConfigDef { name: "thalweg.impersonation.users", config_type: ConfigType::String, default: Some(""), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     // Thalweg-specific: whether unauthenticated ports may be exposed to other machines.
     ConfigDef { name: "thalweg.insecure.listeners", config_type: ConfigType::Boolean, default: Some("false"), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },
     ConfigDef { name: "thalweg.insecure.metrics", config_type: ConfigType::Boolean, default: Some("false"), valid_values_rule: "", update: DynamicUpdateMode::ReadOnly, support: ConfigSupport::Implemented },

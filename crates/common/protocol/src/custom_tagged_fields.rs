@@ -25,8 +25,8 @@ pub const GROUP_LAG: u32 = 10_002;
 /// connection's requests. The value has the form `HOST TYPE:NAME`.
 ///
 /// A request with an empty value queries the identity, and a request with any other value changes it. The response
-/// contains the current identity. Changing the identity requires CLUSTER_ACTION and ALTER on the cluster. It does not
-/// allow privilege escalation, because a principal with ALTER can already create any ACL.
+/// contains the current identity. Changing the identity is impersonation. A connection can do it once, and only if
+/// `thalweg.impersonation.users` allows its principal, which also needs CLUSTER_ACTION and ALTER on the cluster.
 pub const IDENTITY_TAG: u32 = 10_003;
 
 /// The tag for a replica's state. To ask for it, set the tag with an empty value in a DescribeLogDirs
@@ -109,6 +109,10 @@ pub const FETCH_PURPOSE_TAG: u32 = 10_050;
 /// the value is a 16-byte ID, the `int64` metadata offset before the first attempt, and a `bool` that marks a retry. In
 /// a `NoOpRecord`, the value is the ID of an executed request, followed by its response unless that was left out.
 pub const REQUEST_ID_TAG: u32 = 10_060;
+
+/// The tag of an Envelope request whose client impersonates the principal in the envelope. The value is that client's
+/// own identity, in the form of [`IDENTITY_TAG`]. The controller uses it only for its logs.
+pub const IMPERSONATOR_TAG: u32 = 10_061;
 
 /// The tag with which a client finds the cluster's SQL servers. To ask a broker, set the tag with an empty value in a
 /// DescribeCluster request. The value in the response is a `bool` that says whether the topic `_thalweg_sql` exists,

@@ -305,7 +305,7 @@ impl ControllerClient {
                     version,
                     request,
                     earlier,
-                    |_, _, _| (),
+                    |_, _, _| Ok(()),
                 )?
             };
             if submitted.progress.is_complete {
@@ -316,19 +316,19 @@ impl ControllerClient {
         }
     }
 
-    /// Like [`ControllerClient::submit_local`], but for a request from a client. The `see` callback is called with the
-    /// records of each part and with the metadata image from before those records are applied. If an earlier attempt
-    /// has executed the request, returns that attempt's response instead.
+    /// Like [`ControllerClient::submit_local`], but for a request from a client. The `inspect` callback is called with
+    /// the records of each part and with the metadata image from before those records are applied. If it fails, they
+    /// are discarded. If an earlier attempt has executed the request, returns that attempt's response instead.
     ///
     /// # Errors
-    /// See [`ControllerClient::submit_local`]. Also returns REQUEST_TIMED_OUT if an earlier attempt may have executed
-    /// the request, but its response is unknown.
+    /// See [`ControllerClient::submit_local`]. Also returns the error of `inspect`, or REQUEST_TIMED_OUT if an earlier
+    /// attempt may have executed the request, but its response is unknown.
     pub async fn submit_and_inspect<R>(
         &self,
         by: RequestCaller<'_>,
         version: i16,
         request: &R,
-        mut see: impl FnMut(&MetadataImage, &[VersionedRecord]),
+        mut inspect: impl FnMut(&MetadataImage, &[VersionedRecord]) -> Result<(), ApiError>,
     ) -> Result<(R::Response<'static>, PendingResponse), ApiError>
     where
         R: ControllerRequest,
@@ -368,7 +368,8 @@ impl ControllerClient {
                     request,
                     earlier,
                     |image, records, progress| {
-                        see(image, records);
+                        inspect(image, records)?;
+
                         let is_executed =
                             progress.is_complete && (has_earlier_records || !records.is_empty());
                         if let Some(attempt) = by.attempt.filter(|_| is_executed) {
@@ -378,6 +379,7 @@ impl ControllerClient {
                                 &progress.response,
                             ));
                         }
+                        Ok(())
                     },
                 )?
             };
@@ -389,7 +391,7 @@ impl ControllerClient {
         }
     }
 
-    /// Submits the next part of a request. `before_append` may add records.
+    /// Submits the next part of a request. `before_append` may add records, or reject them all.
     fn submit_part<R: ControllerRequest>(
         &self,
         inner: StateGuard<'_, LockedQuorumState>,
@@ -401,7 +403,7 @@ impl ControllerClient {
             &MetadataImage,
             &mut Vec<VersionedRecord>,
             &ResponseProgress<R::Response<'static>>,
-        ),
+        ) -> Result<(), ApiError>,
     ) -> Result<SubmittedParts<R::Response<'static>>, ApiError> {
         let (partial, pending) = earlier
             .map(|earlier| (earlier.progress.response, earlier.pending))
@@ -424,7 +426,7 @@ impl ControllerClient {
                 controller.image(),
                 &mut decision.records,
                 &decision.response,
-            );
+            )?;
             Ok(decision)
         })?;
         Ok(SubmittedParts {

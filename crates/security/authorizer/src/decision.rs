@@ -35,7 +35,9 @@ impl SuperUsers {
         Ok(entries.map(known).collect::<Result<_, _>>().map(Self)?)
     }
 
-    fn contains(&self, principal: Principal<'_>) -> bool {
+    /// Returns whether `principal` is a super user.
+    #[must_use]
+    pub fn contains(&self, principal: Principal<'_>) -> bool {
         self.0
             .iter()
             .any(|one| Principal::parse(one) == Some(principal))

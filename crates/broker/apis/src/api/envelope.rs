@@ -4,9 +4,10 @@
 
 use crate::Broker;
 use crate::api::dispatch;
-use crate::request::caller::{AuthenticationMethod, Caller, Identity, Principal};
+use crate::request::caller::{AuthenticationMethod, Caller, Identity, Principal, PrincipalAndHost};
 use crate::request::reply_to::{ReplyTo, await_response};
 use network::Reply;
+use protocol::custom_tagged_fields::IMPERSONATOR_TAG;
 use protocol::messages::default_principal_data::DefaultPrincipalData;
 use protocol::messages::envelope_request::EnvelopeRequest;
 use protocol::messages::envelope_response::EnvelopeResponse;
@@ -58,11 +59,17 @@ pub(crate) fn wrap_request<R: Request + Encode>(
         IpAddr::V4(address) => address.octets().to_vec(),
         IpAddr::V6(address) => address.octets().to_vec(),
     };
+
+    let mut unknown_tags = attempt.map(RequestAttempt::to_tags).unwrap_or_default();
+    if let Some(impersonator) = &caller.identity().impersonator {
+        unknown_tags.push(IMPERSONATOR_TAG, impersonator.to_tag());
+    }
+
     Ok(EnvelopeRequest {
         request_data: Cow::Owned(sealed[SIZE_PREFIX_BYTES..].to_vec()),
         request_principal: Some(Cow::Owned(writer.buf)),
         client_host_address: Cow::Owned(address),
-        unknown_tags: attempt.map(RequestAttempt::to_tags).unwrap_or_default(),
+        unknown_tags,
     })
 }
 
@@ -149,6 +156,16 @@ fn execute_enclosed_request(
     })?;
     let key = ApiKey::from_code(header.key).filter(|key| key.forwardable());
     let key = key.ok_or_else(|| invalid("requests of this type cannot be forwarded"))?;
+
+    let impersonator = match request.unknown_tags.get(IMPERSONATOR_TAG) {
+        Some(tag) => {
+            let impersonator = PrincipalAndHost::from_tag(tag)
+                .ok_or_else(|| invalid("the impersonator in the Envelope request is invalid"))?;
+            Some(Box::new(impersonator))
+        }
+        None => None,
+    };
+
     let identity = Identity {
         principal,
         auth_method,
@@ -158,6 +175,7 @@ fn execute_enclosed_request(
         listener: caller.listener().into(),
         is_controller_listener: true,
         forwarded_attempt: RequestAttempt::from_tags(&request.unknown_tags),
+        impersonator,
     };
     let to = ReplyTo {
         key,

@@ -5,6 +5,7 @@
 
 use crate::api::envelope;
 use crate::request::caller::Caller;
+use crate::request::change_authorization::authorize_records;
 use crate::request::change_logging;
 use controller::ControllerRequest;
 use metadata::MetadataImage;
@@ -98,18 +99,29 @@ where
         charge_quota: &spend,
         attempt,
     };
-    let (mut changed, mut warnings, mut record_count) =
-        (Vec::<String>::new(), Vec::<String>::new(), 0_usize);
-    let see = |before: &MetadataImage, records: &[_]| {
+
+    let mut changed = Vec::<String>::new();
+    let mut warnings = Vec::<String>::new();
+    let mut record_count = 0_usize;
+    let inspect = |before: &MetadataImage, records: &[_]| {
+        if records.is_empty() {
+            return Ok(());
+        }
+
+        authorize_records(caller, before, records)?;
+        caller.authorization().audit.check_room_for_change(caller)?;
+
         changed.extend(change_logging::describe_changes(before, records));
         warnings.extend(change_logging::no_effect_warnings(records));
         record_count += records.len();
+        Ok(())
     };
+
     let decided = tokio::time::timeout_at(
         deadline,
         context
             .controller
-            .submit_and_inspect(by, version, request, see),
+            .submit_and_inspect(by, version, request, inspect),
     )
     .await;
     let timed_out = || {

@@ -4,20 +4,21 @@
 //! A line with the key `change` describes what an allowed request changed.
 //! Identical entries are merged. The first is written immediately, and all repeats within the same minute are written
 //! as one more line with a count. A client that repeats a request a million times therefore produces two lines.
-//! If lines arrive faster than they are written, some are dropped, and their number is logged. Part of the buffer is
-//! reserved for changes, so that denials and reads cannot displace them.
+//! If a principal causes lines faster than they are written, its denials and reads are dropped and counted, and its
+//! changes are refused. No line about a change in a Kafka request is dropped.
 //! On the file system of a log directory, the file counts as unwritable once the disk reserve is almost used up.
 //! The file is reopened for each write, so you can rotate it by renaming it.
 
-use crate::request::caller::Caller;
-use authorizer::{AuthorizationResult, Operation, Resource};
+mod buffer;
+
+use crate::request::caller::{Caller, PrincipalAndHost};
+use authorizer::{Operation, Resource};
+use buffer::{AuditBuffer, LineKind};
 use config::NodeConfig;
 use log_dirs::{DiskWriter, LogDirHandle};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::borrow::Cow;
-use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::fs::OpenOptions;
 use std::hash::{BuildHasher, RandomState};
@@ -25,19 +26,8 @@ use std::io::Write;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use types::{Clock, ConfigError, Timestamp};
+use types::{ApiError, Clock, ConfigError, ErrorCode, Timestamp};
 
-/// The window within which identical entries are merged, in ms.
-const DEDUP_WINDOW_MS: i64 = 60_000;
-/// The maximum number of distinct audit entries that are tracked for deduplication. Entries beyond this limit are
-/// written on every occurrence.
-const MAX_DEDUP_ENTRIES: usize = 20_000;
-/// The total size of those entries as JSON.
-const MAX_DEDUP_BYTES: usize = 8 << 20;
-/// The maximum bytes of lines buffered for writing.
-const MAX_BUFFERED_BYTES: usize = 4 << 20;
-/// The number of different denials that are logged for one principal within [`DEDUP_WINDOW_MS`].
-const MAX_DENIALS_PER_WINDOW: u64 = 1_000;
 /// The logged length of a client ID, and of the name of a resource that was denied. Any client can choose these.
 const MAX_UNTRUSTED_TEXT_BYTES: usize = 300;
 
@@ -52,54 +42,6 @@ struct EnabledAuditLog {
     hasher: RandomState,
     clock: Arc<dyn Clock>,
     state: Mutex<AuditBuffer>,
-}
-
-#[derive(Default)]
-struct AuditBuffer {
-    buffer: Vec<u8>,
-    dropped_lines: u64,
-    recent_lines: HashMap<u64, RecentAuditLine>,
-    /// The sum of the sizes in `recent_lines`.
-    recent_bytes: usize,
-    /// The denials of each principal in its current window. Has at most [`MAX_DEDUP_ENTRIES`] entries.
-    denials: BTreeMap<String, DenialCount>,
-}
-
-/// Decides which lines are dropped first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Priority {
-    /// A change of the cluster's metadata, or a count of lines that are missing.
-    Change,
-    /// An allowed request for a change. Ordinary users can cause any number of these.
-    Request,
-    /// A denial, or an allowed read or write.
-    Routine,
-}
-
-impl Priority {
-    /// Returns how much of a limit the lines with this priority may use.
-    fn share_of(self, limit: usize) -> usize {
-        match self {
-            Priority::Change => limit,
-            Priority::Request => limit / 4 * 3,
-            Priority::Routine => limit / 2,
-        }
-    }
-}
-
-struct DenialCount {
-    since: Timestamp,
-    count: u64,
-}
-
-/// An audit log line that was written recently, and how many times the same entry has occurred since then.
-struct RecentAuditLine {
-    written_at: Timestamp,
-    line: Value,
-    /// The size of `line` as JSON.
-    bytes: usize,
-    priority: Priority,
-    repeat_count: u64,
 }
 
 impl AuditLog {
@@ -138,21 +80,34 @@ impl AuditLog {
     }
 
     /// Records an authorization decision.
+    ///
+    /// # Errors
+    /// Fails if the decision allows a change that the log has no room for. The change must then not be made.
     pub(crate) fn record(
         &self,
         caller: &Caller,
         operation: Operation,
         resource: Resource<'_>,
-        result: &AuthorizationResult<'_>,
-    ) {
+        is_allowed: bool,
+        decision_reason: &dyn fmt::Display,
+    ) -> Result<(), ApiError> {
+        let is_routine = is_routine(operation);
         let Some(on) = self
             .0
             .as_ref()
-            .filter(|on| on.should_log(is_routine(operation), result.is_allowed))
+            .filter(|on| on.should_log(is_routine, is_allowed))
         else {
-            return;
+            return Ok(());
         };
-        on.record(&AuditEvent {
+
+        let kind = if is_allowed && !is_routine {
+            on.check_room_for_change(caller.principal())?;
+            LineKind::Change
+        } else {
+            LineKind::Routine
+        };
+
+        let decision = AuditEvent {
             principal: caller.principal(),
             host: caller.address(),
             client_id: caller.client_id(),
@@ -160,12 +115,26 @@ impl AuditLog {
             api: caller.api_key().name(),
             operation,
             resource,
-            is_allowed: result.is_allowed,
-            decision_reason: &result.reason,
-        });
+            is_allowed,
+            decision_reason,
+        };
+        on.record(&decision, caller.identity().impersonator.as_deref(), kind);
+        Ok(())
     }
 
-    /// Records a change that the caller has made. Such lines are never merged.
+    /// Checks that the log has room to record a change by the caller.
+    ///
+    /// # Errors
+    /// Returns REQUEST_TIMED_OUT, which clients retry, while too many of the caller's lines are unwritten.
+    pub(crate) fn check_room_for_change(&self, caller: &Caller) -> Result<(), ApiError> {
+        match &self.0 {
+            Some(on) if !caller.is_node() => on.check_room_for_change(caller.principal()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Records a change that the caller has made after [`Caller::check`] or [`AuditLog::check_room_for_change`]. Such
+    /// lines are never merged or dropped.
     pub(crate) fn record_change(&self, caller: &Caller, change: &str) {
         if let Some(on) = self
             .0
@@ -173,48 +142,63 @@ impl AuditLog {
             .filter(|on| on.logs_changes && !caller.is_node())
         {
             let line = change_line(on.clock.wall_time(), caller, change);
-            on.state.lock().buffer_line(&line, Priority::Change);
+            on.state.lock().buffer_line(&line, LineKind::Change);
         }
     }
 
     /// Records a change that an authorized caller requests with an API that applications also use routinely. Requests
     /// for the same `resource` are merged, and the line with their count describes the last one.
+    ///
+    /// # Errors
+    /// Fails if the log has no room for the change, which must then not be made.
     pub(crate) fn record_requested_change(
         &self,
         caller: &Caller,
         resource: Resource<'_>,
         describe: impl FnOnce() -> String,
-    ) {
+    ) -> Result<(), ApiError> {
         let Some(on) = self.0.as_ref().filter(|on| on.logs_changes) else {
-            return;
+            return Ok(());
         };
-        let (principal, written_at) = (caller.principal(), on.clock.wall_time());
-        let kind = (
+        let principal = caller.principal();
+        on.check_room_for_change(principal)?;
+
+        let key = on.hasher.hash_one((
             principal.principal_type,
             principal.name,
             caller.address(),
+            caller.identity().impersonator.as_deref(),
             caller.api_key().name(),
             resource.name,
-        );
-        let kind = on.hasher.hash_one(kind);
-        let mut line = change_line(written_at, caller, &describe());
+        ));
+        let now = on.clock.wall_time();
+        let mut line = change_line(now, caller, &describe());
         line["resource"] = resource.to_string().into();
 
         let mut state = on.state.lock();
-        if !state.merge_change(kind, &line) {
-            state.buffer_first_line(kind, written_at, line, Priority::Request);
+        if !state.merge_change(key, &line) {
+            state.buffer_first_line(key, now, line, LineKind::Change);
         }
+        Ok(())
     }
 
     /// Records a decision made outside of a Kafka request, such as by another service in this process.
     pub fn record_non_kafka_decision(&self, decision: &AuditEvent<'_>) {
-        if let Some(on) = self
+        let is_routine = decision.is_routine();
+        let Some(on) = self
             .0
             .as_ref()
-            .filter(|on| on.should_log(decision.is_routine(), decision.is_allowed))
-        {
-            on.record(decision);
-        }
+            .filter(|on| on.should_log(is_routine, decision.is_allowed))
+        else {
+            return;
+        };
+
+        let kind = if decision.is_allowed && !is_routine {
+            LineKind::ServiceChange
+        } else {
+            LineKind::Routine
+        };
+        on.record(decision, None, kind);
     }
 
     /// Writes the buffered audit lines, and the repeat count of each entry whose deduplication window has ended. If
@@ -227,7 +211,7 @@ impl AuditLog {
 }
 
 fn change_line(now: Timestamp, caller: &Caller, change: &str) -> Value {
-    json!({
+    let mut line = json!({
         "timestamp": now.0,
         "principal": caller.principal().to_string(),
         "host": caller.address().to_string(),
@@ -236,7 +220,17 @@ fn change_line(now: Timestamp, caller: &Caller, change: &str) -> Value {
         "api": caller.api_key().name(),
         "allowed": true,
         "change": change,
-    })
+    });
+
+    add_impersonator(&mut line, caller.identity().impersonator.as_deref());
+    line
+}
+
+fn add_impersonator(line: &mut Value, impersonator: Option<&PrincipalAndHost>) {
+    if let Some(PrincipalAndHost { principal, host }) = impersonator {
+        line["impersonator"] = principal.to_string().into();
+        line["impersonator_host"] = host.to_string().into();
+    }
 }
 
 fn shorten(text: &str) -> Cow<'_, str> {
@@ -302,7 +296,23 @@ impl EnabledAuditLog {
         }
     }
 
-    fn record(&self, decision: &AuditEvent<'_>) {
+    fn check_room_for_change(&self, principal: authorizer::Principal<'_>) -> Result<(), ApiError> {
+        let principal = principal.to_string();
+        if self.state.lock().has_room(&principal, LineKind::Change) {
+            return Ok(());
+        }
+
+        let reason = "nothing was changed, because the audit log has not yet written this user's earlier changes; \
+                      retry, and check that the node can write thalweg.audit.log";
+        Err(ApiError::new(ErrorCode::RequestTimedOut, reason))
+    }
+
+    fn record(
+        &self,
+        decision: &AuditEvent<'_>,
+        impersonator: Option<&PrincipalAndHost>,
+        kind: LineKind,
+    ) {
         let AuditEvent {
             principal,
             host,
@@ -314,19 +324,19 @@ impl EnabledAuditLog {
             is_allowed,
             decision_reason,
         } = decision;
-        let kind = (
+        let key = (
             principal.principal_type,
             principal.name,
             host,
+            impersonator,
             api,
             operation,
             resource.resource_type,
             resource.name,
         );
-        let kind = self.hasher.hash_one((kind, is_allowed));
+        let key = self.hasher.hash_one((key, is_allowed));
         let mut state = self.state.lock();
-        if let Some(known) = state.recent_lines.get_mut(&kind) {
-            known.repeat_count += 1;
+        if state.count_repeat(key) {
             return;
         }
 
@@ -345,7 +355,7 @@ impl EnabledAuditLog {
             name: &name,
             ..*resource
         };
-        let line = json!({
+        let mut line = json!({
             "timestamp": written_at.0,
             "principal": principal,
             "host": host.to_string(),
@@ -358,42 +368,26 @@ impl EnabledAuditLog {
             "reason": decision_reason.to_string(),
         });
 
-        let is_change = *is_allowed && !decision.is_routine();
-        let priority = if is_change {
-            Priority::Request
-        } else {
-            Priority::Routine
-        };
-        state.buffer_first_line(kind, written_at, line, priority);
+        add_impersonator(&mut line, impersonator);
+        state.buffer_first_line(key, written_at, line, kind);
     }
 
     fn flush(&self, stops: bool, log_dirs: &[LogDirHandle]) {
-        let now = self.clock.wall_time();
-        let waiting = {
-            let mut state = self.state.lock();
-            state.end_windows(now, stops);
-
-            if state.dropped_lines > 0 && state.buffer.is_empty() {
-                let lost = std::mem::take(&mut state.dropped_lines);
-                state.buffer_line(
-                    &json!({ "timestamp": now.0, "lost_lines": lost }),
-                    Priority::Change,
-                );
-            }
-            std::mem::take(&mut state.buffer)
-        };
-        if waiting.is_empty() {
+        let batch = self.state.lock().start_write(self.clock.wall_time(), stops);
+        if batch.lines.is_empty() {
             return;
         }
 
         let written = self
-            .claim_space(log_dirs, waiting.len())
-            .and_then(|()| self.write(&waiting));
-        if let Err(error) = written {
-            tracing::error!(%error, path = %self.path.display(), "failed to write the audit log; buffering its entries");
-            let mut state = self.state.lock();
-            let since = std::mem::replace(&mut state.buffer, waiting);
-            state.buffer.extend(since);
+            .claim_space(log_dirs, batch.lines.len())
+            .and_then(|()| self.write(&batch.lines));
+
+        match written {
+            Ok(()) => self.state.lock().complete_write(&batch),
+            Err(error) => {
+                tracing::error!(%error, path = %self.path.display(), "failed to write the audit log; buffering its entries");
+                self.state.lock().abort_write(batch);
+            }
         }
     }
 
@@ -425,245 +419,5 @@ impl EnabledAuditLog {
     }
 }
 
-impl AuditBuffer {
-    /// Counts a denial that has not been merged, and returns whether it is within its principal's budget.
-    fn admit_denial(&mut self, now: Timestamp, principal: &str) -> bool {
-        if let Some(denials) = self.denials.get_mut(principal) {
-            denials.count += 1;
-            return denials.count <= MAX_DENIALS_PER_WINDOW;
-        }
-
-        if self.denials.len() < MAX_DEDUP_ENTRIES {
-            self.denials.insert(
-                principal.to_owned(),
-                DenialCount {
-                    since: now,
-                    count: 1,
-                },
-            );
-        }
-        true
-    }
-
-    /// Counts `line` as a repeat of the recent line with the hash `kind`, which it replaces. Returns `false` if there
-    /// is none, or no room for the replacement.
-    fn merge_change(&mut self, kind: u64, line: &Value) -> bool {
-        let Some(known) = self.recent_lines.get_mut(&kind) else {
-            return false;
-        };
-
-        let bytes = line.to_string().len();
-        let recent_bytes = self.recent_bytes - known.bytes + bytes;
-        if recent_bytes > MAX_DEDUP_BYTES {
-            return false;
-        }
-
-        known.line = line.clone();
-        known.bytes = bytes;
-        known.repeat_count += 1;
-        self.recent_bytes = recent_bytes;
-        true
-    }
-
-    /// Buffers a line, and remembers it so that later lines with the hash `kind` are merged.
-    fn buffer_first_line(
-        &mut self,
-        kind: u64,
-        written_at: Timestamp,
-        line: Value,
-        priority: Priority,
-    ) {
-        let bytes = self.buffer_line(&line, priority);
-
-        let has_room = self.recent_lines.len() < priority.share_of(MAX_DEDUP_ENTRIES)
-            && self.recent_bytes + bytes <= priority.share_of(MAX_DEDUP_BYTES);
-        if has_room && let Entry::Vacant(entry) = self.recent_lines.entry(kind) {
-            entry.insert(RecentAuditLine {
-                written_at,
-                line,
-                bytes,
-                priority,
-                repeat_count: 0,
-            });
-            self.recent_bytes += bytes;
-        }
-    }
-
-    /// Buffers a line, or counts it as dropped. Returns its size in bytes.
-    fn buffer_line(&mut self, line: &Value, priority: Priority) -> usize {
-        let line = line.to_string();
-
-        if self.buffer.len() + line.len() < priority.share_of(MAX_BUFFERED_BYTES) {
-            self.buffer.extend_from_slice(line.as_bytes());
-            self.buffer.push(b'\n');
-        } else {
-            self.dropped_lines += 1;
-        }
-
-        line.len()
-    }
-
-    /// Buffers the counts of the windows that have ended, or of all windows if the node `stops`.
-    fn end_windows(&mut self, now: Timestamp, stops: bool) {
-        let has_ended = |since: Timestamp| stops || now.millis_since(since) >= DEDUP_WINDOW_MS;
-
-        let lines = Vec::from_iter(
-            self.recent_lines
-                .extract_if(|_, known| has_ended(known.written_at)),
-        );
-        for (_, mut known) in lines {
-            self.recent_bytes -= known.bytes;
-
-            if known.repeat_count > 0 {
-                known.line["timestamp"] = now.0.into();
-                known.line["repeats"] = known.repeat_count.into();
-                self.buffer_line(&known.line, known.priority);
-            }
-        }
-
-        let principals = Vec::from_iter(
-            self.denials
-                .extract_if(.., |_, denials| has_ended(denials.since)),
-        );
-        for (principal, denials) in principals {
-            let omitted = denials.count.saturating_sub(MAX_DENIALS_PER_WINDOW);
-
-            if omitted > 0 {
-                let line =
-                    json!({"timestamp": now.0, "principal": principal, "omitted_denials": omitted});
-                self.buffer_line(&line, Priority::Change);
-            }
-        }
-    }
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use partition_log::{Disk, FaultyMemDisk, LogDir, WriteAheadLog};
-    use test_util::{ManualClock, TempDir};
-    use types::SeededRng;
-
-    fn audit_log(dir: &TempDir) -> EnabledAuditLog {
-        EnabledAuditLog {
-            path: dir.join("audit.log"),
-            logs_changes: true,
-            logs_reads: true,
-            hasher: RandomState::new(),
-            clock: Arc::new(ManualClock::default()),
-            state: Mutex::default(),
-        }
-    }
-
-    fn record(
-        audit: &EnabledAuditLog,
-        user: &str,
-        operation: Operation,
-        name: &str,
-        is_allowed: bool,
-    ) {
-        audit.record(&AuditEvent {
-            principal: authorizer::Principal {
-                principal_type: "User",
-                name: user,
-            },
-            host: IpAddr::from([192, 0, 2, 1]),
-            client_id: &"c".repeat(1_000),
-            listener: "CLIENTS",
-            api: "Metadata",
-            operation,
-            resource: Resource::topic(name),
-            is_allowed,
-            decision_reason: &"no ACL",
-        });
-    }
-
-    fn written_lines(audit: &EnabledAuditLog) -> Vec<Value> {
-        audit.flush(true, &[]);
-        assert_eq!(audit.state.lock().recent_bytes, 0);
-
-        let text = std::fs::read_to_string(&audit.path).expect("the log should exist");
-        let parse = |line| serde_json::from_str(line).expect("a line should be JSON");
-        text.lines().map(parse).collect()
-    }
-
-    #[test]
-    fn denials_beyond_the_budget_of_a_principal_are_only_counted() {
-        let dir = TempDir::new("audit-denials");
-        let audit = audit_log(&dir);
-
-        for number in 0..MAX_DENIALS_PER_WINDOW + 7 {
-            record(
-                &audit,
-                "noisy",
-                Operation::Describe,
-                &format!("{number:x<1000}"),
-                false,
-            );
-        }
-        record(&audit, "quiet", Operation::Describe, "orders", false);
-
-        let lines = written_lines(&audit);
-        let [denials @ .., other, summary] = &lines[..] else {
-            panic!("{lines:?}");
-        };
-        assert_eq!(denials.len() as u64, MAX_DENIALS_PER_WINDOW);
-        assert!(denials.iter().all(|line| line.to_string().len() < 1_000));
-        assert_eq!(other["principal"], "User:quiet");
-        assert_eq!(summary["omitted_denials"], 7);
-    }
-
-    #[test]
-    fn reads_cannot_displace_a_request_for_a_change() {
-        let dir = TempDir::new("audit-priority");
-        let audit = audit_log(&dir);
-
-        let mut number = 0;
-        while audit.state.lock().dropped_lines == 0 {
-            record(
-                &audit,
-                "noisy",
-                Operation::Read,
-                &format!("{number:x<10000}"),
-                true,
-            );
-            number += 1;
-        }
-        record(
-            &audit,
-            "admin",
-            Operation::Delete,
-            &"x".repeat(20_000),
-            true,
-        );
-
-        assert_eq!(
-            written_lines(&audit).last().unwrap()["principal"],
-            "User:admin"
-        );
-    }
-
-    #[test]
-    fn lines_stay_buffered_while_the_log_directory_on_the_same_disk_has_no_space() {
-        let path = TempDir::new("audit-reserve");
-        let clock = Arc::new(ManualClock::default());
-        let disk: Arc<dyn Disk> = Arc::new(FaultyMemDisk::new(1));
-        let wal = WriteAheadLog::new(Arc::clone(&disk), &path, &mut SeededRng::new(1));
-        let dir = LogDir::offline_placeholder(disk, &path, "cluster", 1);
-        let log_dirs = [LogDirHandle::new(dir, clock, wal, 800)];
-
-        let audit = audit_log(&path);
-        audit
-            .state
-            .lock()
-            .buffer_line(&json!("line"), Priority::Change);
-
-        log_dirs[0].space_budget.update(100);
-        audit.flush(false, &log_dirs);
-        assert!(!audit.path.exists());
-
-        log_dirs[0].space_budget.update(200);
-        audit.flush(false, &log_dirs);
-        assert_eq!(std::fs::read_to_string(&audit.path).unwrap(), "\"line\"\n");
-    }
-}
+mod tests;

@@ -5,7 +5,8 @@
 //! node has applied the change.
 
 use crate::request::audit::{AuditEvent, AuditLog};
-use crate::request::caller::{Caller, Identity};
+use crate::request::caller::{Caller, Identity, Principal};
+use crate::request::impersonation::{IMPERSONATION_USERS, Impersonators};
 use arc_swap::ArcSwap;
 use authorizer::{
     Acl, Action, AuthorizationResult, Authorizer, Operation, Resource, ResourceType, SuperUsers,
@@ -17,7 +18,7 @@ use metadata::MetadataImage;
 use node_context::TOPIC_CONFIGS;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use types::{ApiError, Clock, ConfigError, Uuid};
+use types::{ApiError, Clock, ConfigError, ErrorCode, Uuid};
 
 /// The topic that stores SQL statements.
 pub(crate) const SQL_TOPIC: &str = "_thalweg_sql";
@@ -29,6 +30,7 @@ const SQL_TOPICS: [&str; 2] = [SQL_TOPIC, "_thalweg_sql_status"];
 pub struct Authorization {
     /// The authorizer; `None` if every operation is allowed.
     authorizer: Option<AuthorizerState>,
+    impersonators: Impersonators,
     /// The audit log.
     pub audit: AuditLog,
 }
@@ -52,7 +54,7 @@ impl Authorization {
     /// Creates the authorizer from the node's config, with no ACLs yet.
     ///
     /// # Errors
-    /// Fails if `super.users` has an invalid principal, or if the audit log cannot be written.
+    /// Fails if a list of users has an invalid principal, or if the audit log cannot be written.
     pub fn new(config: &NodeConfig, clock: &Arc<dyn Clock>) -> Result<Self, ConfigError> {
         let authorizer = if config.has_authorizer {
             let super_users = Arc::new(SuperUsers::parse(
@@ -73,6 +75,7 @@ impl Authorization {
         };
         Ok(Self {
             authorizer,
+            impersonators: Impersonators::new(config)?,
             audit: AuditLog::new(config, clock)?,
         })
     }
@@ -197,21 +200,58 @@ impl Caller {
     ///
     /// # Errors
     /// Returns the authorization error for the resource type. The error is the same whether or not the resource exists
-    /// (attack S39 in `docs/internals/attacks.md`).
+    /// (attack S39 in `docs/internals/attacks.md`). Returns REQUEST_TIMED_OUT for a change that the audit log has no
+    /// room to record.
     pub fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ApiError> {
         let Some(state) = &self.authorization().authorizer else {
             return Ok(());
         };
         let current = state.current.load();
         let result = authorize_caller(&current, self, operation, resource);
-        self.authorization()
-            .audit
-            .record(self, operation, resource, &result);
+        self.authorization().audit.record(
+            self,
+            operation,
+            resource,
+            result.is_allowed,
+            &result.reason,
+        )?;
         if result.is_allowed {
             Ok(())
         } else {
             Err(authorization_error(self, operation, resource))
         }
+    }
+
+    /// Checks that the caller may impersonate `user`, and records the decision in the audit log.
+    ///
+    /// # Errors
+    /// Returns CLUSTER_AUTHORIZATION_FAILED with the reason.
+    pub(crate) fn check_impersonation(&self, user: &Principal) -> Result<(), ApiError> {
+        let is_impersonator = self.authorization().impersonators.contains(self.identity());
+        let has_permissions = [Operation::ClusterAction, Operation::Alter]
+            .into_iter()
+            .all(|operation| self.is_authorized(operation, Resource::CLUSTER));
+        let is_allowed = is_impersonator && has_permissions;
+
+        let reason = if !is_impersonator {
+            format!("only the nodes, or else the users in {IMPERSONATION_USERS}, may impersonate")
+        } else if !has_permissions {
+            "impersonation requires CLUSTER_ACTION and ALTER on the cluster".to_owned()
+        } else {
+            format!("allowed by {IMPERSONATION_USERS}")
+        };
+        let resource = Resource {
+            name: &format!("impersonation/{user}"),
+            ..Resource::CLUSTER
+        };
+        self.authorization()
+            .audit
+            .record(self, Operation::Alter, resource, is_allowed, &reason)?;
+
+        if !is_allowed {
+            return Err(ApiError::new(ErrorCode::ClusterAuthorizationFailed, reason));
+        }
+        Ok(())
     }
 
     /// Like [`Caller::check`], but for a topic identified by ID. Succeeds if the ID is unknown, so that the handler can

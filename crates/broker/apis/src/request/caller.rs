@@ -23,7 +23,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 /// A principal as used in ACLs and quotas, such as `User:alice`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Principal {
     principal_type: Cow<'static, str>,
     name: Cow<'static, str>,
@@ -80,6 +80,35 @@ pub(crate) enum AuthenticationMethod {
     UserCredentials,
 }
 
+/// A principal and the address that it connects from, as the tagged fields for impersonation carry them.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct PrincipalAndHost {
+    pub(crate) principal: Principal,
+    /// The IP address, in canonical form.
+    pub(crate) host: IpAddr,
+}
+
+impl PrincipalAndHost {
+    /// Parses `HOST TYPE:NAME`.
+    pub(crate) fn from_tag(value: &[u8]) -> Option<Self> {
+        let (host, principal) = std::str::from_utf8(value).ok()?.split_once(' ')?;
+        let host: IpAddr = host.parse().ok()?;
+        let principal = authorizer::Principal::parse(principal)?;
+
+        Some(Self {
+            principal: Principal::new(
+                principal.principal_type.to_owned(),
+                principal.name.to_owned(),
+            ),
+            host: host.to_canonical(),
+        })
+    }
+
+    pub(crate) fn to_tag(&self) -> Vec<u8> {
+        format!("{} {}", self.host, self.principal).into_bytes()
+    }
+}
+
 /// The information about a client that stays the same across the requests on one connection.
 #[derive(Clone, Debug)]
 pub struct Identity {
@@ -97,6 +126,18 @@ pub struct Identity {
     pub(crate) is_controller_listener: bool,
     /// For a request in an Envelope from a Thalweg broker, that broker's attempt to have it executed.
     pub(crate) forwarded_attempt: Option<raft_runtime::RequestAttempt>,
+    /// The client that really opened the connection, if it impersonates `principal`. Only logs use it.
+    pub(crate) impersonator: Option<Box<PrincipalAndHost>>,
+}
+
+impl Identity {
+    /// Returns whom the connection's requests are authorized for.
+    pub(crate) fn principal_and_host(&self) -> PrincipalAndHost {
+        PrincipalAndHost {
+            principal: self.principal.clone(),
+            host: self.address,
+        }
+    }
 }
 
 /// The client that sent a request, and the context needed to respond to it. Cheap to clone, so that a delayed request
@@ -334,6 +375,14 @@ impl fmt::Display for Identity {
             principal.to_string().escape_debug(),
             telemetry::truncate_and_escape(client),
             host.trim_start_matches('/')
-        )
+        )?;
+
+        match &self.impersonator {
+            Some(impersonator) => {
+                let name = impersonator.principal.to_string();
+                write!(f, " impersonated by {}", name.escape_debug())
+            }
+            None => Ok(()),
+        }
     }
 }

@@ -13,15 +13,25 @@ use std::collections::BTreeMap;
 use telemetry::truncate_and_escape;
 use types::Uuid;
 
-/// The maximum number of metadata changes logged per request. Further changes are only counted, so one request cannot
-/// flood the log.
+/// The maximum number of changes per request in the node's log. Further changes are only counted, so one request cannot
+/// flood it.
 const MAX_LOGGED_CHANGES: usize = 20;
+/// The number of those further changes that share a line of the audit log, which omits none.
+const CHANGES_PER_AUDIT_LINE: usize = 100;
 
 /// Writes each change to the log and the audit log, with the client that requested it.
 pub(crate) fn log_changes(by: &Caller, changes: &[String]) {
-    for change in changes {
-        tracing::info!(%by, "{change}");
-        by.authorization().audit.record_change(by, change);
+    for message in limit_messages(changes.iter().cloned()) {
+        tracing::info!(%by, "{message}");
+    }
+
+    let audit = &by.authorization().audit;
+    let (first, further) = changes.split_at(changes.len().min(MAX_LOGGED_CHANGES));
+    for change in first {
+        audit.record_change(by, change);
+    }
+    for shared in further.chunks(CHANGES_PER_AUDIT_LINE) {
+        audit.record_change(by, &shared.join("; "));
     }
 }
 
@@ -45,7 +55,7 @@ pub(crate) fn describe_changes(before: &MetadataImage, records: &[VersionedRecor
     let others = records
         .iter()
         .filter_map(|(record, _)| describe_change(before, &partitions, record));
-    limit_messages(others.chain(grown))
+    others.chain(grown).collect()
 }
 
 /// Returns a warning for each config that `records` set although it has no effect.
@@ -115,11 +125,11 @@ fn describe_change(
         MetadataRecord::ClientQuota(quota) => Some(describe_quota_change(quota)),
         MetadataRecord::UserScramCredential(credential) => Some(format!(
             "set a SCRAM credential for user {}",
-            truncate_and_escape(&credential.name)
+            escape(&credential.name)
         )),
         MetadataRecord::RemoveUserScramCredential(removed) => Some(format!(
             "deleted a SCRAM credential of user {}",
-            truncate_and_escape(&removed.name)
+            escape(&removed.name)
         )),
         // It is safe to log the token ID, because only the HMAC derived from it is secret.
         MetadataRecord::DelegationToken(token) => {
@@ -200,7 +210,7 @@ fn describe_quota_change(quota: &ClientQuotaRecord<'_>) -> String {
 }
 
 fn describe_config_change(config: &ConfigRecord<'_>) -> String {
-    let resource = truncate_and_escape(&config.resource_name);
+    let resource = escape(&config.resource_name);
     let resource_label = match config.resource_type {
         2 => format!("topic {resource}"),
         4 if resource.is_empty() => "all brokers".to_owned(),
@@ -215,10 +225,7 @@ fn describe_config_change(config: &ConfigRecord<'_>) -> String {
     match &config.value {
         None => format!("reset {name} of {resource_label} to its default"),
         Some(_) if is_secret => format!("set {name} of {resource_label}"),
-        Some(value) => format!(
-            "set {name} of {resource_label} to {}",
-            truncate_and_escape(value)
-        ),
+        Some(value) => format!("set {name} of {resource_label} to {}", escape(value.trim())),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Per-connection state, and the state shared by all connections of an event loop.
 
 use crate::request::authorization::Authorization;
-use crate::request::caller::{AuthenticationMethod, Caller, Identity, Principal};
+use crate::request::caller::{AuthenticationMethod, Caller, Identity, Principal, PrincipalAndHost};
 use crate::request::last_fetch::{LastFetch, LastFetchSlot, RememberedPartitions};
 use crate::request::reply_to::ReplyTo;
 use crate::request::sasl_state::{SaslSessionState, VerifiedLogin};
@@ -108,6 +108,7 @@ impl Session {
             listener,
             is_controller_listener,
             forwarded_attempt: None,
+            impersonator: None,
         };
         Self {
             identity: Arc::new(identity),
@@ -159,18 +160,29 @@ impl Session {
         if let Some(sasl) = self.sasl() {
             (sasl.user, sasl.reauth_deadline) = (Some(user.clone()), reauth_deadline);
         }
-        self.set_principal(Principal::user(user), method);
+
+        // Re-authentication extends the impersonator's login, and must not give the connection its permissions back.
+        if self.identity.impersonator.is_none() {
+            self.set_principal(Principal::user(user), method);
+        }
     }
 
-    /// Makes all further requests on this connection be authorized as if they came from `principal` at `address`. The
-    /// connection can then no longer create delegation tokens.
-    pub(crate) fn impersonate(&mut self, principal: Principal, address: IpAddr) {
-        self.set_principal(principal, AuthenticationMethod::Token);
-        let identity = Arc::make_mut(&mut self.identity);
-        (identity.address, identity.host) = (
-            address.to_canonical(),
-            format!("/{}", address.to_canonical()),
+    /// Attributes all further requests on this connection to `user`, for ACLs and quotas. The connection can then no
+    /// longer create delegation tokens.
+    pub(crate) fn impersonate(&mut self, user: PrincipalAndHost) {
+        assert!(
+            self.identity.impersonator.is_none(),
+            "{} is impersonated twice",
+            self.identity
         );
+
+        let impersonator = self.identity.principal_and_host();
+        self.set_principal(user.principal, AuthenticationMethod::Token);
+
+        let identity = Arc::make_mut(&mut self.identity);
+        identity.address = user.host;
+        identity.host = format!("/{}", user.host);
+        identity.impersonator = Some(Box::new(impersonator));
     }
 
     /// Returns whether the connection still has to authenticate.

@@ -290,6 +290,7 @@ mod tests {
         let produce = |user: &str| {
             let identity = Identity {
                 forwarded_attempt: None,
+                impersonator: None,
                 principal: Principal::user(user.to_owned()),
                 auth_method: AuthenticationMethod::UserCredentials,
                 client_id: String::new(),

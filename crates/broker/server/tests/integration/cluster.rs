@@ -18,6 +18,7 @@ mod group_consumers;
 mod hanging_sync;
 mod health;
 mod heartbeats;
+mod impersonation;
 mod internal_topics;
 mod lag;
 mod leaders;

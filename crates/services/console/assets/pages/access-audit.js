@@ -26,7 +26,7 @@ function description(line) {
 
 const COLUMNS = [
   { name: "Time", render: (line) => time(line.timestamp, false) },
-  { name: "Principal", render: (line) => [line.principal, h("div.muted", { title: line.client_id }, line.host)] },
+  { name: "Principal", render: (line) => [line.principal, h("div.muted", { title: line.client_id }, line.host), line.impersonator && h("div.muted", null, `impersonated by ${line.impersonator}`)] },
   { name: "Result", kind: "wide", render: result },
   { name: "Request", kind: "wide", render: (line) => line.api },
   { name: "Details", render: description },

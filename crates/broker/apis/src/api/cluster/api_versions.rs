@@ -2,10 +2,9 @@
 //! features.
 
 use crate::api::configs::describe_configs::resource::CLIENT_METRICS;
-use crate::request::caller::{Caller, Principal};
+use crate::request::caller::{Caller, PrincipalAndHost};
 use crate::request::reply_to::ReplyTo;
 use crate::request::session::Session;
-use authorizer::{Operation, Resource};
 use network::{ClientSoftware, ConnectionContext, Reply};
 use node_context::NodeContext;
 use protocol::ApiKey;
@@ -88,35 +87,19 @@ fn apply_requested_identity(
             "connection identity is not available before authentication",
         ));
     }
+
     if !requested_identity.is_empty() {
-        caller.check(Operation::ClusterAction, Resource::CLUSTER)?;
-        caller.check(Operation::Alter, Resource::CLUSTER)?;
-        let parts = std::str::from_utf8(requested_identity)
-            .ok()
-            .and_then(|text| text.split_once(' '));
-        let parsed = parts.and_then(|(host, name)| {
-            Some((host.parse().ok()?, authorizer::Principal::parse(name)?))
-        });
-        let invalid = || {
-            ApiError::new(
-                ErrorCode::InvalidRequest,
-                "identity must have the form `HOST TYPE:NAME`",
-            )
+        let Some(user) = PrincipalAndHost::from_tag(requested_identity) else {
+            let reason = "identity must have the form `HOST TYPE:NAME`";
+            return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
         };
-        let (host, principal) = parsed.ok_or_else(invalid)?;
-        session.impersonate(
-            Principal::new(
-                principal.principal_type.to_owned(),
-                principal.name.to_owned(),
-            ),
-            host,
-        );
+
+        caller.check_impersonation(&user.principal)?;
+        session.impersonate(user);
     }
-    let identity = session.identity();
-    Ok(UnknownTags::single(
-        IDENTITY_TAG,
-        format!("{} {}", identity.address, identity.principal).into_bytes(),
-    ))
+
+    let identity = session.identity().principal_and_host();
+    Ok(UnknownTags::single(IDENTITY_TAG, identity.to_tag()))
 }
 
 /// Returns the response to an unsupported ApiVersions version: a version 0 response with the error and the supported

@@ -6,8 +6,9 @@ use super::{acl_resource, connections, loggers};
 use crate::Broker;
 use crate::api::forward_accepted_items;
 use crate::request::caller::Caller;
+use crate::request::change_authorization::authorize_config_value;
 use crate::request::change_logging;
-use authorizer::{Operation, Resource};
+use authorizer::Operation;
 use network::Reply;
 use protocol::messages::alter_configs_request::AlterConfigsRequest;
 use protocol::messages::alter_configs_response;
@@ -38,7 +39,7 @@ pub(crate) fn handle_legacy(
                 .filter_map(|config| Some((&*config.name, config.value.as_deref()?)))
         };
         let error = authorization_error(caller, resource.resource_type, &resource.resource_name)
-            .or_else(|| check_dead_letter_topic(caller, resource.resource_type, values()).err())
+            .or_else(|| authorize_values(caller, resource.resource_type, values()).err())
             .or_else(|| {
                 connections::validate_broker_configs(
                     broker,
@@ -78,18 +79,12 @@ fn authorization_error(caller: &Caller, kind: i8, name: &str) -> Option<ApiError
         .err()
 }
 
-/// If the request sets a group's dead-letter topic, checks that the caller may write to that topic.
-fn check_dead_letter_topic<'a>(
+fn authorize_values<'a>(
     caller: &Caller,
     kind: i8,
-    set: impl Iterator<Item = (&'a str, &'a str)>,
+    mut set: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> Result<(), ApiError> {
-    let topics =
-        set.filter(|(name, _)| kind == resource::GROUP && *name == controller::DLQ_TOPIC_CONFIG);
-    let mut topics = topics
-        .map(|(_, topic)| topic.trim())
-        .filter(|topic| !topic.is_empty());
-    topics.try_for_each(|topic| caller.check(Operation::Write, Resource::topic(topic)))
+    set.try_for_each(|(name, value)| authorize_config_value(caller, kind, name, value))
 }
 
 pub(crate) fn handle_incremental(
@@ -110,7 +105,7 @@ pub(crate) fn handle_incremental(
             .filter(|config| config.config_operation == connections::OP_TYPE_SET);
         let set = set.filter_map(|config| Some((&*config.name, config.value.as_deref()?)));
         let error = authorization_error(caller, resource.resource_type, &resource.resource_name)
-            .or_else(|| check_dead_letter_topic(caller, resource.resource_type, set).err())
+            .or_else(|| authorize_values(caller, resource.resource_type, set).err())
             .or_else(|| connections::validate_changes(broker, resource).err());
         let is_allowed = error.is_none();
         responses.extend(error.map(|error| resource_response(resource, Some(error))));

@@ -45,10 +45,20 @@ pub(crate) fn handle(
     // An offset reset is a commit by a client that is not a member of the group.
     if request.generation_id_or_member_epoch < 0 {
         let group = Resource::group(&request.group_id);
-        caller
-            .authorization()
-            .audit
-            .record_requested_change(caller, group, || describe_offsets(&request));
+        let audit = &caller.authorization().audit;
+
+        if let Err(error) =
+            audit.record_requested_change(caller, group, || describe_offsets(&request))
+        {
+            unknown.extend(with_error_code(
+                topic_responses(&request.topics),
+                error.code,
+            ));
+            return caller.reply_now(&OffsetCommitResponse {
+                topics: merge_by_topic(unknown),
+                ..OffsetCommitResponse::default()
+            });
+        }
     }
     let failed_topics = topic_responses(&request.topics);
     let request = &request;

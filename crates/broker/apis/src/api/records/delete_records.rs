@@ -44,13 +44,18 @@ pub(crate) fn handle(
         }
         let (mut response, pending) = request_start_offsets(&manager, &caller, &request, &commits);
         if !pending.is_empty() {
-            let time = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-            let deleted =
-                await_start_offsets(&manager, pending, &mut response, caller.timers(), time).await;
-            change_logging::log_changes(
-                &caller,
-                &change_logging::limit_messages(deleted.into_iter()),
+            // The records are deleted even if the request times out or its connection closes.
+            let changes = pending.iter().map(
+                |PendingDeletion {
+                     partition, start, ..
+                 }| {
+                    format!("deleted records of {} before offset {start}", partition.tp)
+                },
             );
+            change_logging::log_changes(&caller, &Vec::from_iter(changes));
+
+            let time = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+            await_start_offsets(&manager, pending, &mut response, caller.timers(), time).await;
         }
         caller.encode_delayed(&response)
     }))
@@ -140,21 +145,19 @@ fn request_start_offsets(
     (response, pending)
 }
 
-/// Waits until the new log start offsets are on disk and fills in the results. Returns a log message for each partition
-/// whose records were deleted.
+/// Waits until the new log start offsets are on disk and fills in the results.
 async fn await_start_offsets(
     manager: &ReplicaManager,
     pending: Vec<PendingDeletion>,
     response: &mut DeleteRecordsResponse<'static>,
     timers: &TimerPool,
     time: Duration,
-) -> Vec<String> {
+) {
     let codes = flush_start_offsets(manager, &pending).await;
     let signal = Arc::new(WakeupSignal::default());
     let _in_time = timers
         .timeout(time, await_low_watermarks(&pending, &signal))
         .await;
-    let mut deleted = Vec::new();
     for (
         PendingDeletion {
             partition,
@@ -169,13 +172,7 @@ async fn await_start_offsets(
         let followed = partition.wait_deleted(start, &signal);
         partition.unwatch(&signal);
         match (code, followed) {
-            (ErrorCode::None, Ok(Some(low_watermark))) => {
-                result.low_watermark = low_watermark.0;
-                deleted.push(format!(
-                    "deleted records of {} before offset {start}",
-                    partition.tp
-                ));
-            }
+            (ErrorCode::None, Ok(Some(low_watermark))) => result.low_watermark = low_watermark.0,
             // Not all in-sync replicas reached the new log start offset in time. Report a timeout, because a new leader
             // could still serve the records.
             (ErrorCode::None, Ok(None)) => result.error_code = ErrorCode::RequestTimedOut.code(),
@@ -184,7 +181,6 @@ async fn await_start_offsets(
             }
         }
     }
-    deleted
 }
 
 /// Waits until the new log start offsets have been written to this node's disks. If a partition moves to another log

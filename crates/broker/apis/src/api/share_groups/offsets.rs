@@ -9,6 +9,7 @@ use super::share_protocol;
 use crate::Broker;
 use crate::api::groups::{await_submitted_reply, unexpected_reply_error};
 use crate::request::caller::Caller;
+use crate::request::change_logging;
 use authorizer::{Operation, Resource};
 use coordinator_core::Effects;
 use coordinator_runtime::coordinators::GroupCoordinator;
@@ -17,7 +18,9 @@ use coordinator_runtime::share_partitions::persister::ShareStateRequest;
 use group_coordinator::share::PartitionsByTopicId;
 use group_coordinator::{GroupShardState, RequestContext};
 use network::Reply;
-use protocol::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequest;
+use protocol::messages::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestTopic,
+};
 use protocol::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponse, AlterShareGroupOffsetsResponsePartition,
     AlterShareGroupOffsetsResponseTopic,
@@ -345,6 +348,13 @@ async fn alter_offsets(
             }
         }
     }
+
+    if !topics.is_empty() {
+        let describe = || describe_start_offsets(&request.group_id, &topics);
+        let audit = &caller.authorization().audit;
+        audit.record_requested_change(caller, Resource::group(&request.group_id), describe)?;
+    }
+
     let reply = run_on_group(broker, caller, &request.group_id, |groups, cx, effects| {
         groups.alter_share_offsets(cx, &request.group_id, &topics, effects);
     });
@@ -382,6 +392,23 @@ async fn alter_offsets(
         responses,
         ..AlterShareGroupOffsetsResponse::default()
     })
+}
+
+fn describe_start_offsets(
+    group: &str,
+    topics: &[AlterShareGroupOffsetsRequestTopic<'_>],
+) -> String {
+    let offsets = topics.iter().flat_map(|topic| {
+        let name = &topic.topic_name;
+        let partitions = topic.partitions.iter();
+        partitions.map(move |one| format!("{name}-{} to {}", one.partition_index, one.start_offset))
+    });
+
+    format!(
+        "requested to set the offsets of share group {}: {}",
+        telemetry::truncate_and_escape(group),
+        change_logging::limit_messages(offsets).join(", ")
+    )
 }
 
 fn alter_result(

@@ -4,8 +4,8 @@ use crate::Broker;
 use crate::api::forward_accepted_items;
 use crate::api::groups::find_coordinator::{CoordinatorType, ensure_internal_topic};
 use crate::request::caller::Caller;
+use crate::request::change_authorization::{TOPIC_RESOURCE_TYPE, authorize_config_value};
 use authorizer::{Operation, Resource};
-use config::RestoreSource;
 use network::Reply;
 use node_context::{CREATE_TOPICS_VERSION, NodeContext};
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -55,22 +55,13 @@ pub(crate) fn handle(
     )
 }
 
-/// Checks that the caller may create this topic with its configs. Every request that carries configs must use this.
+/// Checks that the caller may create this topic with its configs.
 pub(crate) fn authorize_topic(caller: &Caller, topic: &CreatableTopic<'_>) -> Result<(), ApiError> {
     authorize_create(caller, &topic.name)?;
-    // The cluster takes no backups while any topic is marked as being restored from one.
-    let mut sources = topic
-        .configs
-        .iter()
-        .filter(|config| config.name == RestoreSource::CONFIG_NAME);
-    if sources.any(|source| {
-        source
-            .value
-            .as_deref()
-            .and_then(RestoreSource::backup_id)
-            .is_some()
-    }) {
-        caller.check(Operation::ClusterAction, Resource::CLUSTER)?;
+
+    for config in &topic.configs {
+        let value = config.value.as_deref().unwrap_or_default();
+        authorize_config_value(caller, TOPIC_RESOURCE_TYPE, &config.name, value)?;
     }
     Ok(())
 }

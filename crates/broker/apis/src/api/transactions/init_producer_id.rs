@@ -40,10 +40,21 @@ pub(crate) fn handle(
         .as_ref()
         .filter(|init| init.current_producer.is_none())
     {
-        caller.authorization().audit.record_requested_change(caller, Resource::transactional_id(&init.id), || {
+        let describe = || {
             let id = telemetry::truncate_and_escape(&init.id);
-            format!("requested a new producer for transactional ID {id}, which aborts any open transaction")
-        });
+            format!(
+                "requested a new producer for transactional ID {id}, which aborts any open transaction"
+            )
+        };
+        let resource = Resource::transactional_id(&init.id);
+
+        if let Err(error) = caller
+            .authorization()
+            .audit
+            .record_requested_change(caller, resource, describe)
+        {
+            return caller.reply_error(request, &error);
+        }
     }
     if let (None, Some(id)) = (&transactional, coordinators.cached_producer_id()) {
         return caller.reply_now(&success_response((id, ProducerEpoch(0))));

@@ -38,20 +38,23 @@ pub(crate) fn handle(
         .iter()
         .filter(|one| one.end.outcome == TransactionOutcome::Abort && !one.is_epoch_bumped)
     {
-        caller.authorization().audit.record_requested_change(
-            caller,
-            Resource::topic(&marker.topic),
-            || {
-                let ((producer, _), topic) = (
-                    marker.end.transaction,
-                    telemetry::truncate_and_escape(&marker.topic),
-                );
-                format!(
-                    "requested to abort the transaction of producer {} in {topic}-{}",
-                    producer.0, marker.partition
-                )
-            },
-        );
+        let describe = || {
+            let (producer, _) = marker.end.transaction;
+            let topic = telemetry::truncate_and_escape(&marker.topic);
+            format!(
+                "requested to abort the transaction of producer {} in {topic}-{}",
+                producer.0, marker.partition
+            )
+        };
+        let resource = Resource::topic(&marker.topic);
+
+        if let Err(error) = caller
+            .authorization()
+            .audit
+            .record_requested_change(caller, resource, describe)
+        {
+            return caller.reply_error(request, &error);
+        }
     }
     let signal = Arc::new(WakeupSignal::default());
     let mut writing = LocalMarkerWrites::start(coordinators, &markers, &signal);

@@ -1,4 +1,4 @@
-use super::{MAX_LOGGED_CHANGES, describe_changes};
+use super::{MAX_LOGGED_CHANGES, describe_changes, limit_messages};
 use controller::VersionedRecord;
 use metadata::{MetadataChanges, MetadataImage};
 use protocol::messages::config_record::ConfigRecord;
@@ -110,7 +110,10 @@ fn logged_changes_per_request_are_capped() {
     let many: Vec<VersionedRecord> = (0..1000)
         .map(|id| topic_record(&format!("t{id}"), id + 1))
         .collect();
-    let messages = describe_changes(&MetadataImage::default(), &many);
+    let changes = describe_changes(&MetadataImage::default(), &many);
+    assert_eq!(changes.len(), 1000);
+
+    let messages = limit_messages(changes.into_iter());
     assert_eq!(messages.len(), MAX_LOGGED_CHANGES + 1);
     assert_eq!(
         messages.last().map(String::as_str),
