@@ -34,8 +34,8 @@ pub struct BackupJob<'a> {
     pub time_ms: i64,
     /// How long to wait for partition leaders to upload their segments.
     pub upload_timeout: Duration,
-    /// How long each step may keep starting to read groups or to copy compacted partitions. The rest keep their previous
-    /// state, so that users cannot delay a backup forever by storing more.
+    /// How long each step may keep starting to read groups or to copy compacted partitions. The rest keep their
+    /// previous state, so that users cannot delay a backup forever by storing more.
     pub copy_timeout: Duration,
     /// `thalweg.backup.compacted.max.bytes`.
     pub compacted_max_bytes: u64,

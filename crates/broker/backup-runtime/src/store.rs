@@ -22,7 +22,8 @@ pub struct BackupStore {
 }
 
 impl BackupStore {
-    /// Wraps a store without sending any request. If the store encrypts what it writes, unencrypted backups are refused.
+    /// Wraps a store without sending any request. If the store encrypts what it writes, unencrypted backups are
+    /// refused.
     #[must_use]
     pub fn new(objects: Arc<RemoteSegmentStore>) -> BackupStore {
         let keys = objects.settings().encryption.as_ref();

@@ -24,7 +24,8 @@ const MAX_RETRY_DELAY: Duration = Duration::from_mins(5);
 /// The bounds on how long a backup waits for uploads. Between them, it waits for one backup interval.
 const MIN_UPLOAD_TIMEOUT: Duration = Duration::from_mins(1);
 const MAX_UPLOAD_TIMEOUT: Duration = Duration::from_mins(10);
-/// The least time that a backup has for reading groups and for copying compacted partitions, however short its interval.
+/// The least time that a backup has for reading groups and for copying compacted partitions, however short its
+/// interval.
 const MIN_COPY_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// The coordinator's state. It is reset when another broker becomes the coordinator.

@@ -1,24 +1,25 @@
 //! The permissions that a metadata change requires, whichever request caused it.
 //!
 //! Every client request that changes the metadata passes [`authorize_records`] on the active controller, after the
-//! controller has decided on its records and before they are appended. A handler that forgets a check, or that derives a
-//! change from another request as streams groups do, therefore cannot give a user more than the ACLs allow.
+//! controller has decided on its records and before they are appended. A handler that forgets a check, or that derives
+//! a change from another request as streams groups do, therefore cannot give a user more than the ACLs allow.
 //!
-//! Handlers still check each item of a request first. They must return Kafka's error for each item, they write the audit
-//! log, and the active controller may be Apache Kafka's. For the value of a config, they call [`authorize_config_value`].
+//! Handlers still check each item of a request first. They must return Kafka's error for each item, they write the
+//! audit log, and the active controller may be Apache Kafka's. For the value of a config, they call
+//! [`authorize_config_value`].
 
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use config::RestoreSource;
 use controller::VersionedRecord;
 use metadata::{MIRROR_LINK_RESOURCE_TYPE, MetadataImage};
+use node_context::TOPIC_CONFIGS;
 use protocol::metadata_record::MetadataRecord;
 use std::collections::BTreeSet;
 use types::{ApiError, Uuid};
 
-/// Kafka's codes for the types of config resources that have ACLs of their own.
-pub(crate) const TOPIC_RESOURCE_TYPE: i8 = 2;
-const GROUP_RESOURCE_TYPE: i8 = 32;
+/// The config resource type for groups.
+const GROUP_CONFIGS: i8 = 32;
 
 /// The permission that one record requires.
 #[derive(Debug, PartialEq, Eq)]
@@ -78,12 +79,12 @@ pub(crate) fn authorize_config_value(
 ) -> Result<(), ApiError> {
     match (resource_type, name) {
         // The cluster takes no backups while any topic is marked as being restored from one.
-        (TOPIC_RESOURCE_TYPE, RestoreSource::CONFIG_NAME)
+        (TOPIC_CONFIGS, RestoreSource::CONFIG_NAME)
             if RestoreSource::backup_id(value).is_some() =>
         {
             caller.check(Operation::ClusterAction, Resource::CLUSTER)
         }
-        (GROUP_RESOURCE_TYPE, controller::DLQ_TOPIC_CONFIG) if !value.trim().is_empty() => {
+        (GROUP_CONFIGS, controller::DLQ_TOPIC_CONFIG) if !value.trim().is_empty() => {
             caller.check(Operation::Write, Resource::topic(value.trim()))
         }
         _ => Ok(()),
@@ -94,8 +95,8 @@ pub(crate) fn authorize_config_value(
 /// resource.
 pub(crate) fn acl_resource(resource_type: i8, name: &str) -> Resource<'_> {
     match resource_type {
-        TOPIC_RESOURCE_TYPE => Resource::topic(name),
-        GROUP_RESOURCE_TYPE => Resource::group(name),
+        TOPIC_CONFIGS => Resource::topic(name),
+        GROUP_CONFIGS => Resource::group(name),
         _ => Resource::CLUSTER,
     }
 }
@@ -141,9 +142,7 @@ fn requirement<'a>(
         },
 
         MetadataRecord::Config(config) => match config.resource_type {
-            TOPIC_RESOURCE_TYPE if new_topics.contains(&*config.resource_name) => {
-                Requirement::Nothing
-            }
+            TOPIC_CONFIGS if new_topics.contains(&*config.resource_name) => Requirement::Nothing,
             // Deleting a topic releases its link.
             MIRROR_LINK_RESOURCE_TYPE => Requirement::Nothing,
             metadata::MIRROR_RESOURCE_TYPE => ADMINISTRATOR,

@@ -1,9 +1,9 @@
 //! Keeps the backup object within its size limit, so that no user can prevent backups by storing too much.
 //!
-//! Users choose the number and size of topics, group offsets and group configs. The metadata does not say who owns them,
-//! but ACLs confine a tenant to a prefix of the names. The space is therefore shared out by prefix: at each character,
-//! every continuation gets an equal share, and what one does not need goes to the others. A tenant that exceeds the limit
-//! loses its own entries, whether it has a few large ones or many small ones.
+//! Users choose the number and size of topics, group offsets and group configs. The metadata does not say who owns
+//! them, but ACLs confine a tenant to a prefix of the names. The space is therefore shared out by prefix: at each
+//! character, every continuation gets an equal share, and what one does not need goes to the others. A tenant that
+//! exceeds the limit loses its own entries, whether it has a few large ones or many small ones.
 //!
 //! Users, ACLs, quotas and cluster configs are never omitted. Only administrators can add them.
 

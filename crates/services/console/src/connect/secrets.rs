@@ -170,7 +170,8 @@ pub(super) fn restore_secrets(
 ///
 /// Only its plugin knows whether a config is an address, a proxy or a TLS setting, so any change could send a secret
 /// elsewhere. An error message could also quote the new value, which would be hidden only if it guessed the secret.
-/// Values are compared as the user sees them, so that a secret that was typed in counts as a change even if it is right.
+/// Values are compared as the user sees them, so that a secret that was typed in counts as a change even if it is
+/// right.
 fn find_unsafe_change<'a>(
     (stored, stored_rules): (&'a Config, &SecretRules),
     edited: &'a Config,

@@ -4,10 +4,10 @@ use crate::Broker;
 use crate::api::forward_accepted_items;
 use crate::api::groups::find_coordinator::{CoordinatorType, ensure_internal_topic};
 use crate::request::caller::Caller;
-use crate::request::change_authorization::{TOPIC_RESOURCE_TYPE, authorize_config_value};
+use crate::request::change_authorization::authorize_config_value;
 use authorizer::{Operation, Resource};
 use network::Reply;
-use node_context::{CREATE_TOPICS_VERSION, NodeContext};
+use node_context::{CREATE_TOPICS_VERSION, NodeContext, TOPIC_CONFIGS};
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::create_topics_response::CreatableTopicResult;
 use std::borrow::Cow;
@@ -61,7 +61,7 @@ pub(crate) fn authorize_topic(caller: &Caller, topic: &CreatableTopic<'_>) -> Re
 
     for config in &topic.configs {
         let value = config.value.as_deref().unwrap_or_default();
-        authorize_config_value(caller, TOPIC_RESOURCE_TYPE, &config.name, value)?;
+        authorize_config_value(caller, TOPIC_CONFIGS, &config.name, value)?;
     }
     Ok(())
 }
