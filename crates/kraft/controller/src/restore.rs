@@ -3,13 +3,14 @@
 use crate::scram::{check_iterations, check_user_and_mechanism, scram_record};
 use crate::{Controller, ControllerResult, VersionedRecord};
 use auth::ScramCredential;
-use config::DLQ_AUTHOR_CONFIG;
+use config::{DLQ_AUTHOR_CONFIG, RestoreSource};
 use protocol::messages::config_record::ConfigRecord;
 use protocol::messages::producer_ids_record::ProducerIdsRecord;
 use protocol::messages::restore_metadata_request::{RestoreMetadataRequest, RestoredCredential};
 use protocol::messages::restore_metadata_response::RestoreMetadataResponse;
-use types::{ApiError, ErrorCode};
+use types::{ApiError, ErrorCode, LeaderEpoch};
 
+const TOPIC_RESOURCE_TYPE: i8 = 2;
 const GROUP_RESOURCE_TYPE: i8 = 32;
 /// The maximum number of items in one request, so that its records fit in one batch of the metadata log.
 const MAX_ITEMS_PER_REQUEST: usize = 1_000;
@@ -28,6 +29,17 @@ pub(crate) fn skip_producer_ids_record(next_producer_id: i64) -> VersionedRecord
 }
 
 impl Controller {
+    /// Returns the leader epoch of the partitions that are added to a topic. A restore adds them to a topic that has
+    /// too many for one request, and they then need an epoch above those of their restored batches.
+    pub(crate) fn initial_leader_epoch(&self, topic: &str) -> LeaderEpoch {
+        let mut configs = self.image.configs(TOPIC_RESOURCE_TYPE, topic);
+        let source = configs
+            .find(|(name, _)| *name == RestoreSource::CONFIG_NAME)
+            .and_then(|(_, value)| value.parse::<RestoreSource>().ok());
+
+        source.map_or(LeaderEpoch(0), |source| source.leader_epoch)
+    }
+
     /// Raises the next producer ID, adds SCRAM credentials, and sets the authors of dead-letter configs.
     ///
     /// # Errors

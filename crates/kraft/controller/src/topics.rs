@@ -640,7 +640,8 @@ impl Controller {
                     format!("Mirror {mirror} copies this topic. Add the partitions at the source.");
                 Err(ApiError::new(ErrorCode::PolicyViolation, reason))
             } else {
-                self.add_partitions(topic, &policy, &mut budget, LeaderEpoch(0))
+                let epoch = self.initial_leader_epoch(&topic.name);
+                self.add_partitions(topic, &policy, &mut budget, epoch)
             };
             let added = added.and_then(|new| spend(new.len()).map(|()| new));
             let name = Cow::Owned(topic.name.to_string());

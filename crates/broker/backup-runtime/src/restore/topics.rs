@@ -20,6 +20,8 @@ use types::{ErrorCode, Uuid};
 /// How often to try to replace an empty topic that a service or client keeps creating.
 const MAX_CREATE_ATTEMPTS: usize = 10;
 const MAX_TOPICS_PER_REQUEST: usize = 1_000;
+/// The number of partitions that the controller creates in one request. A user can grow a topic beyond it.
+const MAX_PARTITIONS_PER_REQUEST: i32 = 10_000;
 /// The configs that are never omitted, because the topic could lose records without them.
 const ESSENTIAL_CONFIGS: [&str; 5] = [
     "cleanup.policy",
@@ -179,6 +181,8 @@ impl RestorePlan {
             .get(name)
             .filter(|_| self.target.marked.contains_key(name))
         {
+            let count = existing.partitions.len().try_into().unwrap_or(i32::MAX);
+            self.add_missing_partitions(topic, count).await?;
             return Ok(existing.id);
         }
         for _ in 0..MAX_CREATE_ATTEMPTS {
@@ -194,7 +198,12 @@ impl RestorePlan {
             }
             match created {
                 Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
-                created => return Ok(created?.id),
+                created => {
+                    let id = created?.id;
+                    let count = partition_count(topic).min(MAX_PARTITIONS_PER_REQUEST);
+                    self.add_missing_partitions(topic, count).await?;
+                    return Ok(id);
+                }
             }
             match check_empty(&self.admin, name).await {
                 Ok(()) => self.admin.delete_topic(name).await?,
@@ -207,6 +216,23 @@ impl RestorePlan {
         Err(BackupError::Rejected(format!(
             "a client keeps creating topic {name}; stop all clients"
         )))
+    }
+
+    /// Grows a topic that has `count` partitions to its size in the backup.
+    async fn add_missing_partitions(
+        &self,
+        topic: &TopicBackup,
+        mut count: i32,
+    ) -> Result<(), BackupError> {
+        let target = partition_count(topic);
+
+        while count < target {
+            count = count.saturating_add(MAX_PARTITIONS_PER_REQUEST).min(target);
+            self.admin
+                .create_partitions(&topic.name, count, false)
+                .await?;
+        }
+        Ok(())
     }
 
     /// Returns the topic without the configs that this cluster rejects, such as those from an older Kafka release.
@@ -245,12 +271,16 @@ impl RestorePlan {
         configs.insert(RestoreSource::CONFIG_NAME.to_owned(), source.to_string());
         NewTopic {
             name: topic.name.clone(),
-            partitions: Some(topic.partitions.len().try_into().unwrap_or(i32::MAX)),
+            partitions: Some(partition_count(topic).min(MAX_PARTITIONS_PER_REQUEST)),
             replication_factor: Some(topic.replication_factor.min(self.target.broker_count)),
             configs,
             ..NewTopic::default()
         }
     }
+}
+
+fn partition_count(topic: &TopicBackup) -> i32 {
+    topic.partitions.len().try_into().unwrap_or(i32::MAX)
 }
 
 async fn check_empty(admin: &Admin, topic: &str) -> Result<(), BackupError> {

@@ -1,9 +1,11 @@
 //! What users store cannot stop a backup or a restore.
 
 use super::{COMPACTED, OWN_PREFIX, SOURCE_PREFIX, TIERED, TestCluster, assert_warns};
+use crate::cluster::create;
 use backup::InstanceId;
 use backup_runtime::{BackupJob, BackupStore};
 use client::{CommittedOffset, Isolation};
+use config::{RestoreOrigin, RestoreSource};
 use remote_storage::{RemoteSegmentStore, StoreSettings};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -63,6 +65,7 @@ async fn odd_groups_and_slow_copies_block_neither_backup_nor_restore() {
     let old = TestCluster::start(&store, 0, 1, &[("offset.metadata.max.bytes", "5000")]).await;
     old.create("t", TIERED, 0..3).await;
     old.create("c", COMPACTED, 0..3).await;
+    old.admin.create_partitions("c", 2, false).await.unwrap();
     commit(&old, "app", String::new()).await;
     commit(&old, "large", "x".repeat(5_000)).await;
     for group in ["", " ", "\0\n\"", &"g".repeat(32_767)] {
@@ -81,7 +84,22 @@ async fn odd_groups_and_slow_copies_block_neither_backup_nor_restore() {
     );
 
     let new = TestCluster::start(&store, 1, 1, OWN_PREFIX).await;
+
+    // A topic with more partitions than one request can create starts with some of them, as this one does.
+    let plan = new.plan(Some(SOURCE_PREFIX), None).await.unwrap();
+    let source = RestoreSource {
+        origin: RestoreOrigin::Backup(plan.name.id),
+        leader_epoch: plan.backup.topics[0].restored_epoch(),
+    };
+    let configs = [
+        COMPACTED[0],
+        (RestoreSource::CONFIG_NAME, &source.to_string()),
+    ];
+    create(new.admin.client(), "c", &configs).await.unwrap();
+
     let plan = new.restore(Some(SOURCE_PREFIX)).await;
+    let grown = new.admin.describe_topic("c").await.unwrap();
+    assert_eq!(grown.partitions[1].leader_epoch, source.leader_epoch.0);
     assert_warns(&plan, "not all offsets of group large were restored");
     new.assert_values("t", 0..6).await;
     new.assert_values("c", 0..3).await;
