@@ -29,7 +29,7 @@ impl BackupJob<'_> {
                 Err(error) => task.backup.problem = Some(error.to_string()),
             };
         stream::iter(ready)
-            .for_each_concurrent(MAX_CONCURRENT_COPIES, |task| copy(task))
+            .for_each_concurrent(MAX_CONCURRENT_COPIES, copy)
             .await;
     }
 
