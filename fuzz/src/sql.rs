@@ -2,12 +2,11 @@
 
 use crate::heap::with_heap_limit;
 use pgwire::{
-    Catalog, Column, Connection, Datum, FrontendRequest, Handshake, HandshakeStep, PgType, Query,
-    Relation, Settings,
+    Catalog, Column, Connection, Datum, FixedMemoryLimit, FrontendRequest, Handshake,
+    HandshakeStep, PgType, Query, Relation, Settings,
 };
 use sql_planner::StatementOutcome;
 use std::sync::LazyLock;
-use std::sync::atomic::AtomicBool;
 
 /// The memory allowance for a statement's syntax tree and plan, per input byte.
 const MEMORY_PER_INPUT_BYTE: usize = 16 << 10;
@@ -59,6 +58,9 @@ static CATALOG: LazyLock<Catalog> = LazyLock::new(|| {
     )
 });
 
+/// The default of `statement_memory_limit`.
+const MEMORY_LIMIT: FixedMemoryLimit = FixedMemoryLimit(256 << 20);
+
 fn ready_connection() -> Connection {
     let progress =
         Handshake::new((1, 2), None, false).receive(&[0, 0, 0, 8, 0, 3, 0, 0], &mut Vec::new());
@@ -78,12 +80,12 @@ pub fn fuzz_postgres_sql(data: &[u8]) {
             text,
             &[PgType(0), PgType::INT4],
             &CATALOG,
+            &MEMORY_LIMIT,
         ));
-        let Ok(query) = Query::new(text, &CATALOG) else {
+        let Ok(query) = Query::new(text, &CATALOG, &MEMORY_LIMIT) else {
             return;
         };
-        let Ok(rows) = query.run(&CATALOG, &mut Settings::default(), &AtomicBool::new(false))
-        else {
+        let Ok(rows) = query.run(&CATALOG, &mut Settings::default(), &MEMORY_LIMIT) else {
             return;
         };
         let columns: Vec<Column> = query

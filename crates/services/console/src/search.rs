@@ -97,7 +97,7 @@ pub(crate) async fn handle_search(
         true => criteria.partitions(&ctx.client, &topic).await?,
         false => Vec::new(),
     };
-    tokio::task::spawn_local(async move {
+    fair_share::spawn(ctx.user.account(), async move {
         let searched = match criteria.is_tailing {
             true => tail(&service, &ctx, &topic, &criteria, &partitions, &lines).await,
             false => search(&service, &ctx, &topic, &criteria, ranges, &lines).await,

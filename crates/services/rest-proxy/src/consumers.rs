@@ -13,6 +13,7 @@ use client::{
     GroupConsumerOptions, GroupProtocol, Isolation, OffsetResetPolicy, PartitionRecords, Start,
     TopicPartition,
 };
+use fair_share::{Budget, Exhausted, Limits, Reservation};
 use schema_formats::wire_format;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
@@ -26,7 +27,16 @@ use types::CollectMap;
 
 /// Idle time after which a consumer instance is dropped.
 const IDLE_MAX: Duration = Duration::from_secs(300);
-const MAX_CONSUMERS: usize = 1000;
+/// The limits on the number of consumer instances.
+const CONSUMER_LIMITS: Limits = Limits {
+    total: 1000,
+    per_user: 250,
+};
+/// The limits on the memory that consumer instances hold between requests, in bytes.
+const BUFFER_LIMITS: Limits = Limits {
+    total: 512 << 20,
+    per_user: 128 << 20,
+};
 /// Default wait time of a request for records.
 const DEFAULT_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 const WAIT_MAX: Duration = Duration::from_secs(300);
@@ -131,6 +141,44 @@ impl CreateConsumerRequest {
 /// The group and the name of a consumer instance.
 type InstanceKey = (String, String);
 
+/// What the consumer instances of all users share.
+pub(crate) struct ConsumerBudgets {
+    instances: Budget,
+    buffered_bytes: Budget,
+}
+
+impl ConsumerBudgets {
+    pub(crate) fn new() -> ConsumerBudgets {
+        ConsumerBudgets {
+            instances: Budget::new(CONSUMER_LIMITS),
+            buffered_bytes: Budget::new(BUFFER_LIMITS),
+        }
+    }
+}
+
+fn too_many_consumers(exhausted: Exhausted) -> ProxyError {
+    let problem = match exhausted {
+        Exhausted::User(count) => {
+            format!("you have reached the limit of {count} consumers for one user")
+        }
+        Exhausted::Total(count) => format!("the proxy has reached its limit of {count} consumers"),
+    };
+
+    ProxyError::new(429, format!("{problem}: delete unused ones"))
+}
+
+fn buffer_error(exhausted: Exhausted, advice: &str) -> ProxyError {
+    let limit = match exhausted {
+        Exhausted::User(bytes) => format!("{} MiB for one user", bytes >> 20),
+        Exhausted::Total(bytes) => format!("{} MiB for all users", bytes >> 20),
+    };
+
+    ProxyError::new(
+        429,
+        format!("the unread records of consumers have reached the limit of {limit}: {advice}"),
+    )
+}
+
 #[derive(Default)]
 pub(crate) struct ConsumerInstances {
     instances: parking_lot::Mutex<BTreeMap<InstanceKey, InstanceEntry>>,
@@ -199,6 +247,10 @@ struct ConsumerInstance {
     buffered: VecDeque<BufferedRecord>,
     /// The offset after the last returned record, by partition.
     read: BTreeMap<TopicPartition, i64>,
+    /// Charges `buffered` to the user. It is updated by each request for records.
+    buffer_memory: Reservation,
+    /// Counts the instance against its user's limit.
+    _admission: Reservation,
 }
 
 /// A record that was fetched but not yet returned to the client. `key` and `value` each hold the data and the record
@@ -210,15 +262,29 @@ struct BufferedRecord {
     value: (Option<Vec<u8>>, Option<Vec<u8>>),
 }
 
+impl BufferedRecord {
+    fn memory_bytes(&self) -> usize {
+        let parts = [&self.key.0, &self.key.1, &self.value.0, &self.value.1];
+        let data_bytes: usize = parts.into_iter().flatten().map(Vec::len).sum();
+
+        size_of::<BufferedRecord>() + self.topic_partition.0.len() + data_bytes
+    }
+}
+
 impl ConsumerInstances {
     /// Drops idle instances.
-    fn evict_idle(&self) {
+    pub(crate) fn evict_idle(&self) {
         self.instances
             .lock()
             .retain(|_, entry| entry.last_used.elapsed() < IDLE_MAX);
     }
 
-    fn create(&self, group: &str, new: &CreateConsumerRequest) -> Result<String, ProxyError> {
+    fn create(
+        &self,
+        proxy: &UserProxy,
+        group: &str,
+        new: &CreateConsumerRequest,
+    ) -> Result<String, ProxyError> {
         self.evict_idle();
         let mut all = self.instances.lock();
         let name = new.name.clone().unwrap_or_else(|| {
@@ -230,14 +296,14 @@ impl ConsumerInstances {
             let message = "Consumer with specified consumer ID already exists in the specified consumer group.";
             return Err(ProxyError::new(40902, message));
         }
-        if all.len() >= MAX_CONSUMERS {
-            return Err(ProxyError::new(
-                429,
-                format!(
-                    "the proxy has reached its limit of {MAX_CONSUMERS} consumers: delete unused ones"
-                ),
-            ));
-        }
+
+        let budgets = &proxy.shared.consumer_budgets;
+        let account = proxy.user.account();
+        let admission = budgets
+            .instances
+            .try_reserve(&account, 1)
+            .map_err(too_many_consumers)?;
+
         let instance = ConsumerInstance {
             group: group.to_owned(),
             settings: new.settings,
@@ -245,6 +311,8 @@ impl ConsumerInstances {
             partitions: Vec::new(),
             buffered: VecDeque::new(),
             read: BTreeMap::new(),
+            buffer_memory: budgets.buffered_bytes.reservation(&account),
+            _admission: admission,
         };
         all.insert(
             key,
@@ -278,6 +346,7 @@ impl ConsumerInstance {
     async fn stop(&mut self) -> Result<(), ProxyError> {
         self.read.clear();
         self.buffered.clear();
+        self.buffer_memory.force_resize(0);
         self.partitions.clear();
         std::mem::replace(&mut self.reader, ConsumerState::Idle)
             .stop()
@@ -402,6 +471,15 @@ impl ConsumerInstance {
             self.buffered.clear();
         }
 
+        if self.buffered.is_empty() {
+            // A long poll must not hold the budget, so only check that a fetch would fit now.
+            let fits = self.buffer_memory.try_resize(FETCH_BYTES_MAX as usize);
+            self.buffer_memory.force_resize(0);
+            fits.map_err(|exhausted| {
+                buffer_error(exhausted, "read them, or delete unused consumers")
+            })?;
+        }
+
         let deadline = Instant::now() + wait;
         while self.buffered.is_empty() {
             match self.reader.poll(deadline).await? {
@@ -418,8 +496,27 @@ impl ConsumerInstance {
                 }
             }
         }
-        self.respond_with_records(proxy, bytes_max.unwrap_or(BYTES_MAX).min(BYTES_MAX))
-            .await
+
+        // Concurrent or highly compressed fetches can exceed the budget despite that check. The records cannot be put
+        // back, so the consumer must start again from its committed offsets.
+        if let Err(exhausted) = self.buffer_memory.try_resize(self.buffered_bytes()) {
+            self.stop().await?;
+            return Err(buffer_error(
+                exhausted,
+                "this consumer was stopped; subscribe or assign partitions again",
+            ));
+        }
+
+        let reply = self
+            .respond_with_records(proxy, bytes_max.unwrap_or(BYTES_MAX).min(BYTES_MAX))
+            .await;
+
+        self.buffer_memory.force_resize(self.buffered_bytes());
+        reply
+    }
+
+    fn buffered_bytes(&self) -> usize {
+        self.buffered.iter().map(BufferedRecord::memory_bytes).sum()
     }
 
     fn buffer_records(&mut self, records: &PartitionRecords) -> Result<(), ProxyError> {

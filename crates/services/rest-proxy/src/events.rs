@@ -30,7 +30,9 @@ pub(crate) async fn stream_topic(
     let mut tailer = TopicTailer::new(&proxy, &topic, &request).await?;
 
     let (events, body) = Body::streamed();
-    tokio::task::spawn_local(async move { tailer.run(&proxy, &events).await });
+    fair_share::spawn(proxy.user.account(), async move {
+        tailer.run(&proxy, &events).await
+    });
 
     Ok(Response {
         status: 200,

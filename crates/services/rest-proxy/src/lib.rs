@@ -19,7 +19,8 @@ use axum::extract::State;
 use axum::http::request::Parts;
 use axum::middleware::{Next, from_fn_with_state};
 use client::{Admin, BrokerNode, Client, Producer, ProducerOptions};
-use consumers::ConsumerInstances;
+use consumers::{ConsumerBudgets, ConsumerInstances};
+use fair_share::Budget;
 use http_server::{Listener, Request, normalize_path, route_by};
 use parking_lot::Mutex;
 use reply::ProxyError;
@@ -28,7 +29,10 @@ use schema_registry::{AuthConfig, AuthenticatedUsers, ClusterConnectionConfig, S
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OnceCell, Semaphore};
+use tokio::sync::OnceCell;
+
+/// How often idle consumer instances are dropped.
+const EVICTION_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Runs the REST proxy on `listener` until the listener fails. Must run inside a `LocalSet`.
 pub async fn serve(
@@ -45,18 +49,20 @@ pub async fn serve(
         listener.is_remotely_reachable(),
     );
     let client = schema_registry::connect(cluster, SERVICE_NAME).await;
-    let reads = Semaphore::new(partition_read::MAX_READS);
     let shared = Arc::new(SharedState {
         client,
         schemas: OnceCell::new(),
         reader: tokio::sync::Mutex::default(),
-        reads,
+        reads: Budget::new(partition_read::READ_LIMITS),
+        consumer_budgets: ConsumerBudgets::new(),
         address,
     });
     let service = Arc::new(RestProxyService {
         shared,
         proxies: Mutex::default(),
     });
+
+    tokio::spawn(Arc::clone(&service).evict_idle_consumers());
 
     let router = api::router().layer(from_fn_with_state(service, run_for_user));
     let router = users.require_authentication(router);
@@ -70,6 +76,17 @@ struct RestProxyService {
 }
 
 impl RestProxyService {
+    /// Periodically drops idle consumers, so that those of an abandoned login do not count against its user forever.
+    async fn evict_idle_consumers(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(EVICTION_INTERVAL).await;
+
+            for proxy in self.proxies.lock().values() {
+                proxy.consumers.evict_idle();
+            }
+        }
+    }
+
     fn proxy(&self, user: Arc<User>) -> Arc<UserProxy> {
         let mut proxies = self.proxies.lock();
         let name = user.login_key().to_owned();
@@ -90,7 +107,6 @@ impl RestProxyService {
             user,
             producer: OnceCell::new(),
             consumers: ConsumerInstances::default(),
-            reads: Semaphore::new(partition_read::MAX_READS_PER_USER),
         });
         proxies.insert(name, Arc::clone(&proxy));
         proxy
@@ -104,8 +120,9 @@ struct SharedState {
     schemas: OnceCell<SchemaStore>,
     /// The decoder for schema-encoded records.
     reader: tokio::sync::Mutex<SchemaRecordDecoder>,
-    /// Limits the concurrent stateless reads of all users.
-    reads: Semaphore,
+    /// The number of stateless reads in progress.
+    reads: Budget,
+    consumer_budgets: ConsumerBudgets,
     address: String,
 }
 
@@ -118,8 +135,6 @@ pub(crate) struct UserProxy {
     /// The user's producer, created when the first record is produced.
     producer: OnceCell<Producer>,
     consumers: ConsumerInstances,
-    /// Limits the user's concurrent stateless reads.
-    reads: Semaphore,
 }
 
 impl UserProxy {
@@ -171,7 +186,7 @@ impl UserProxy {
     }
 }
 
-/// Attaches the user's [`UserProxy`] to a request, and handles the request in its own task, so that it runs to
+/// Attaches the user's [`UserProxy`] to a request, and handles the request on the user's threads. It runs to
 /// completion even if the HTTP client disconnects. See [`consumers`] for why this is needed.
 async fn run_for_user(
     State(service): State<Arc<RestProxyService>>,
@@ -180,9 +195,10 @@ async fn run_for_user(
     mut routed: axum::extract::Request,
     next: Next,
 ) -> Result<axum::response::Response, ProxyError> {
+    let account = user.account();
     routed.extensions_mut().insert(service.proxy(user));
 
-    let task = tokio::task::spawn_local(async move {
+    let task = fair_share::spawn(account, async move {
         // The request's memory counts against the user for as long as the task runs.
         let _request = request;
         next.run(routed).await

@@ -24,10 +24,11 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use types::ErrorCode;
 
-/// Maximum number of concurrent reads of all users.
-pub(crate) const MAX_READS: usize = 128;
-/// Maximum number of concurrent reads of one user, so that one user's waiting reads cannot exclude all others.
-pub(crate) const MAX_READS_PER_USER: usize = 64;
+/// The limits on the number of concurrent reads.
+pub(crate) const READ_LIMITS: fair_share::Limits = fair_share::Limits {
+    total: 128,
+    per_user: 64,
+};
 
 const DEFAULT_COUNT: i64 = 100;
 const MAX_COUNT: i64 = 10_000;
@@ -84,8 +85,11 @@ pub(crate) async fn read_records(
             "the proxy is serving too many reads at the same time: try again shortly",
         )
     };
-    let _user_permit = proxy.reads.try_acquire().map_err(busy)?;
-    let _shared_permit = proxy.shared.reads.try_acquire().map_err(busy)?;
+    let _read = proxy
+        .shared
+        .reads
+        .try_reserve(&proxy.user.account(), 1)
+        .map_err(busy)?;
 
     let partition = find_partition(&proxy, &topic, &partition).await?.partition;
     let page = fetch_page(&proxy, &topic, partition, &options).await?;

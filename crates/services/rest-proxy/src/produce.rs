@@ -40,7 +40,7 @@ pub(crate) async fn stream_produce_responses(
     request: Request,
 ) -> Response {
     let (responses, body) = Body::streamed();
-    tokio::task::spawn_local(async move {
+    fair_share::spawn(proxy.user.account(), async move {
         let (schemas, pending) = (BTreeMap::new(), Vec::new());
         let mut stream = ProduceStream {
             proxy: &proxy,

@@ -163,16 +163,31 @@ async fn handle_request(
     State(topic): State<Arc<SchemasTopic>>,
     Extension(user): Extension<Arc<User>>,
     request: Request,
-) -> Response {
+) -> Result<Response, Response> {
     // Use the response cache only if the user has no Kafka client of their own, which means that they have the same
     // permissions as the registry service. Other users must be authorized on every request.
     let key = ResponseCache::key(&request).filter(|_| user.client().is_none());
-    if let Some(known) = key
-        .as_deref()
-        .and_then(|key| topic.response_cache.find(key))
-    {
-        return known;
+    let Some(key) = key else {
+        // The request keeps its turn and its memory until its change is written, even if the client disconnects.
+        let task = fair_share::spawn(user.account(), respond(topic, user, request));
+        return task
+            .await
+            .map_err(|error| Response::text(500, &format!("internal error: {error}")));
+    };
+
+    if let Some(known) = topic.response_cache.find(&key) {
+        return Ok(known);
     }
+
+    // The response cannot be stale yet, so it is safe to cache. The schemas change on this thread, and so only at an
+    // `.await`, and there has been none since the response was computed.
+    let response = respond(Arc::clone(&topic), user, request).await;
+    topic.response_cache.insert(key, &response);
+
+    Ok(response)
+}
+
+async fn respond(topic: Arc<SchemasTopic>, user: Arc<User>, request: Request) -> Response {
     let body = match request.read_body().await {
         Ok(body) => body,
         Err(rejected) => return rejected.into(),
@@ -190,13 +205,8 @@ async fn handle_request(
             Ok(response) => response,
             Err(error) => rest::Response::from_error(rest::CONTENT_TYPE, &error),
         };
-    let response = to_http_response(response);
-    if let Some(key) = key {
-        // The response cannot be stale yet, so it is safe to cache. The schemas change on this thread, and so only at
-        // an `.await`, and there has been none since the response was computed.
-        topic.response_cache.insert(key, &response);
-    }
-    response
+
+    to_http_response(response)
 }
 
 fn to_http_response(response: rest::Response) -> Response {
@@ -249,7 +259,10 @@ async fn handle_rest_request(
             let is_registration = matches!(change, RegistryChange::Register { .. });
             match known.filter(|_| is_registration) {
                 Some(decision) => Ok(pending.finish(Ok(decision.response))),
-                None => Ok(pending.finish(topic.submit_change(change).await)),
+                None => {
+                    let _turn = topic.change_turns.wait(&user.account()).await;
+                    Ok(pending.finish(topic.submit_change(change).await))
+                }
             }
         }
     }

@@ -5,6 +5,7 @@ pub(crate) mod writer;
 use crate::response_cache::ResponseCache;
 use crate::topic::writer::{QueuedChange, REQUEST_TIMEOUT};
 use client::{Client, Error, Isolation, PartitionRecords, ReplayState, StateTopic, read_state};
+use fair_share::Turns;
 use parking_lot::Mutex;
 use schema_formats::registry::{RegistryChange, RegistryError, RegistryState};
 use serde_json::Value as Json;
@@ -19,6 +20,8 @@ use types::{ErrorCode, Timestamp};
 pub const SCHEMAS_TOPIC: &str = "_schemas";
 /// Maximum number of changes waiting to be written.
 const MAX_QUEUED_CHANGES: usize = 1024;
+/// Maximum number of changes of one user that are queued or being written. The user's other changes wait.
+const MAX_QUEUED_CHANGES_PER_USER: usize = 4;
 /// The ListOffsets timestamp for the end of a partition.
 const LATEST_TIMESTAMP: i64 = -1;
 
@@ -115,6 +118,8 @@ pub(crate) struct SchemasTopic {
     state: Mutex<RegistryState>,
     /// Cached responses for the current state.
     pub(crate) response_cache: ResponseCache,
+    /// Admits the changes of HTTP users to the queue.
+    pub(crate) change_turns: Turns,
     change_sender: mpsc::Sender<QueuedChange>,
 }
 
@@ -126,11 +131,12 @@ impl SchemasTopic {
             log: StateTopic::new(client, SCHEMAS_TOPIC),
             state: Mutex::default(),
             response_cache: ResponseCache::default(),
+            change_turns: Turns::new(MAX_QUEUED_CHANGES_PER_USER),
             change_sender,
         });
         let followed = Arc::clone(&topic);
-        tokio::task::spawn_local(async move { followed.log.replay_forever(&*followed).await });
-        tokio::task::spawn_local(writer::run(Arc::clone(&topic), change_rx));
+        tokio::spawn(async move { followed.log.replay_forever(&*followed).await });
+        tokio::spawn(writer::run(Arc::clone(&topic), change_rx));
         topic
     }
 

@@ -451,6 +451,12 @@ impl User {
         request.set_authenticated(self.memory_account.clone())
     }
 
+    /// Returns the account whose threads and budgets this user's requests use.
+    #[must_use]
+    pub fn account(&self) -> fair_share::Account {
+        fair_share::Account::of_principal(&self.principal)
+    }
+
     /// Returns the key that uniquely identifies this login.
     #[must_use]
     pub fn login_key(&self) -> &str {

@@ -19,7 +19,7 @@ pub use datum::{Datum, Interval};
 pub use error::PgError;
 pub use handshake::{Handshake, HandshakeStep};
 use messages::{Reader, Writer, take_message, write_error, write_notice};
-pub use query_engine::Query;
+pub use query_engine::{FixedMemoryLimit, Query, QueryLimits};
 pub use settings::{SERVER_VERSION, Settings};
 use std::collections::{BTreeMap, VecDeque};
 pub use types::PgType;

@@ -17,6 +17,7 @@ use crate::error::{PgError, Result, query_error, unsupported_error};
 use crate::settings::Settings;
 use crate::types::PgType;
 use limits::WorkBudget;
+pub use limits::{FixedMemoryLimit, QueryLimits};
 use select::Compiler;
 use sqlparser::ast::{SetExpr, Statement};
 use sqlparser::dialect::PostgreSqlDialect;
@@ -25,7 +26,6 @@ use sqlparser::parser::Parser;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::sync::atomic::AtomicBool;
 
 /// The data for one execution of a query.
 pub(crate) struct ExecutionData<'a> {
@@ -112,9 +112,7 @@ impl CompiledExpr {
     }
 
     pub(crate) fn evaluate(&self, env: &EvalContext<'_>) -> Result<Datum> {
-        let value = (self.eval_fn)(env)?;
-        env.data.budget.charge_value(&value)?;
-        Ok(value)
+        env.data.budget.charge_evaluation(|| (self.eval_fn)(env))
     }
 
     pub(crate) fn is_true(&self, env: &EvalContext<'_>) -> Result<bool> {
@@ -141,6 +139,8 @@ pub(crate) type RowsFn = Rc<dyn Fn(&EvalContext<'_>) -> Result<Rows>>;
 /// A query that is ready to run.
 pub struct Query {
     node: PlanNode,
+    /// The estimated memory of the compiled query, in bytes.
+    memory_bytes: usize,
 }
 
 /// Replaces `OPERATOR(pg_catalog.=)` with `=`, because the parser rejects the long form before `ANY` and `ALL`.
@@ -169,10 +169,10 @@ fn unqualify_equality(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
 }
 
 /// Parses Postgres-dialect SQL. Returns `None` if it is valid but not a single query.
-fn parse(text: &str) -> Result<Option<sqlparser::ast::Query>> {
+fn parse(text: &str, budget: &WorkBudget<'_>) -> Result<Option<sqlparser::ast::Query>> {
     let tokens = Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location();
     let tokens = tokens.or_else(|error| query_error("42601", error.to_string()))?;
-    limits::check_tokens(&tokens)?;
+    limits::check_tokens(&tokens, budget)?;
     let tokens = unqualify_equality(tokens);
     let statements = Parser::new(&PostgreSqlDialect {})
         .with_tokens_with_locations(tokens)
@@ -193,13 +193,21 @@ impl Query {
     ///
     /// # Errors
     /// Returns an error if the text is not a valid query, reads a user relation, or refers to something that does not
-    /// exist.
-    pub fn new(text: &str, catalog: &Catalog) -> std::result::Result<Query, PgError> {
-        let Some(query) = parse(text)? else {
+    /// exist, or if it exceeds a limit.
+    pub fn new(
+        text: &str,
+        catalog: &Catalog,
+        limits: &dyn QueryLimits,
+    ) -> std::result::Result<Query, PgError> {
+        let budget = WorkBudget::new(limits);
+        let Some(query) = parse(text, &budget)? else {
             return query_error("0A000", "only SELECT is supported here");
         };
+
+        let node = Compiler::new(catalog, &budget).compile_query(&query, None)?;
         Ok(Query {
-            node: Compiler::new(catalog).compile_query(&query, None)?,
+            node,
+            memory_bytes: budget.memory_bytes(),
         })
     }
 
@@ -211,11 +219,13 @@ impl Query {
         text: &str,
         declared: &[PgType],
         catalog: &Catalog,
+        limits: &dyn QueryLimits,
     ) -> std::result::Result<Vec<PgType>, PgError> {
-        let Some(query) = parse(text)? else {
+        let budget = WorkBudget::new(limits);
+        let Some(query) = parse(text, &budget)? else {
             return query_error("0A000", "only SELECT is supported here");
         };
-        let mut compiler = Compiler::new(catalog);
+        let mut compiler = Compiler::new(catalog, &budget);
         let slot = |ty: &PgType| Rc::new(Cell::new(if ty.0 == 0 { PgType::UNKNOWN } else { *ty }));
         compiler.parameter_types = declared.iter().map(slot).collect();
         compiler.compile_query(&query, None)?;
@@ -250,22 +260,24 @@ impl Query {
             .collect()
     }
 
-    /// Runs the query. `set_config` changes `settings`. Another thread can stop the query by setting `is_canceled`.
+    /// Runs the query. `set_config` changes `settings`.
     ///
     /// # Errors
-    /// Returns an error if evaluation fails, for example on an invalid cast.
+    /// Returns an error if evaluation fails, for example on an invalid cast, or if it exceeds a limit.
     pub fn run(
         &self,
         catalog: &Catalog,
         settings: &mut Settings,
-        is_canceled: &AtomicBool,
+        limits: &dyn QueryLimits,
     ) -> std::result::Result<Vec<Vec<Datum>>, PgError> {
         let data = ExecutionData {
             catalog,
             settings: RefCell::new(settings.clone()),
             working_tables: RefCell::default(),
-            budget: WorkBudget::new(is_canceled),
+            budget: WorkBudget::new(limits),
         };
+        data.budget.charge_memory(self.memory_bytes)?;
+
         let env = EvalContext {
             data: &data,
             row: &[],
@@ -278,7 +290,7 @@ impl Query {
         // become separate copies when the caller serializes the rows.
         rows.iter()
             .flatten()
-            .try_for_each(|value| data.budget.charge(value.memory_bytes()))?;
+            .try_for_each(|value| data.budget.charge_memory(value.memory_bytes()))?;
         *settings = data.settings.take();
         drop(data);
         Ok(Rc::try_unwrap(rows).unwrap_or_else(|rows| rows.to_vec()))

@@ -3,12 +3,12 @@ use crate::{
     Catalog, Column, Connection, Datum, FrontendRequest, Handshake, HandshakeStep, PgType, Query,
     Relation, Settings,
 };
+use crate::{FixedMemoryLimit, PgError, QueryLimits};
 use auth::{
     BearerToken, CredentialStore, Credentials, Mechanism, SaslClient, ScramCredential, ScramHash,
     Secret,
 };
 use std::num::NonZeroU32;
-use std::sync::atomic::AtomicBool;
 
 fn encode_message(kind: u8, body: &[u8]) -> Vec<u8> {
     [&[kind][..], &(body.len() as u32 + 4).to_be_bytes(), body].concat()
@@ -258,14 +258,29 @@ fn statement_with_too_many_or_too_large_parameters_is_rejected() {
     assert!(String::from_utf8_lossy(connection.output_buffer()).contains("54023"));
 }
 
+const MEMORY_LIMIT: FixedMemoryLimit = FixedMemoryLimit(64 << 20);
+
+struct Cancellation {
+    is_canceled: bool,
+}
+
+impl QueryLimits for Cancellation {
+    fn reserve_memory(&self, bytes: usize) -> Result<(), PgError> {
+        MEMORY_LIMIT.reserve_memory(bytes)
+    }
+
+    fn is_canceled(&self) -> bool {
+        self.is_canceled
+    }
+}
+
 /// Runs a query on a thread with the same stack size as the production service. Returns the row count or the SQLSTATE
 /// error code.
 fn run_query(text: String) -> Result<usize, &'static str> {
     let run = move || {
         let catalog = Catalog::new(Vec::new(), "test", "test");
-        let rows = Query::new(&text, &catalog).and_then(|query| {
-            query.run(&catalog, &mut Settings::default(), &AtomicBool::new(false))
-        });
+        let rows = Query::new(&text, &catalog, &MEMORY_LIMIT)
+            .and_then(|query| query.run(&catalog, &mut Settings::default(), &MEMORY_LIMIT));
         rows.map(|rows| rows.len()).map_err(|error| error.code)
     };
     std::thread::Builder::new()
@@ -321,6 +336,58 @@ fn query_nested_beyond_depth_limit_is_rejected() {
 }
 
 #[test]
+fn depth_of_a_recursive_query_counts_wherever_it_is_read() {
+    let chained = |count: usize| {
+        let link = |at: usize| {
+            format!(
+                ", q{at} AS (SELECT n FROM q{} UNION SELECT n FROM q{at})",
+                at - 1
+            )
+        };
+        let queries: String = (1..=count).map(link).collect();
+
+        format!("WITH RECURSIVE q0 AS (SELECT 1 AS n){queries} SELECT n FROM q{count}")
+    };
+
+    assert_eq!(run_query(chained(20)), Ok(1));
+    assert_eq!(run_query(chained(100)), Err("54001"));
+}
+
+#[test]
+fn query_fails_if_what_it_holds_exceeds_its_memory_limit() {
+    let catalog = Catalog::new(Vec::new(), "test", "test");
+    let limit = FixedMemoryLimit(2 << 20);
+    let run = |text: &str| {
+        let query = Query::new(text, &catalog, &limit).map_err(|error| error.code)?;
+        let rows = query.run(&catalog, &mut Settings::default(), &limit);
+
+        rows.map(|rows| rows.len()).map_err(|error| error.code)
+    };
+
+    let join = "SELECT count(*) FROM generate_series(1, 200) a, generate_series(1, 200) b";
+    assert_eq!(run(join), Err("53200"));
+
+    let same_rows_one_subquery_at_a_time =
+        "SELECT (SELECT count(*) FROM generate_series(1, 200) b) FROM generate_series(1, 200) a";
+    assert_eq!(run(same_rows_one_subquery_at_a_time), Ok(200));
+
+    let link = |at: usize| {
+        format!(
+            ", q{at} AS (SELECT 1 FROM q{0} a, q{0} b WHERE false)",
+            at - 1
+        )
+    };
+    let queries: String = (1..=10).map(link).collect();
+    let large_when_compiled = format!("WITH q0 AS (SELECT 1){queries} SELECT 1 FROM q10");
+    assert_eq!(run(&large_when_compiled), Err("53200"));
+
+    assert_eq!(
+        run(&format!("SELECT 1 AS {}", "n".repeat(1025))),
+        Err("42622")
+    );
+}
+
+#[test]
 fn oversized_or_malformed_queries_are_rejected() {
     for (text, expected) in [
         ("SELECT * FROM generate_series(1, 1000)", Ok(1000)),
@@ -340,8 +407,8 @@ fn oversized_or_malformed_queries_are_rejected() {
 fn between_follows_three_valued_logic() {
     let catalog = Catalog::new(Vec::new(), "test", "test");
     let text = "SELECT NULL NOT BETWEEN 1 AND 2, 1 BETWEEN 0 AND NULL, 1 NOT BETWEEN 2 AND NULL, 1 BETWEEN 0 AND 2";
-    let rows = Query::new(text, &catalog)
-        .and_then(|query| query.run(&catalog, &mut Settings::default(), &AtomicBool::new(false)))
+    let rows = Query::new(text, &catalog, &MEMORY_LIMIT)
+        .and_then(|query| query.run(&catalog, &mut Settings::default(), &MEMORY_LIMIT))
         .expect("the query should run");
     assert_eq!(
         rows,
@@ -408,7 +475,9 @@ fn user_relations_and_inexact_constructs_are_rejected() {
         "SELECT 1 EXCEPT ALL SELECT 1",
     ] {
         assert_eq!(
-            Query::new(text, &catalog).err().map(|error| error.code),
+            Query::new(text, &catalog, &MEMORY_LIMIT)
+                .err()
+                .map(|error| error.code),
             Some("0A000"),
             "{text}"
         );
@@ -422,9 +491,9 @@ fn set_config_changes_a_setting_or_fails() {
         Settings::default(),
     );
     let mut run = |text: &str, is_canceled: bool| {
-        let query = Query::new(text, &catalog).expect("the query should compile");
+        let query = Query::new(text, &catalog, &MEMORY_LIMIT).expect("the query should compile");
         query
-            .run(&catalog, &mut settings, &AtomicBool::new(is_canceled))
+            .run(&catalog, &mut settings, &Cancellation { is_canceled })
             .map(drop)
             .map_err(|error| error.code)
     };

@@ -5,7 +5,7 @@ use crate::error::{BatchError, Result};
 use crate::query::{BoundedQuery, PlannedQuery};
 use crate::resolve::{self, DATABASE, Names, SCHEMA};
 use crate::scan::{ScanWarnings, TopicReader, TopicTable};
-use crate::threads::{Threads, until};
+use crate::threads::{until, user_threads};
 use crate::{functions, postgres, syntax};
 use datafusion::catalog::{
     CatalogProvider, CatalogProviderList, MemoryCatalogProvider, MemoryCatalogProviderList,
@@ -14,6 +14,7 @@ use datafusion::catalog::{
 use datafusion::execution::config::SessionConfig;
 use datafusion::execution::{SessionState, SessionStateBuilder};
 use datafusion::sql::parser::Statement;
+use fair_share::{Account, Budget, UserThreads};
 use sql_planner::Source;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -24,14 +25,15 @@ use tokio::time::Instant;
 /// The limits of a [`BatchEngine`].
 #[derive(Clone, Debug)]
 pub struct EngineOptions {
-    /// The number of threads that execute queries.
+    /// The number of threads that execute the queries of one user.
     pub threads: usize,
-    /// The memory limit of all statements together, in bytes.
-    pub memory_limit_bytes: usize,
+    /// The memory of all statements together, in bytes.
+    pub memory: Budget,
     /// The directory in which the engine creates a private directory for spill files. `None` selects the system's
     /// temporary directory.
     pub spill_dir: Option<PathBuf>,
-    /// The limit on the spill files of all statements together, in bytes. 0 disables spilling.
+    /// The limit on the spill files of all statements together, in bytes. One user can use half of it. 0 disables
+    /// spilling.
     pub max_spill_bytes: u64,
 }
 
@@ -48,12 +50,14 @@ pub struct StatementContext {
     pub timeout: Option<Duration>,
     /// The value of `current_user`.
     pub user: String,
+    /// The user whose threads, memory and spill space the statement uses.
+    pub account: Account,
 }
 
 /// Plans and runs bounded queries on its own threads, which start when the first statement is planned.
 pub struct BatchEngine {
     options: EngineOptions,
-    threads: OnceLock<Result<Arc<Threads>>>,
+    threads: UserThreads,
     planner: Arc<OnceLock<Result<Planner>>>,
 }
 
@@ -70,8 +74,8 @@ impl BatchEngine {
     #[must_use]
     pub fn new(options: EngineOptions) -> BatchEngine {
         BatchEngine {
+            threads: user_threads(options.threads),
             options,
-            threads: OnceLock::new(),
             planner: Arc::default(),
         }
     }
@@ -90,10 +94,13 @@ impl BatchEngine {
     ///
     /// Returns [`BatchError`] if the statement is invalid or unsupported, or if the timeout expires.
     pub async fn plan(&self, text: &str, context: StatementContext) -> Result<BoundedQuery> {
-        let threads = self
-            .threads
-            .get_or_init(|| Threads::start(self.options.threads).map(Arc::new))
-            .clone()?;
+        let threads = self.threads.lease(&context.account).map_err(|error| {
+            BatchError::new(
+                "53000",
+                format!("failed to start the threads for queries: {error}"),
+            )
+        })?;
+
         let deadline = context
             .timeout
             .and_then(|timeout| Instant::now().checked_add(timeout));
@@ -102,10 +109,10 @@ impl BatchEngine {
             self.options.clone(),
             text.to_owned(),
         );
-        let (handle, interrupt) = (threads.handle.clone(), Interrupt::new(deadline));
+        let (handle, interrupt) = (threads.handle().clone(), Interrupt::new(deadline));
         let statement = InterruptOnDrop(interrupt.clone());
         // Planning never yields, so it must not occupy a thread that executes queries.
-        let planning = threads.handle.spawn_blocking(move || {
+        let planning = threads.handle().spawn_blocking(move || {
             let planner = planner
                 .get_or_init(|| Planner::new(&options))
                 .as_ref()
@@ -113,7 +120,7 @@ impl BatchEngine {
             planner.plan(&text, &context, &interrupt, &handle)
         });
         let waiting = threads
-            .handle
+            .handle()
             .spawn(until(deadline, async move { planning.await? }));
         Ok(BoundedQuery::new(waiting.await??, threads, statement))
     }
@@ -136,7 +143,7 @@ impl Planner {
             .with_config(config);
         let template = functions::register(postgres::configure(builder))?;
         let budgets = Budgets::new(
-            options.memory_limit_bytes,
+            options.memory.clone(),
             options.spill_dir.as_deref(),
             options.max_spill_bytes,
         )?;
@@ -167,8 +174,11 @@ impl Planner {
         syntax::check_call_modifiers(&statement, &self.template)?;
         postgres::rewrite_statement(&mut statement)?;
         syntax::rename_duplicate_columns(&mut statement)?;
-        let memory_limit_bytes = self.budgets.statement_limit(context.memory_limit_bytes);
-        let state = self.statement_state(&names, interrupt, memory_limit_bytes)?;
+        let memory_limit_bytes = self
+            .budgets
+            .statement_limit(&context.account, context.memory_limit_bytes);
+        let state =
+            self.statement_state(&names, interrupt, &context.account, memory_limit_bytes)?;
         let plan =
             handle.block_on(state.statement_to_plan(Statement::Statement(Box::new(statement))))?;
         PlannedQuery::new(state, plan, &names, warnings, memory_limit_bytes)
@@ -179,6 +189,7 @@ impl Planner {
         &self,
         names: &Names,
         interrupt: &Interrupt,
+        account: &Account,
         memory_limit_bytes: usize,
     ) -> Result<SessionState> {
         let schema = MemorySchemaProvider::new();
@@ -204,7 +215,7 @@ impl Planner {
         let mut state = budget::limit_planning(&self.template, interrupt)
             .with_config(config)
             .with_catalog_list(Arc::new(catalogs))
-            .with_runtime_env(self.budgets.runtime_env(memory_limit_bytes)?)
+            .with_runtime_env(self.budgets.runtime_env(account, memory_limit_bytes)?)
             .build();
         state.mark_start_execution();
         Ok(state)

@@ -24,6 +24,7 @@ mod scan;
 mod syntax;
 mod threads;
 
+pub use budget::shared_memory_message;
 pub use columns::{array_to_values, arrow_type, batch_name, sql_type, values_to_array};
 pub use datafusion::arrow;
 pub use encoder::{FileEncoder, FileFormat};

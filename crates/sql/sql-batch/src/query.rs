@@ -4,7 +4,7 @@ use crate::budget::{self, Attempt, InterruptOnDrop, PlanOptions};
 use crate::error::{BatchError, Result};
 use crate::resolve::Names;
 use crate::scan::ScanWarnings;
-use crate::threads::{Threads, until};
+use crate::threads::until;
 use datafusion::arrow::array::{ArrayRef, AsArray, RecordBatch, RecordBatchOptions, StringArray};
 use datafusion::arrow::compute::{CastOptions, cast, cast_with_options};
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
@@ -12,6 +12,7 @@ use datafusion::common::ScalarValue;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::execute_stream;
+use fair_share::ThreadLease;
 use futures_util::StreamExt;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -253,13 +254,13 @@ fn plan_lines(batch: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch> {
 pub struct BoundedQuery {
     /// `None` once the query has moved to the engine's threads.
     planned: Option<(Box<PlannedQuery>, InterruptOnDrop)>,
-    threads: Arc<Threads>,
+    threads: ThreadLease,
 }
 
 impl BoundedQuery {
     pub(crate) fn new(
         planned: PlannedQuery,
-        threads: Arc<Threads>,
+        threads: ThreadLease,
         statement: InterruptOnDrop,
     ) -> BoundedQuery {
         BoundedQuery {
@@ -305,13 +306,16 @@ impl BoundedQuery {
         let warnings = Arc::clone(&planned.warnings);
         let (sender, batches) = mpsc::channel(READ_AHEAD_BATCHES);
         let run = planned.run(sender, InterruptOnDrop(statement.0.clone()));
-        let task = self.threads.handle.spawn(until(statement.0.deadline, run));
+        let task = self
+            .threads
+            .handle()
+            .spawn(until(statement.0.deadline, run));
         RunningQuery {
             batches,
             task: Some(task),
             warnings,
             _statement: statement,
-            _threads: Arc::clone(&self.threads),
+            _threads: self.threads.clone(),
         }
     }
 }
@@ -320,7 +324,7 @@ impl Drop for BoundedQuery {
     fn drop(&mut self) {
         // A plan is dropped recursively, and the caller's stack may be too small for that.
         if let Some(planned) = self.planned.take() {
-            self.threads.handle.spawn(async move { drop(planned) });
+            self.threads.handle().spawn(async move { drop(planned) });
         }
     }
 }
@@ -340,7 +344,7 @@ pub struct RunningQuery {
     task: Option<JoinHandle<Result<()>>>,
     warnings: Arc<ScanWarnings>,
     _statement: InterruptOnDrop,
-    _threads: Arc<Threads>,
+    _threads: ThreadLease,
 }
 
 impl RunningQuery {

@@ -1,7 +1,7 @@
-//! The threads that plan and execute bounded queries.
+//! The threads that plan and execute bounded queries. Each user has a separate pool.
 
 use crate::error::{BatchError, Result};
-use tokio::runtime::{Handle, Runtime};
+use fair_share::{ThreadOptions, UserThreads};
 use tokio::task::JoinError;
 use tokio::time::Instant;
 
@@ -9,44 +9,17 @@ use tokio::time::Instant;
 /// unoptimized build. Only the pages that a statement touches use memory.
 const STACK_BYTES: usize = 128 << 20;
 
-/// Maximum number of threads that plan statements, read spill files, or run operators that do not yield.
+/// Maximum number of one user's threads that plan statements, read spill files, or run operators that do not yield.
 const MAX_BLOCKING_THREADS: usize = 256;
 
-/// The engine's runtime. The engine and its queries keep it running.
-pub(crate) struct Threads {
-    pub(crate) handle: Handle,
-    runtime: Option<Runtime>,
-}
-
-impl Threads {
-    pub(crate) fn start(count: usize) -> Result<Threads> {
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(count.max(1))
-            .max_blocking_threads(MAX_BLOCKING_THREADS)
-            .thread_name("sql-batch")
-            .thread_stack_size(STACK_BYTES)
-            .enable_time()
-            .build()
-            .map_err(|error| {
-                BatchError::new(
-                    "53000",
-                    format!("failed to start the threads for queries: {error}"),
-                )
-            })?;
-        Ok(Threads {
-            handle: runtime.handle().clone(),
-            runtime: Some(runtime),
-        })
-    }
-}
-
-impl Drop for Threads {
-    fn drop(&mut self) {
-        // Dropping the runtime would wait for its threads, which asynchronous code must not do.
-        if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
-        }
-    }
+/// Returns thread pools in which `count` threads execute each user's queries.
+pub(crate) fn user_threads(count: usize) -> UserThreads {
+    UserThreads::new(ThreadOptions {
+        name: "sql-batch",
+        workers: count.max(1),
+        max_blocking_threads: MAX_BLOCKING_THREADS,
+        stack_bytes: STACK_BYTES,
+    })
 }
 
 /// Runs `work`, and drops it when the deadline passes. Must run on the engine's threads, which have a timer.

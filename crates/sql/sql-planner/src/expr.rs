@@ -555,6 +555,9 @@ fn concat(a: &Value, b: &Value) -> Value {
     }
 }
 
+/// `LIKE` checks for an interrupt only while this many bytes of its text remain.
+const MIN_INTERRUPTIBLE_LIKE_BYTES: usize = 1024;
+
 /// Evaluates `LIKE`, where `%` matches any string and `_` any character.
 pub(crate) fn matches_like(text: &str, pattern: &str, escape: Option<char>) -> bool {
     let mut pattern = pattern.chars();
@@ -586,6 +589,12 @@ pub(crate) fn matches_like(text: &str, pattern: &str, escape: Option<char>) -> b
                 return false;
             };
             if from.next().is_none() {
+                return false;
+            }
+            // The time is the product of the two lengths, so a long match must be interruptible.
+            if from.as_str().len() >= MIN_INTERRUPTIBLE_LIKE_BYTES
+                && crate::interrupt::is_interrupted()
+            {
                 return false;
             }
             (pattern, text) = (after.clone(), from.clone());

@@ -94,8 +94,11 @@ impl EvalBudget {
     }
 
     /// Calls `create` to build a value of type `ty` and counts the value's size against the budget. Returns `NULL` if
-    /// the budget is exceeded.
+    /// the budget is exceeded, or if the statement is interrupted.
     pub(crate) fn create_value(&self, ty: &Type, create: impl FnOnce() -> Value) -> Value {
+        if crate::interrupt::is_interrupted() {
+            self.total_allocated_bytes.set(u64::MAX);
+        }
         if self.is_exceeded() {
             return Value::Null;
         }
@@ -153,7 +156,7 @@ mod tests {
     use crate::compile::{Compiler, UserDefinedTypes};
     use crate::expr::Clock;
     use crate::parser::Parser;
-    use crate::{Catalog, Value};
+    use crate::{Catalog, Interrupt, Value};
 
     /// Returns `leaf` wrapped `times` times in `pattern`, where `#` stands for the inner text.
     fn nest_in_pattern(pattern: &str, leaf: &str, times: usize) -> String {
@@ -229,6 +232,21 @@ mod tests {
             let error = eval_select(&expression).map(drop).expect_err(&expression);
             assert!(error.contains("too large"), "{expression}: {error}");
         }
+    }
+
+    #[test]
+    fn interrupt_stops_the_evaluations_in_its_scope() {
+        let expression = "REDUCE(GENERATE_SERIES(1, 10), 0, (s, x) => s + x)";
+        let interrupt = Interrupt::default();
+        assert_eq!(
+            interrupt.scope(|| eval_select(expression)),
+            Ok(Value::Int(55))
+        );
+
+        interrupt.raise();
+        let in_nested_scope = || Interrupt::default().scope(|| eval_select(expression));
+        assert!(interrupt.scope(in_nested_scope).is_err());
+        assert_eq!(eval_select(expression), Ok(Value::Int(55)));
     }
 
     #[test]

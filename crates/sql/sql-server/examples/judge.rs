@@ -182,7 +182,7 @@ static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
 static ENGINE: LazyLock<BatchEngine> = LazyLock::new(|| {
     BatchEngine::new(EngineOptions {
         threads: 1,
-        memory_limit_bytes: MEMORY_LIMIT_BYTES,
+        memory: fair_share::Budget::new(fair_share::Limits::half_per_user(MEMORY_LIMIT_BYTES)),
         spill_dir: None,
         max_spill_bytes: 0,
     })
@@ -227,6 +227,7 @@ fn execute(
         memory_limit_bytes: MEMORY_LIMIT_BYTES,
         timeout: None,
         user: "judge".to_owned(),
+        account: fair_share::Account::Anonymous,
     };
     let query = RUNTIME
         .block_on(ENGINE.plan(&text, context))

@@ -1,21 +1,29 @@
-//! The resources that the bounded queries of a process share: threads, memory, disk space and the export store.
+//! The resources that the statements of a process share, and the part of each that one user can take.
 
 use crate::error::Error;
+use fair_share::{Account, Budget, Exhausted, Limits, Reservation, Turns};
 use remote_storage::ExportStore;
 use sql_batch::{BatchEngine, EngineOptions};
 use std::path::{Path, PathBuf};
 
-/// Bounded queries together use at most the process's memory divided by this number. The rest is for persistent queries
-/// and for buffers that DataFusion does not account for.
+/// Bounded queries, push queries and catalog queries together use at most the process's memory divided by this number.
+/// The rest is for persistent queries and for buffers that no budget accounts for.
 const PROCESS_MEMORY_DIVISOR: usize = 3;
 
 /// The cursors and portals of all Postgres sessions use at most the process's memory divided by this number.
 const CURSOR_MEMORY_DIVISOR: usize = 4;
 
+/// A user can run one query for each multiple of this size in the process's memory. This bounds the fetch buffers.
+const PROCESS_BYTES_PER_QUERY: usize = 32 << 20;
+/// The number of queries that a user can run, however small the process is.
+const MIN_QUERIES_PER_USER: usize = 16;
+/// All users together can run this many times as many queries as one user.
+const TOTAL_QUERIES_FACTOR: usize = 4;
+
 /// Limits for bounded queries, and the destination of exports.
 #[derive(Clone, Debug)]
 pub struct QueryOptions {
-    /// The memory limit of the process, in bytes. Bounded queries together use at most a third of it.
+    /// The memory limit of the process, in bytes. Statements together use at most a third of it.
     pub process_memory_bytes: usize,
     /// The memory limit of one statement, in bytes. A session can lower it.
     pub statement_memory_bytes: usize,
@@ -40,9 +48,15 @@ impl Default for QueryOptions {
 pub(crate) struct BoundedResources {
     pub(crate) engine: BatchEngine,
     /// The highest memory limit that a statement can have, in bytes.
-    pub(crate) statement_memory_bytes: usize,
-    /// The memory limit for the cursors and portals of all Postgres sessions together, in bytes.
-    pub(crate) cursor_memory_bytes: usize,
+    statement_memory_bytes: usize,
+    /// The memory of bounded queries, push queries and catalog queries, in bytes.
+    pub(crate) memory: Budget,
+    /// The memory of the cursors and portals of Postgres sessions, in bytes.
+    pub(crate) cursor_memory: Budget,
+    /// The number of bounded queries and push queries that are planned or running.
+    queries: Budget,
+    /// Admits one change of each user at a time to the engine, which applies changes one after another.
+    pub(crate) change_turns: Turns,
     pub(crate) export_store: Option<ExportStore>,
 }
 
@@ -87,19 +101,54 @@ impl BoundedResources {
         spill_dir: PathBuf,
         export_store: Option<ExportStore>,
     ) -> BoundedResources {
-        let memory_limit_bytes = options.process_memory_bytes / PROCESS_MEMORY_DIVISOR;
+        let process_bytes = options.process_memory_bytes;
+        let memory = Budget::new(Limits::half_per_user(
+            process_bytes / PROCESS_MEMORY_DIVISOR,
+        ));
+        let queries_per_user = (process_bytes / PROCESS_BYTES_PER_QUERY).max(MIN_QUERIES_PER_USER);
+
         let engine = BatchEngine::new(EngineOptions {
             threads: std::thread::available_parallelism().map_or(1, usize::from),
-            memory_limit_bytes,
+            memory: memory.clone(),
             spill_dir: Some(spill_dir),
             max_spill_bytes: options.max_spill_bytes,
         });
+
         BoundedResources {
             engine,
-            statement_memory_bytes: options.statement_memory_bytes.min(memory_limit_bytes),
-            cursor_memory_bytes: options.process_memory_bytes / CURSOR_MEMORY_DIVISOR,
+            statement_memory_bytes: options.statement_memory_bytes,
+            memory,
+            cursor_memory: Budget::new(Limits::half_per_user(
+                process_bytes / CURSOR_MEMORY_DIVISOR,
+            )),
+            queries: Budget::new(Limits {
+                total: queries_per_user * TOTAL_QUERIES_FACTOR,
+                per_user: queries_per_user,
+            }),
+            change_turns: Turns::new(1),
             export_store,
         }
+    }
+
+    /// Returns the highest memory limit that a statement of `account` can have, in bytes.
+    pub(crate) fn max_statement_bytes(&self, account: &Account) -> usize {
+        self.statement_memory_bytes
+            .min(self.memory.limit_of(account))
+    }
+
+    /// Counts a query of `account` until the result is dropped, or fails with SQLSTATE 53400.
+    pub(crate) fn admit_query(&self, account: &Account) -> Result<Reservation, Error> {
+        self.queries.try_reserve(account, 1).map_err(|exhausted| {
+            let message = match exhausted {
+                Exhausted::User(count) => {
+                    format!("you are already running {count} queries; end one and try again")
+                }
+                Exhausted::Total(count) => {
+                    format!("the server is already running {count} queries; try again later")
+                }
+            };
+            Error::query("53400", message)
+        })
     }
 }
 

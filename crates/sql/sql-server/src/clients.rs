@@ -10,12 +10,13 @@ mod datums;
 mod login;
 mod output;
 mod query_execution;
-mod row_budget;
+mod relay;
 mod session_statements;
 mod system_catalogs;
 
 use crate::engine::SessionFactory;
 use crate::error::Error;
+use crate::interrupt::{interruptible, run_for_user};
 use crate::permissions::User;
 use crate::session::Session;
 use auth::CredentialStore;
@@ -24,16 +25,15 @@ use login::HandshakeOutcome;
 use network::TlsServer;
 use output::Wire;
 use pgwire::{CancelKey, Catalog, FrontendRequest, Settings};
-use row_budget::{RowBudget, RowReservation};
+use relay::{Cancellation, PIPE_BYTES, relay};
 use session_statements::{SavedSettings, Transaction};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
-use std::rc::{Rc, Weak};
-use std::sync::Arc;
+use std::rc::Rc;
+use std::sync::{Arc, Weak};
 use system_catalogs::CatalogVersion;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf};
-use tokio::sync::Notify;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf};
 
 /// Maximum number of concurrent sessions. Matches the default of PostgreSQL's `max_connections`.
 const SESSIONS_MAX: usize = 100;
@@ -68,13 +68,6 @@ impl SessionSource {
             SessionSource::Standalone(session) => Ok(session.with_user_name(&user)),
         }
     }
-
-    fn cursor_memory_bytes(&self) -> usize {
-        match self {
-            SessionSource::Engine(factory) => factory.cursor_memory_bytes(),
-            SessionSource::Standalone(session) => session.cursor_memory_bytes(),
-        }
-    }
 }
 
 /// The state that all connections share.
@@ -84,14 +77,12 @@ struct PostgresServer {
     tls: Option<Arc<TlsServer>>,
     /// The sessions by their cancellation keys.
     sessions: RefCell<BTreeMap<CancelKey, OpenSession>>,
-    row_budget: Rc<RowBudget>,
 }
 
 struct OpenSession {
     user: Option<String>,
-    /// Notified to cancel the session's running statement. The reference is weak, because the `Notify` is dropped when
-    /// the session ends.
-    cancel: Weak<Notify>,
+    /// The reference is weak, so that it shows whether the session has ended.
+    cancel: Weak<Cancellation>,
 }
 
 /// Serves Postgres clients until the listener fails. If `credentials` is given, clients must authenticate. If `tls` is
@@ -106,13 +97,11 @@ pub async fn serve_postgres(
         factory.wait_for_cluster().await;
     }
 
-    let row_budget = RowBudget::new(source.cursor_memory_bytes());
     let server = Rc::new(PostgresServer {
         source,
         credentials,
         tls,
         sessions: RefCell::default(),
-        row_budget,
     });
     listener
         .accept_loop(move |stream| Rc::clone(&server).serve(stream))
@@ -164,10 +153,10 @@ impl PostgresServer {
                         return stream.write_all(connection.output_buffer()).await;
                     }
                 };
-                let cancelled = Rc::new(Notify::new());
+                let cancelled = Arc::new(Cancellation::default());
                 let open = OpenSession {
                     user: connection.user().map(str::to_owned),
-                    cancel: Rc::downgrade(&cancelled),
+                    cancel: Arc::downgrade(&cancelled),
                 };
                 self.sessions.borrow_mut().insert(key, open);
                 let user = User {
@@ -183,21 +172,29 @@ impl PostgresServer {
                     }
                 };
 
-                let (reader, socket) = tokio::io::split(stream);
+                let account = session.account();
+                let (pipe, session_end) = tokio::io::duplex(PIPE_BYTES);
+                let (reader, socket) = tokio::io::split(session_end);
                 let client = PostgresClient {
                     startup_catalog: session.catalog.clone(),
-                    session,
                     wire: Wire {
                         connection: *connection,
                         socket,
-                        reservation: RowReservation::new(&self.row_budget),
+                        reservation: session.cursor_reservation(),
                     },
+                    session,
                     catalog: None,
                     settings: Settings::default(),
                     startup_settings: SavedSettings::default(),
                     transaction: None,
                 };
-                client.serve(reader, &cancelled).await
+
+                relay(
+                    stream,
+                    pipe,
+                    run_for_user(account, client.serve(reader, cancelled)),
+                )
+                .await
             }
             HandshakeOutcome::Cancel(key) => {
                 if let Some(cancelled) = self
@@ -206,7 +203,7 @@ impl PostgresServer {
                     .get(&key)
                     .and_then(|session| session.cancel.upgrade())
                 {
-                    cancelled.notify_waiters();
+                    cancelled.request();
                 }
                 Ok(())
             }
@@ -231,7 +228,7 @@ struct PostgresClient {
 
 /// Buffers the client's next messages while a statement runs, and returns when the client disconnects.
 async fn read_until_closed(
-    stream: &mut ReadHalf<ConnectionStream>,
+    stream: &mut ReadHalf<DuplexStream>,
     pipelined: &mut Vec<u8>,
 ) -> io::Result<()> {
     while pipelined.len() < MAX_PIPELINED_BYTES {
@@ -245,8 +242,8 @@ async fn read_until_closed(
 impl PostgresClient {
     async fn serve(
         mut self,
-        mut reader: ReadHalf<ConnectionStream>,
-        cancelled: &Notify,
+        mut reader: ReadHalf<DuplexStream>,
+        cancelled: Arc<Cancellation>,
     ) -> io::Result<()> {
         if let Err(error) = self.apply_startup_parameters() {
             self.wire.connection.output_buffer().clear();
@@ -262,11 +259,15 @@ impl PostgresClient {
                 .map_err(io::Error::other)?
             {
                 let is_script = matches!(demand, FrontendRequest::SimpleQuery(_));
+                let cancel_requested = cancelled.requested.notified();
+                let request =
+                    interruptible(cancelled.start_statement(), self.handle_request(demand));
+
                 // Dropping the request's future stops its query.
                 let is_cancelled = tokio::select! {
                     biased;
-                    () = self.handle_request(demand) => false,
-                    () = cancelled.notified() => true,
+                    () = request => false,
+                    () = cancel_requested => true,
                     closed = read_until_closed(&mut reader, &mut pipelined) => return closed,
                 };
                 if is_cancelled {

@@ -187,11 +187,6 @@ impl SessionFactory {
         self.clients.wait_for_cluster().await;
     }
 
-    /// Returns the memory limit for the cursors and portals of all Postgres sessions together, in bytes.
-    pub(crate) fn cursor_memory_bytes(&self) -> usize {
-        self.shared.bounded.cursor_memory_bytes
-    }
-
     /// Returns whether the command topic has been loaded.
     #[must_use]
     pub fn is_read(&self) -> bool {

@@ -44,6 +44,10 @@ impl Error {
         }
     }
 
+    pub(crate) fn canceled() -> Error {
+        Error::query("57014", "canceling statement due to user request")
+    }
+
     pub(crate) fn other(sentence: impl ToString) -> Error {
         Error::Other(sentence.to_string())
     }

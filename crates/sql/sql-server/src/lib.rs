@@ -11,6 +11,7 @@ mod clients;
 mod copy;
 mod engine;
 mod error;
+mod interrupt;
 mod materialized;
 mod names;
 mod partitioning;

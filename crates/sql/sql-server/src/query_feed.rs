@@ -10,9 +10,11 @@
 mod processor;
 
 use crate::error::Error;
+use crate::interrupt::check_interrupt;
 use client::{
     Client, Consumer, ConsumerOptions, Isolation, PartitionRecords, Start, TopicMetadata,
 };
+use fair_share::Reservation;
 use processor::Processor;
 use record::RecordView;
 use sql_planner::{Headers, SourceRecord, TransientQuery, Value};
@@ -29,6 +31,9 @@ const WATERMARK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often a push query checks whether partitions were added to its topics.
 const METADATA_INTERVAL: Duration = Duration::from_secs(5);
+
+/// `fetch.max.bytes` of a push query. No memory budget counts the fetched records.
+const MAX_FETCH_BYTES: i32 = 4 << 20;
 
 /// Only committed records are read, because persistent queries write their results in transactions that may be aborted.
 const ISOLATION: Isolation = Isolation::ReadCommitted;
@@ -141,9 +146,11 @@ impl<'a> TransientQueryFeed<'a> {
         query: &'a Arc<TransientQuery>,
         starts_late: bool,
         memory_limit_bytes: usize,
+        memory: Reservation,
     ) -> Result<TransientQueryFeed<'a>, Error> {
         let options = ConsumerOptions {
             isolation: ISOLATION,
+            max_bytes: MAX_FETCH_BYTES,
             ..ConsumerOptions::default()
         };
         let mut feed = TransientQueryFeed {
@@ -152,7 +159,7 @@ impl<'a> TransientQueryFeed<'a> {
             consumer: Consumer::new(client.clone(), options),
             next_metadata_refresh: Instant::now() + METADATA_INTERVAL,
             partition_indexes: BTreeMap::new(),
-            processor: Processor::new(query, memory_limit_bytes)?,
+            processor: Processor::new(query, memory_limit_bytes, memory)?,
         };
         for name in query.topics() {
             let topic = client.refresh_topic(&name, false).await?;
@@ -275,6 +282,8 @@ impl<'a> TransientQueryFeed<'a> {
 
     /// Sends the pending results. Returns false if the query has reached its `LIMIT`.
     async fn deliver(&mut self, rows: &mut impl RowSink) -> Result<bool, Error> {
+        check_interrupt()?;
+
         let limit = self.query.limit().unwrap_or(usize::MAX);
         for row in self.processor.results.take() {
             if rows.row_count() < limit {
@@ -282,6 +291,10 @@ impl<'a> TransientQueryFeed<'a> {
             }
         }
         rows.flush().await?;
+        self.processor.check_memory()?;
+
+        // The next records may already be fetched, so let the user's other statements run.
+        tokio::task::yield_now().await;
         Ok(rows.row_count() < limit)
     }
 

@@ -4,30 +4,30 @@
 //! Requests and responses follow ksqlDB's public documentation. Each statement is authorized with the ACLs of its user.
 
 mod entities;
-mod local_tasks;
 mod metrics;
 mod rows;
 mod statement;
 
 use crate::engine::SessionFactory;
 use crate::error::Error;
+use crate::interrupt::run_for_user;
 use crate::query_feed::RowSink;
 use crate::routing::Tokens;
 use crate::session::{PlannedStatement, Session, StatementResult};
 use crate::user_clients::UserClient;
-use axum::Router;
 use axum::body::Bytes;
-use axum::routing::MethodFilter;
+use axum::extract::State;
+use axum::routing::{MethodFilter, MethodRouter, on};
+use axum::{Extension, Router};
 use http_server::{Body, Listener, Request, Response, route_by};
-use local_tasks::{LocalTasks, route};
+use parking_lot::Mutex;
 use rows::RowOutputFormat;
 use schema_registry::{AuthConfig, AuthenticatedUsers, User};
 use serde_json::{Value as Json, json};
 use sql_planner::{StatementOutcome, Type, Value};
-use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use tokio::sync::oneshot;
 
 const JSON_CONTENT_TYPE: &str = "application/json";
@@ -54,18 +54,18 @@ pub async fn serve(
         listener.is_remotely_reachable(),
     );
     entry.wait_for_cluster().await;
-    let tasks = LocalTasks::start(SqlRestServer {
+    let server = Arc::new(SqlRestServer {
         entry,
-        push_queries: RefCell::default(),
-        queries: Cell::new(0),
+        push_queries: Mutex::default(),
+        queries: AtomicU64::new(0),
     });
 
-    let router = users.require_authentication(routes().with_state(tasks));
+    let router = users.require_authentication(routes().with_state(server));
     let without_trailing_slashes = |path: &str| path.trim_end_matches('/').to_owned();
     http_server::serve(listener, route_by(without_trailing_slashes, router)).await
 }
 
-fn routes() -> Router<LocalTasks> {
+fn routes() -> Router<Arc<SqlRestServer>> {
     const GET: MethodFilter = MethodFilter::GET;
     const POST: MethodFilter = MethodFilter::POST;
 
@@ -82,6 +82,32 @@ fn routes() -> Router<LocalTasks> {
         .fallback(unknown_endpoint)
 }
 
+/// Returns a route that runs `handler` on the threads of the request's user, until the client disconnects. Any other
+/// method is an unknown endpoint.
+fn route<F>(
+    method: MethodFilter,
+    handler: fn(Arc<SqlRestServer>, RestRequest) -> F,
+) -> MethodRouter<Arc<SqlRestServer>>
+where
+    F: Future<Output = Result<Response, RestError>> + Send + 'static,
+{
+    let run = move |State(server): State<Arc<SqlRestServer>>,
+                    Extension(user): Extension<Arc<User>>,
+                    http: Request| async move {
+        let account = user.account();
+        let body = http.read_body().await?;
+
+        let response =
+            run_for_user(account, handler(server, RestRequest { user, http, body })).await?;
+        Ok::<Response, Response>(response)
+    };
+
+    // Without a handler for HEAD, axum would use the one for GET.
+    on(method, run)
+        .head(unknown_endpoint)
+        .fallback(unknown_endpoint)
+}
+
 async fn unknown_endpoint() -> Response {
     let calls = "POST /statement, /ksql, /query-stream, /query, /close-query and GET /info, /healthcheck, /metrics";
     let message = format!("unknown endpoint; available endpoints are {calls}");
@@ -91,9 +117,9 @@ async fn unknown_endpoint() -> Response {
 struct SqlRestServer {
     entry: SessionFactory,
     /// The running push queries, keyed by user principal and query ID. Dropping a query's sender terminates the query.
-    push_queries: RefCell<BTreeMap<(String, String), oneshot::Sender<()>>>,
+    push_queries: Mutex<BTreeMap<(String, String), oneshot::Sender<()>>>,
     /// Number of push queries started so far, used to assign IDs.
-    queries: Cell<u64>,
+    queries: AtomicU64,
 }
 
 /// An authenticated request whose body has been read.
@@ -114,12 +140,6 @@ impl RestError {
         let body =
             json!({ "@type": "generic_error", "error_code": code, "message": message.to_string() });
         RestError { status, body }
-    }
-
-    fn task_failed() -> RestError {
-        let message =
-            "internal error: the request's task ended without a response; check the server's log";
-        RestError::new(500, ERROR_CODE_SERVER_ERROR, message)
     }
 
     /// Creates the response for a failed statement. `done` holds the results of the preceding statements.
@@ -223,7 +243,7 @@ impl StatementRequestBody {
 }
 
 impl SqlRestServer {
-    async fn server_info(self: Rc<Self>, call: RestRequest) -> Result<Response, RestError> {
+    async fn server_info(self: Arc<Self>, call: RestRequest) -> Result<Response, RestError> {
         let session = self.session(&call).await?;
         let cluster = session
             .client
@@ -241,7 +261,7 @@ impl SqlRestServer {
         Ok(json_response(200, &info))
     }
 
-    async fn health(self: Rc<Self>, call: RestRequest) -> Result<Response, RestError> {
+    async fn health(self: Arc<Self>, call: RestRequest) -> Result<Response, RestError> {
         let has_cluster = match self.session(&call).await {
             Ok(session) => session.client.refresh_all().await.is_ok(),
             Err(_) => false,
@@ -263,7 +283,7 @@ impl SqlRestServer {
         Ok(json_response(if can_serve { 200 } else { 503 }, &body))
     }
 
-    async fn metrics(self: Rc<Self>, call: RestRequest) -> Result<Response, RestError> {
+    async fn metrics(self: Arc<Self>, call: RestRequest) -> Result<Response, RestError> {
         Ok(metrics::metrics_response(&self.session(&call).await?).await)
     }
 
@@ -282,7 +302,7 @@ impl SqlRestServer {
     }
 
     /// Handles `POST /ksql`: executes statements in order until one fails.
-    async fn execute_statements(self: Rc<Self>, call: RestRequest) -> Result<Response, RestError> {
+    async fn execute_statements(self: Arc<Self>, call: RestRequest) -> Result<Response, RestError> {
         let request = StatementRequestBody::parse(&call.body)?;
         let mut session = self.session(&call).await?;
         request.apply_to_session(&mut session);
@@ -297,11 +317,11 @@ impl SqlRestServer {
         Ok(json_response(200, &Json::Array(done)))
     }
 
-    async fn query(self: Rc<Self>, call: RestRequest) -> Result<Response, RestError> {
+    async fn query(self: Arc<Self>, call: RestRequest) -> Result<Response, RestError> {
         self.stream_query(call, RowOutputFormat::ObjectArray).await
     }
 
-    async fn query_stream(self: Rc<Self>, call: RestRequest) -> Result<Response, RestError> {
+    async fn query_stream(self: Arc<Self>, call: RestRequest) -> Result<Response, RestError> {
         let accept = call.http.accept_header().unwrap_or_default();
         let format = if accept.contains(JSON_CONTENT_TYPE) {
             RowOutputFormat::Array
@@ -314,7 +334,7 @@ impl SqlRestServer {
 
     /// Streams the rows of one query.
     async fn stream_query(
-        self: Rc<Self>,
+        self: Arc<Self>,
         call: RestRequest,
         form: RowOutputFormat,
     ) -> Result<Response, RestError> {
@@ -337,7 +357,7 @@ impl SqlRestServer {
     }
 
     /// Handles `POST /close-query`: terminates a push query.
-    async fn close_query(self: Rc<Self>, call: RestRequest) -> Result<Response, RestError> {
+    async fn close_query(self: Arc<Self>, call: RestRequest) -> Result<Response, RestError> {
         let id = serde_json::from_slice::<Json>(&call.body)
             .ok()
             .and_then(|body| body["queryId"].as_str().map(str::to_owned));
@@ -350,7 +370,7 @@ impl SqlRestServer {
         })?;
         match self
             .push_queries
-            .borrow_mut()
+            .lock()
             .remove(&(call.user.to_string(), id.clone()))
         {
             Some(_) => Ok(json_response(200, &json!({}))),

@@ -26,6 +26,7 @@ use crate::topics::TopicPreparer;
 use crate::user_clients::UserClient;
 use authorizer::{Operation, Resource};
 use client::{Admin, Client, Producer, ProducerOptions, ProducerRecord, TopicMetadata};
+use fair_share::{Account, Reservation};
 use sql_planner::{
     Catalog, InsertedRecord, PersistentQuery, Source, StatementOutcome, TopicSettings,
 };
@@ -182,16 +183,33 @@ impl Session {
 
     /// Returns the memory limit of a statement, in bytes.
     pub(crate) fn memory_limit_bytes(&self) -> Result<usize, Error> {
-        let max_bytes = self.bounded.statement_memory_bytes;
+        let max_bytes = self.max_statement_bytes();
         let value = self.catalog.setting_value(STATEMENT_MEMORY_LIMIT);
         value.map_or(Ok(max_bytes), |value| {
             settings::parse_memory_limit(value, max_bytes)
         })
     }
 
-    /// Returns the memory limit for the cursors and portals of all Postgres sessions together, in bytes.
-    pub(crate) fn cursor_memory_bytes(&self) -> usize {
-        self.bounded.cursor_memory_bytes
+    fn max_statement_bytes(&self) -> usize {
+        self.bounded.max_statement_bytes(&self.account())
+    }
+
+    /// Returns the account whose threads and budgets the session uses. A standalone session has no other users.
+    pub(crate) fn account(&self) -> Account {
+        match self.engine {
+            Some(_) => Account::of_principal(&self.user_name),
+            None => Account::Anonymous,
+        }
+    }
+
+    /// Returns an empty reservation in the memory of all statements.
+    pub(crate) fn memory_reservation(&self) -> Reservation {
+        self.bounded.memory.reservation(&self.account())
+    }
+
+    /// Returns an empty reservation in the memory of all cursors and portals.
+    pub(crate) fn cursor_reservation(&self) -> Reservation {
+        self.bounded.cursor_memory.reservation(&self.account())
     }
 
     /// Returns the value of `statement_timeout` or `statement_memory_limit`, as `SHOW` prints it.
@@ -199,7 +217,7 @@ impl Session {
         match self.catalog.setting_value(name) {
             Some(value) => value.to_owned(),
             None if name == STATEMENT_TIMEOUT => "0".to_owned(),
-            None => format!("{}MB", self.bounded.statement_memory_bytes >> 20),
+            None => format!("{}MB", self.max_statement_bytes() >> 20),
         }
     }
 
@@ -212,7 +230,7 @@ impl Session {
         if name == STATEMENT_TIMEOUT {
             settings::parse_timeout(value)?;
         } else {
-            settings::parse_memory_limit(value, self.bounded.statement_memory_bytes)?;
+            settings::parse_memory_limit(value, self.max_statement_bytes())?;
         }
         self.catalog.set_property(name, value);
         Ok(())
@@ -290,11 +308,14 @@ impl Session {
             .engine
             .as_ref()
             .ok_or_else(|| Error::other("only a SQL engine can persist statements"))?;
+        let turn = self.bounded.change_turns.wait(&self.account()).await;
+
         let (reply, reply_rx) = oneshot::channel();
         let request = EngineRequest {
             statement: statement.to_owned(),
             session: self.catalog.clone(),
             user: engine.user.clone(),
+            _turn: turn,
             reply,
         };
         engine
@@ -342,7 +363,7 @@ impl Session {
         );
         match catalog.execute(&query)? {
             StatementOutcome::RunTransientQuery(transient) => {
-                self.continuous_query(transient, &catalog)
+                self.continuous_query(transient, &catalog, self.deadline()?)
             }
             _ => Err(Error::other(
                 "internal error: SELECT did not return a result set",

@@ -1,9 +1,11 @@
 //! The session settings that limit a statement, and the `SET` and `RESET` statements.
 
 use crate::error::Error;
+use crate::interrupt::interruptible;
 use crate::routing::Tokens;
-use sql_planner::{ScriptToken, ScriptTokenKind};
+use sql_planner::{Interrupt, ScriptToken, ScriptTokenKind};
 use std::time::Duration;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 pub(crate) const STATEMENT_TIMEOUT: &str = "statement_timeout";
@@ -131,12 +133,19 @@ impl Deadline {
         Deadline(timeout.map(|timeout| Instant::now() + timeout))
     }
 
+    /// Returns the earlier of this deadline and the end of `timeout`.
+    pub(crate) fn at_most(self, timeout: Duration) -> Deadline {
+        let latest = Instant::now() + timeout;
+
+        Deadline(Some(self.0.map_or(latest, |deadline| deadline.min(latest))))
+    }
+
     pub(crate) fn remaining(self) -> Option<Duration> {
         self.0
             .map(|deadline| deadline.saturating_duration_since(Instant::now()))
     }
 
-    /// Runs `work`, and drops it if the deadline passes first.
+    /// Runs `work`, and interrupts and drops it if the deadline passes first.
     pub(crate) async fn run<T>(
         self,
         work: impl Future<Output = Result<T, Error>>,
@@ -147,12 +156,30 @@ impl Deadline {
                 "canceling statement due to statement timeout",
             ))
         };
-        match self.remaining() {
-            None => work.await,
-            Some(remaining) if remaining.is_zero() => expired(),
-            Some(remaining) => tokio::time::timeout(remaining, work)
-                .await
-                .unwrap_or_else(|_| expired()),
+
+        let Some(deadline) = self.0 else {
+            return work.await;
+        };
+        if Instant::now() >= deadline {
+            return expired();
+        }
+
+        // The timer is a task of the service's thread, so it fires even while `work` is computing.
+        let interrupt = Interrupt::default();
+        let on_timeout = interrupt.clone();
+        let mut timer = JoinSet::new();
+        timer.spawn(async move {
+            tokio::time::sleep_until(deadline).await;
+            on_timeout.raise();
+        });
+
+        tokio::select! {
+            biased;
+            result = interruptible(interrupt.clone(), work) => match result {
+                Err(_) if interrupt.is_raised() => expired(),
+                result => result,
+            },
+            _ = timer.join_next() => expired(),
         }
     }
 }

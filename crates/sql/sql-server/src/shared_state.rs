@@ -9,6 +9,7 @@ use crate::query_status::ClusterQueryStatus;
 use crate::registry::BuiltInRegistry;
 use crate::stored_state::{COMMAND_TOPIC, StoredQuery, StoredState};
 use crate::time::now_millis;
+use fair_share::Turn;
 use parking_lot::Mutex;
 use sql_planner::{Catalog, SchemaLookup};
 use std::collections::BTreeMap;
@@ -36,6 +37,8 @@ pub(crate) struct EngineRequest {
     /// The catalog of the session that submitted the statement. It supplies the session's settings.
     pub(crate) session: Catalog,
     pub(crate) user: User,
+    /// Keeps the user's next change out of the queue, even if the client disconnects.
+    pub(crate) _turn: Turn,
     pub(crate) reply: oneshot::Sender<Result<CommandResult, Error>>,
 }
 

@@ -1,4 +1,6 @@
 //! A small thread pool shared by all queries, so that an idle query does not occupy a thread.
+//!
+//! The first thread is reserved for the engine's own jobs, because every statement waits for them.
 
 use crate::user_clients::UserClients;
 use std::pin::Pin;
@@ -35,29 +37,27 @@ impl JobSpawner {
         &self,
         job: impl FnOnce(Rc<UserClients>) -> F + Send + 'static,
     ) {
-        let (jobs, job) = self.prepare_job(job);
+        let (jobs, job) = Self::prepare_job(&self.0[1..], job);
         // Sending fails only during shutdown, when it is fine to drop the job.
         let _ = jobs.send(job).await;
     }
 
-    /// Spawns a job without waiting for space in the worker thread's queue. Intended for the first job of a new pool,
-    /// when the queue is still empty.
+    /// Spawns one of the engine's own jobs on the reserved thread, without waiting for space in its queue.
     pub(crate) fn try_spawn<F: Future<Output = ()> + 'static>(
         &self,
         job: impl FnOnce(Rc<UserClients>) -> F + Send + 'static,
     ) {
-        let (jobs, job) = self.prepare_job(job);
+        let (jobs, job) = Self::prepare_job(&self.0[..1], job);
         if jobs.try_send(job).is_err() {
             tracing::error!("failed to submit an initial job: the query thread's queue is full");
         }
     }
 
     fn prepare_job<F: Future<Output = ()> + 'static>(
-        &self,
+        queues: &[WorkerQueue],
         job: impl FnOnce(Rc<UserClients>) -> F + Send + 'static,
     ) -> (&mpsc::Sender<Job>, Job) {
-        let least = self
-            .0
+        let least = queues
             .iter()
             .min_by_key(|queue| queue.count.load(Ordering::Relaxed));
         let WorkerQueue { jobs, count } = least.expect("there is at least one thread");
@@ -93,7 +93,7 @@ impl QueryThreadPool {
     pub(crate) fn start(count: usize, clients: &UserClients) -> std::io::Result<QueryThreadPool> {
         let stop_tx = watch::Sender::new(false);
         let (mut queues, mut threads) = (Vec::new(), Vec::new());
-        for _ in 0..count.max(1) {
+        for _ in 0..=count.max(1) {
             let (jobs, waiting) = mpsc::channel(MAX_QUEUED_JOBS);
             queues.push(WorkerQueue {
                 jobs,

@@ -88,7 +88,7 @@ impl ExportStore {
         if name.len() > MAX_NAME_BYTES || !name.split('/').all(is_valid) {
             return Err(ExportError::InvalidName);
         }
-        let upload = ExportUpload {
+        let mut upload = ExportUpload {
             objects: Arc::clone(&self.objects),
             path: Path::parse(format!("{}{name}", self.prefix))
                 .map_err(|_| ExportError::InvalidName)?,
@@ -114,7 +114,8 @@ pub struct ExportUpload {
 }
 
 impl ExportUpload {
-    async fn check_overwrite(&self) -> Result<(), ExportError> {
+    /// Takes `&mut self` so that its future is `Send`: a multipart upload is not `Sync`.
+    async fn check_overwrite(&mut self) -> Result<(), ExportError> {
         if self.overwrites {
             return Ok(());
         }

@@ -15,6 +15,10 @@ use std::process::Command;
 /// A query that runs until it is stopped. With a small memory limit, it has spill files for as long as it runs.
 const ENDLESS_SORT: &str = "SELECT n, repeat('x', 200) || n FROM generate_series(1, 1000000000000) AS g(n) ORDER BY n DESC";
 
+/// A push query that evaluates lambdas for seconds on each record, and never yields meanwhile.
+const COSTLY_PUSH_QUERY: &str = "SELECT REDUCE(GENERATE_SERIES(1, 3000), n, (a, x) => \
+    REDUCE(GENERATE_SERIES(1, 3000), a, (b, y) => b + y)) FROM t EMIT CHANGES LIMIT 3";
+
 /// Starts a node with an export store in the directory `exports`. Returns it with its HTTP and Postgres addresses. The
 /// stream `t` has three rows and one unreadable record.
 pub(super) fn start_node(
@@ -290,6 +294,11 @@ pub(super) fn http_applies_settings_and_exports(
             json!({ "statement_timeout": 1 }),
             "statement timeout",
         ),
+        (
+            COSTLY_PUSH_QUERY,
+            json!({ "statement_timeout": 200 }),
+            "statement timeout",
+        ),
     ] {
         expect_all(
             statement,
@@ -410,6 +419,15 @@ pub(super) fn queries_stop_when_canceled_or_abandoned(
         "a cancel request with a wrong key",
         &["SELECT 4"],
     )?;
+
+    let timed = format!("SET statement_timeout = 200; {COSTLY_PUSH_QUERY}");
+    send_query(&mut stream, &timed)?;
+    expect_response(&mut stream, &timed, &["C57014", "statement timeout"])?;
+
+    let catalog_query = "RESET statement_timeout; SET statement_memory_limit = '1MB'; \
+        SELECT count(*) FROM pg_type, generate_series(1, 100)";
+    send_query(&mut stream, catalog_query)?;
+    expect_response(&mut stream, catalog_query, &["C53200", "system catalogs"])?;
 
     let sort = format!("SET statement_memory_limit = '32MB'; {ENDLESS_SORT}");
     send_query(&mut stream, &sort)?;

@@ -47,7 +47,7 @@ pub(crate) async fn download(
     service.refresh_schemas().await;
     let (chunks, body) = Body::streamed();
     let name = topic.clone();
-    tokio::task::spawn_local(async move {
+    fair_share::spawn(ctx.user.account(), async move {
         let mut file = DownloadWriter {
             format,
             topic: &name,

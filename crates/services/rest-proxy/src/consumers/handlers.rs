@@ -12,7 +12,10 @@ use tokio::sync::OwnedMutexGuard;
 
 pub(crate) async fn create(request: V2Request, Path(group): Path<String>) -> V2Result {
     let new = CreateConsumerRequest::from_json(&request.parse_json_body()?)?;
-    let name = request.proxy.consumers.create(&group, &new)?;
+    let name = request
+        .proxy
+        .consumers
+        .create(&request.proxy, &group, &new)?;
 
     let base = request.proxy.base_url(&request.http);
     let uri = format!("{base}/consumers/{group}/instances/{name}");

@@ -4,6 +4,7 @@
 
 use crate::topic::{SCHEMAS_TOPIC, SchemasTopic};
 use client::{Error, ErrorCode, Producer, ProducerOptions, ProducerRecord, TransactionOptions};
+use fair_share::Account;
 use schema_formats::registry::{Record, RegistryChange, RegistryError, RegistryState};
 use serde_json::Value as Json;
 use std::sync::Arc;
@@ -123,7 +124,17 @@ impl Writer {
         {
             return Ok(replies);
         }
-        let (records, replies) = plan_changes(self.topic.state(), changes);
+
+        // Compiling schemas on this thread would delay the requests that only read.
+        let state = self.topic.state();
+        let to_plan = changes.to_vec();
+        let (records, replies) =
+            fair_share::run(
+                Account::Anonymous,
+                async move { plan_changes(state, &to_plan) },
+            )
+            .await;
+
         if records.is_empty() {
             return Ok(replies);
         }

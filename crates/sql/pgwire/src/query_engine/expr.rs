@@ -138,7 +138,10 @@ impl Compiler<'_> {
                 Value::Placeholder(name) => self.compile_parameter(name),
                 value => {
                     let code = compile_literal(value)?;
-                    self.add_compiled_size(code.constant.as_ref().map_or(0, Datum::byte_len) / 64)?;
+                    let bytes = code.constant.as_ref().map_or(0, Datum::byte_len);
+                    self.add_compiled_size(bytes / 64)?;
+                    // A cast to an array can make a value of each character.
+                    self.budget.charge_memory(bytes * size_of::<Datum>())?;
                     Ok(code)
                 }
             },
@@ -559,7 +562,15 @@ impl Compiler<'_> {
         );
         let operator = operator.to_owned();
         Ok(CompiledExpr::new(PgType::BOOL, move |env| {
-            eval_predicate(&operator, &a.evaluate(env)?, &b.evaluate(env)?)
+            let left = a.evaluate(env)?;
+            let right = b.evaluate(env)?;
+
+            if let ("@>" | "<@" | "&&", Datum::Array(left), Datum::Array(right)) =
+                (operator.as_str(), &left, &right)
+            {
+                env.data.budget.charge(left.len() * right.len())?;
+            }
+            eval_predicate(&operator, &left, &right)
         }))
     }
 

@@ -3,11 +3,11 @@
 use super::select::Compiler;
 use super::{Result, query_error};
 use crate::datum::Datum;
+use crate::error::PgError;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Maximum number of tokens in a query.
 const TOKENS_MAX: usize = 100_000;
@@ -25,6 +25,52 @@ const MAX_VALUE_DEPTH: usize = 6;
 /// Maximum units of work per query. Each evaluated expression and each allocated byte costs one unit.
 const MAX_WORK_UNITS: usize = 2 << 30;
 
+/// Maximum length of an identifier, in bytes. Each column of each join has a copy of its name and its table's name.
+const MAX_IDENTIFIER_BYTES: usize = 1024;
+/// The estimated size of a token and its node in the syntax tree, in bytes.
+const TOKEN_BYTES: usize = 512;
+/// The estimated size of a compiled expression or query, in bytes.
+const COMPILED_NODE_BYTES: usize = 256;
+/// The factor by which the memory of a row exceeds the size of its values. Operators copy rows, and vectors grow.
+const ROW_OVERHEAD_FACTOR: usize = 2;
+/// A query reserves memory in steps of this many bytes.
+const RESERVATION_STEP_BYTES: usize = 256 << 10;
+
+/// The limits that the caller sets for one query.
+pub trait QueryLimits {
+    /// Grows the query's memory to at least `bytes` in total. The memory is needed until the query is dropped.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the memory is not available, which ends the query.
+    fn reserve_memory(&self, bytes: usize) -> std::result::Result<(), PgError>;
+
+    /// Returns whether the query must stop, because it was canceled or has timed out.
+    fn is_canceled(&self) -> bool;
+}
+
+/// Limits a query to a fixed amount of memory, in bytes, and never cancels it.
+#[derive(Clone, Copy, Debug)]
+pub struct FixedMemoryLimit(pub usize);
+
+impl QueryLimits for FixedMemoryLimit {
+    fn reserve_memory(&self, bytes: usize) -> Result<()> {
+        if bytes <= self.0 {
+            return Ok(());
+        }
+
+        let limit = format!("its memory limit of {} bytes", self.0);
+        query_error(
+            "53200",
+            format!("the query on the system catalogs exceeds {limit}; add a condition"),
+        )
+    }
+
+    fn is_canceled(&self) -> bool {
+        false
+    }
+}
+
 fn too_deep_error<T>() -> Result<T> {
     query_error(
         "54001",
@@ -34,7 +80,7 @@ fn too_deep_error<T>() -> Result<T> {
 
 /// Rejects a query whose syntax tree would be too large or too deep. The parser's recursion limit is not enough,
 /// because the parser builds chains such as `a OR b OR c` in a loop, and such a chain still produces a deep tree.
-pub(super) fn check_tokens(tokens: &[TokenWithSpan]) -> Result<()> {
+pub(super) fn check_tokens(tokens: &[TokenWithSpan], budget: &WorkBudget<'_>) -> Result<()> {
     let significant = || {
         tokens
             .iter()
@@ -48,10 +94,35 @@ pub(super) fn check_tokens(tokens: &[TokenWithSpan]) -> Result<()> {
         );
     }
     if syntax_depth(significant()) > MAX_SYNTAX_DEPTH {
-        too_deep_error()
-    } else {
-        Ok(())
+        return too_deep_error();
     }
+
+    let is_long_identifier = |token: &Token| matches!(token, Token::Word(word) if word.value.len() > MAX_IDENTIFIER_BYTES);
+    if significant().any(is_long_identifier) {
+        return query_error(
+            "42622",
+            format!("an identifier is longer than {MAX_IDENTIFIER_BYTES} bytes"),
+        );
+    }
+
+    budget.charge_memory(syntax_tree_bytes(significant()))
+}
+
+/// Estimates the memory of a syntax tree, including the copies that the compiler holds of each enclosing query.
+fn syntax_tree_bytes<'t>(tokens: impl Iterator<Item = &'t Token>) -> usize {
+    let mut bytes = 0;
+    let mut depth: usize = 0;
+
+    for token in tokens {
+        match token {
+            Token::LParen => depth += 1,
+            Token::RParen => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        bytes += (depth + 1) * (TOKEN_BYTES + token.to_string().len());
+    }
+
+    bytes
 }
 
 /// Counters used to estimate the syntax tree depth of the tokens between one pair of brackets.
@@ -134,6 +205,7 @@ impl Compiler<'_> {
             return too_deep_error();
         }
         self.depth += levels;
+        self.max_depth = self.max_depth.max(self.depth);
         let compiled = compile(self);
         self.depth -= levels;
         compiled
@@ -143,29 +215,68 @@ impl Compiler<'_> {
     pub(super) fn add_compiled_size(&mut self, size: usize) -> Result<()> {
         self.size += size;
         if self.size > MAX_COMPILED_NODES {
-            query_error("54001", "the query is too complex; split it")
-        } else {
-            Ok(())
+            return query_error("54001", "the query is too complex; split it");
         }
+
+        self.budget.charge_memory(size * COMPILED_NODE_BYTES)
     }
 }
 
-/// Counts the units of work that a running query has done, to enforce `MAX_WORK_UNITS`.
+/// Counts the work that a query has done, and estimates the memory that it holds.
 pub(crate) struct WorkBudget<'a> {
+    limits: &'a dyn QueryLimits,
+    /// The units of work so far.
     used: Cell<usize>,
-    is_canceled: &'a AtomicBool,
+    /// Rows count until the expression that contains their query has been evaluated, or else until the end.
+    memory_bytes: Cell<usize>,
+    reserved_bytes: Cell<usize>,
 }
 
 impl<'a> WorkBudget<'a> {
-    pub(crate) fn new(is_canceled: &'a AtomicBool) -> WorkBudget<'a> {
+    pub(crate) fn new(limits: &'a dyn QueryLimits) -> WorkBudget<'a> {
         WorkBudget {
+            limits,
             used: Cell::new(0),
-            is_canceled,
+            memory_bytes: Cell::new(0),
+            reserved_bytes: Cell::new(0),
         }
     }
 
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.memory_bytes.get()
+    }
+
+    /// Counts an allocation of `bytes` as memory and as work.
+    pub(crate) fn charge_memory(&self, bytes: usize) -> Result<()> {
+        let total = self.memory_bytes.get().saturating_add(bytes);
+        self.memory_bytes.set(total);
+
+        if total > self.reserved_bytes.get() {
+            let reserved = total.saturating_add(RESERVATION_STEP_BYTES);
+            self.limits.reserve_memory(reserved)?;
+            self.reserved_bytes.set(reserved);
+        }
+
+        self.charge(bytes)
+    }
+
+    /// Calls `evaluate`, and then counts only its result as memory, because it has dropped everything else.
+    pub(super) fn charge_evaluation(
+        &self,
+        evaluate: impl FnOnce() -> Result<Datum>,
+    ) -> Result<Datum> {
+        let before = self.memory_bytes.get();
+        let value = evaluate()?;
+
+        self.memory_bytes.set(before);
+        self.charge_value(&value)?;
+
+        Ok(value)
+    }
+
+    /// Counts work that allocates nothing that outlives it.
     pub(crate) fn charge(&self, work: usize) -> Result<()> {
-        if self.is_canceled.load(Ordering::Relaxed) {
+        if self.limits.is_canceled() {
             return query_error("57014", "the statement was canceled");
         }
         self.used.set(self.used.get().saturating_add(work));
@@ -180,12 +291,14 @@ impl<'a> WorkBudget<'a> {
 
     /// Counts the cost of creating `count` rows of `width` values each against the query's work budget.
     pub(crate) fn charge_rows(&self, count: usize, width: usize) -> Result<()> {
-        self.charge(count.saturating_mul((width + 1) * size_of::<Datum>()))
+        self.charge_memory(
+            count.saturating_mul((width + 1) * size_of::<Datum>() * ROW_OVERHEAD_FACTOR),
+        )
     }
 
     /// Counts the size of an expression's result against the query's work budget. If the result shares its memory with
     /// a row or a constant, it was counted earlier and is not counted again.
-    pub(crate) fn charge_value(&self, value: &Datum) -> Result<()> {
+    fn charge_value(&self, value: &Datum) -> Result<()> {
         let is_new = match value {
             Datum::Text(text) => Arc::strong_count(text) == 1,
             Datum::Bytes(bytes) => Arc::strong_count(bytes) == 1,
@@ -197,7 +310,9 @@ impl<'a> WorkBudget<'a> {
         if is_new {
             add_value_size(value, 0, &mut bytes)?;
         }
-        self.charge(size_of::<Datum>() / 4 + bytes)
+
+        self.charge(size_of::<Datum>() / 4)?;
+        self.charge_memory(bytes)
     }
 }
 

@@ -161,6 +161,7 @@ impl Compiler<'_> {
         let right = self.compile_table_factor(right, &around)?;
         let is_lateral = around.is_referenced.get();
         let columns = [&left.columns[..], &right.columns[..]].concat();
+        self.charge_columns(&right.columns)?;
         if columns.len() > COLUMNS_MAX {
             return query_error(
                 "54011",
@@ -235,6 +236,15 @@ impl Compiler<'_> {
             columns,
             rows_fn: Rc::new(run),
         })
+    }
+
+    /// Counts the memory of the column list of a row source, which a short alias can make large.
+    fn charge_columns(&self, columns: &[ScopeColumn]) -> Result<()> {
+        let bytes = |column: &ScopeColumn| {
+            size_of::<ScopeColumn>() + column.table.len() + column.name.len()
+        };
+
+        self.budget.charge_memory(columns.iter().map(bytes).sum())
     }
 
     fn compile_join_constraint(
@@ -382,6 +392,8 @@ impl Compiler<'_> {
         };
         let columns = apply_alias(table.columns.iter().map(named).collect(), alias, &name);
         self.add_compiled_size(table.rows.len())?;
+        self.budget
+            .charge_memory(table.rows.len() * table.columns.len() * size_of::<Datum>())?;
         let rows = Rc::new(table.rows.clone());
         Ok(PlanNode {
             columns,
@@ -398,7 +410,11 @@ impl Compiler<'_> {
     ) -> Result<PlanNode> {
         let (_, names, common) = self.ctes[at].clone();
         let mut node = match common {
-            CommonTableExpr::Rows(columns, rows_fn) => PlanNode { columns, rows_fn },
+            CommonTableExpr::Rows {
+                columns,
+                rows_fn,
+                depth,
+            } => self.compile_nested(depth, |_| Ok(PlanNode { columns, rows_fn }))?,
             CommonTableExpr::Query(query) => {
                 // A CTE sees only the CTEs defined before it.
                 let later = self.ctes.split_off(at);
@@ -456,6 +472,8 @@ impl Compiler<'_> {
             ));
             return Ok(());
         }
+
+        let outer_max_depth = std::mem::replace(&mut self.max_depth, self.depth);
         let mut first = self.compile_set_expr(left, None)?;
         first
             .columns
@@ -469,7 +487,11 @@ impl Compiler<'_> {
         self.ctes.push((
             name.clone(),
             Vec::new(),
-            CommonTableExpr::Rows(columns.clone(), last),
+            CommonTableExpr::Rows {
+                columns: columns.clone(),
+                rows_fn: last,
+                depth: 0,
+            },
         ));
         let next = self.compile_set_expr(right, None)?;
         self.ctes.pop();
@@ -482,8 +504,19 @@ impl Compiler<'_> {
         let is_all = matches!(set_quantifier, SetQuantifier::All);
         let all: RowsFn =
             Rc::new(move |env| eval_recursive_cte(env, &first, &next, number, is_all));
-        self.ctes
-            .push((name, Vec::new(), CommonTableExpr::Rows(columns, all)));
+
+        let depth = self.max_depth - self.depth;
+        self.max_depth = self.max_depth.max(outer_max_depth);
+
+        self.ctes.push((
+            name,
+            Vec::new(),
+            CommonTableExpr::Rows {
+                columns,
+                rows_fn: all,
+                depth,
+            },
+        ));
         Ok(())
     }
 
@@ -577,6 +610,8 @@ impl Compiler<'_> {
                     .map(|value| value.evaluate(env))
                     .collect::<Result<Row>>()
             };
+
+            env.data.budget.charge_rows(rows.len(), width)?;
             Ok(Rc::new(rows.iter().map(row).collect::<Result<Vec<Row>>>()?))
         };
         Ok(PlanNode {
@@ -735,6 +770,7 @@ fn eval_recursive_cte(
     let mut last = Rc::new(all.clone());
     for _ in 0..MAX_RECURSION_ITERATIONS {
         if last.is_empty() {
+            set(env.data, Rows::default());
             return Ok(Rc::new(all));
         }
         set(env.data, last);
@@ -746,6 +782,9 @@ fn eval_recursive_cte(
                 .into_iter();
             found.retain(|_| is_new.next().unwrap_or(true));
         }
+        env.data
+            .budget
+            .charge_rows(found.len(), first.columns.len())?;
         all.extend(found.iter().cloned());
         last = Rc::new(found);
     }

@@ -1,6 +1,7 @@
 //! Compiles and runs `SELECT`: sources, joins, filters, grouping and ordering.
 
 use super::functions::GROUPING_ERROR_SQLSTATE;
+use super::limits::WorkBudget;
 use super::row_sources::first_occurrence_flags;
 use super::{
     CompiledExpr, EvalContext, PlanNode, Result, Row, RowsFn, ScopeColumn, query_error,
@@ -52,12 +53,18 @@ impl<'a> Scope<'a> {
 #[derive(Clone)]
 pub(super) enum CommonTableExpr {
     Query(Rc<Query>),
-    /// A recursive CTE: its columns, and the code that produces its rows.
-    Rows(Vec<ScopeColumn>, RowsFn),
+    /// A recursive CTE, which is compiled only once.
+    Rows {
+        columns: Vec<ScopeColumn>,
+        rows_fn: RowsFn,
+        /// The nesting depth of `rows_fn`, which counts again wherever the CTE is read.
+        depth: usize,
+    },
 }
 
 pub(crate) struct Compiler<'c> {
     pub(crate) catalog: &'c Catalog,
+    pub(super) budget: &'c WorkBudget<'c>,
     pub(super) ctes: Vec<(String, Vec<String>, CommonTableExpr)>,
     pub(super) recursive_cte_count: usize,
     /// The types of the query's parameters. Used only while the compiler is inferring them.
@@ -66,6 +73,8 @@ pub(crate) struct Compiler<'c> {
     pub(crate) windows: Vec<WindowSpec>,
     /// The current nesting depth of the query being compiled. [`Compiler::compile_nested`] enforces the limit on it.
     pub(super) depth: usize,
+    /// The highest value of `depth` since the current recursive CTE began.
+    pub(super) max_depth: usize,
     pub(super) size: usize,
 }
 
@@ -93,14 +102,16 @@ struct CompiledSelect {
 }
 
 impl<'c> Compiler<'c> {
-    pub(crate) fn new(catalog: &'c Catalog) -> Compiler<'c> {
+    pub(crate) fn new(catalog: &'c Catalog, budget: &'c WorkBudget<'c>) -> Compiler<'c> {
         Compiler {
             catalog,
+            budget,
             ctes: Vec::new(),
             recursive_cte_count: 0,
             parameter_types: Vec::new(),
             windows: Vec::new(),
             depth: 0,
+            max_depth: 0,
             size: 0,
         }
     }

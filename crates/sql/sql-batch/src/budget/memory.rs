@@ -1,4 +1,4 @@
-//! The memory pool of one statement, inside a total that all statements share.
+//! The memory pool of one statement, inside the budgets of its user and of all users.
 //!
 //! An operator that can spill does so when it is denied memory. Such operators divide three quarters of the statement's
 //! limit equally. The last quarter stays free for memory that cannot be spilled, such as the buffers that the spilling
@@ -8,30 +8,15 @@ use datafusion::error::{DataFusionError, Result};
 use datafusion::execution::memory_pool::{
     MemoryConsumer, MemoryLimit, MemoryPool, MemoryReservation,
 };
+use fair_share::{Exhausted, Reservation};
 use parking_lot::Mutex;
 use std::fmt;
-use std::sync::Arc;
-
-#[derive(Debug)]
-pub(super) struct SharedMemory {
-    pub(super) limit_bytes: usize,
-    /// Locked after the `usage` of a statement.
-    used_bytes: Mutex<usize>,
-}
-
-impl SharedMemory {
-    pub(super) fn new(limit_bytes: usize) -> SharedMemory {
-        SharedMemory {
-            limit_bytes,
-            used_bytes: Mutex::new(0),
-        }
-    }
-}
 
 #[derive(Debug)]
 pub(super) struct StatementPool {
     limit_bytes: usize,
-    shared: Arc<SharedMemory>,
+    /// Covers the total of `usage`, and is locked after it.
+    shared: Mutex<Reservation>,
     usage: Mutex<Usage>,
 }
 
@@ -57,10 +42,10 @@ impl Usage {
 }
 
 impl StatementPool {
-    pub(super) fn new(limit_bytes: usize, shared: Arc<SharedMemory>) -> StatementPool {
+    pub(super) fn new(limit_bytes: usize, shared: Reservation) -> StatementPool {
         StatementPool {
             limit_bytes,
-            shared,
+            shared: Mutex::new(shared),
             usage: Mutex::default(),
         }
     }
@@ -86,13 +71,15 @@ impl MemoryPool for StatementPool {
     }
 
     fn grow(&self, reservation: &MemoryReservation, additional: usize) {
-        *self.usage.lock().bytes_of(reservation) += additional;
-        *self.shared.used_bytes.lock() += additional;
+        let mut usage = self.usage.lock();
+        *usage.bytes_of(reservation) += additional;
+        self.shared.lock().force_resize(usage.total_bytes());
     }
 
     fn shrink(&self, reservation: &MemoryReservation, shrink: usize) {
-        *self.usage.lock().bytes_of(reservation) -= shrink;
-        *self.shared.used_bytes.lock() -= shrink;
+        let mut usage = self.usage.lock();
+        *usage.bytes_of(reservation) -= shrink;
+        self.shared.lock().force_resize(usage.total_bytes());
     }
 
     fn try_grow(&self, reservation: &MemoryReservation, additional: usize) -> Result<()> {
@@ -110,14 +97,13 @@ impl MemoryPool for StatementPool {
                 consumer.name()
             )));
         }
-        let mut shared_bytes = self.shared.used_bytes.lock();
-        if shared_bytes.saturating_add(additional) > self.shared.limit_bytes {
-            return Err(DataFusionError::ResourcesExhausted(format!(
-                "all running statements together exceeded the memory limit of {} bytes; try again later",
-                self.shared.limit_bytes
-            )));
-        }
-        *shared_bytes += additional;
+
+        self.shared
+            .lock()
+            .try_grow(additional)
+            .map_err(|exhausted| {
+                DataFusionError::ResourcesExhausted(shared_memory_message(exhausted))
+            })?;
         *usage.bytes_of(reservation) += additional;
         Ok(())
     }
@@ -128,5 +114,21 @@ impl MemoryPool for StatementPool {
 
     fn memory_limit(&self) -> MemoryLimit {
         MemoryLimit::Finite(self.limit_bytes)
+    }
+}
+
+/// Returns the error message for a statement that the memory budget of all statements has refused.
+#[must_use]
+pub fn shared_memory_message(exhausted: Exhausted) -> String {
+    match exhausted {
+        Exhausted::User(bytes) => format!(
+            "your running statements together exceeded the memory limit of {bytes} bytes for one user; \
+             try again when some have ended"
+        ),
+        Exhausted::Total(bytes) => {
+            format!(
+                "all running statements together exceeded the memory limit of {bytes} bytes; try again later"
+            )
+        }
     }
 }

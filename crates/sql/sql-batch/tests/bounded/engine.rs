@@ -1,6 +1,7 @@
 //! Parsing, name resolution, Thalweg's own syntax, budgets and file formats.
 
 use crate::fixture::{Fixture, block_on};
+use fair_share::{Budget, Limits};
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use std::sync::Arc;
 use std::time::Duration;
@@ -95,7 +96,7 @@ fn engine(
     let spill_dir = Some(spill_dir.to_path_buf());
     BatchEngine::new(EngineOptions {
         threads,
-        memory_limit_bytes,
+        memory: Budget::new(Limits::half_per_user(memory_limit_bytes)),
         spill_dir,
         max_spill_bytes,
     })

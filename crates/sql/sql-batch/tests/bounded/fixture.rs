@@ -1,5 +1,6 @@
 //! An engine with a catalog and in-memory topics.
 
+use fair_share::{Account, Budget, Limits};
 use sql_planner::Catalog;
 use std::sync::Arc;
 use thalweg_sql_batch::arrow::array::RecordBatch;
@@ -33,7 +34,7 @@ impl Fixture {
         }
         let options = EngineOptions {
             threads: 2,
-            memory_limit_bytes: 1 << 30,
+            memory: Budget::new(Limits::half_per_user(1 << 30)),
             spill_dir: None,
             max_spill_bytes: 1 << 30,
         };
@@ -52,6 +53,7 @@ impl Fixture {
             memory_limit_bytes: 256 << 20,
             timeout: None,
             user: "alice".to_owned(),
+            account: Account::Anonymous,
         }
     }
 

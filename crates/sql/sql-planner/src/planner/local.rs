@@ -219,15 +219,19 @@ impl LocalQueryRunner {
         Ok(())
     }
 
+    /// Returns the memory that the query's state uses, in bytes.
+    #[must_use]
+    pub fn state_bytes(&self) -> usize {
+        self.tasks.iter().map(Task::state_memory_bytes).sum()
+    }
+
     /// Returns whether the query's state needs at most `max_bytes` of memory, after freeing replaced and expired rows.
     pub fn state_fits_in(&mut self, max_bytes: usize) -> bool {
-        let fits =
-            |tasks: &[Task]| tasks.iter().map(Task::state_memory_bytes).sum::<usize>() <= max_bytes;
-        if fits(&self.tasks) {
-            return true;
+        if self.state_bytes() > max_bytes {
+            self.commit();
         }
-        self.commit();
-        fits(&self.tasks)
+
+        self.state_bytes() <= max_bytes
     }
 
     fn commit(&mut self) {

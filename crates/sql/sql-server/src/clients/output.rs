@@ -1,14 +1,13 @@
 //! Delivers rows to a Postgres client, at the rate at which the client reads them.
 
 use super::datums::batch_to_rows;
-use super::row_budget::RowReservation;
 use crate::error::Error;
 use crate::query_feed::RowSink;
 use crate::session::rows_to_batch;
-use http_server::ConnectionStream;
+use fair_share::{Exhausted, Reservation};
 use pgwire::{Column, Connection, CopyFormat, Datum};
 use sql_planner::{Type, Value};
-use tokio::io::{AsyncWriteExt, WriteHalf};
+use tokio::io::{AsyncWriteExt, DuplexStream, WriteHalf};
 
 /// Output is sent as soon as this many bytes are buffered.
 const FLUSH_BYTES: usize = 64 << 10;
@@ -16,16 +15,23 @@ const FLUSH_BYTES: usize = 64 << 10;
 /// The protocol state of a client, with the socket to which its output goes.
 pub(super) struct Wire {
     pub(super) connection: Connection,
-    pub(super) socket: WriteHalf<ConnectionStream>,
+    pub(super) socket: WriteHalf<DuplexStream>,
     /// Covers the rows in the connection's cursors and portals, and those of a cursor that is being declared.
-    pub(super) reservation: RowReservation,
+    pub(super) reservation: Reservation,
 }
 
 impl Wire {
     /// Releases the budget of the rows that have been sent or discarded. Call this only between results.
     pub(super) fn release_rows(&mut self) {
         self.reservation
-            .resize(self.connection.buffered_row_bytes());
+            .force_resize(self.connection.buffered_row_bytes());
+    }
+
+    /// Charges `bytes` of rows to the user until [`Wire::release_rows`], or fails with SQLSTATE 53200.
+    pub(super) fn hold_rows(&mut self, bytes: usize) -> Result<(), Error> {
+        self.reservation
+            .try_grow(bytes)
+            .map_err(cursor_memory_error)
     }
 
     /// Sends the buffered output. If the future is dropped, the unsent bytes stay buffered, so no message is cut short.
@@ -95,12 +101,30 @@ impl RowWriter<'_> {
                     format!("the rows of the cursor exceed statement_memory_limit; {fix}"),
                 )
             })?;
-            self.wire.reservation.grow(held_bytes)?;
+            self.wire.hold_rows(held_bytes)?;
             self.row_count += 1;
             self.wire.flush_if_full().await?;
         }
         Ok(())
     }
+}
+
+fn cursor_memory_error(exhausted: Exhausted) -> Error {
+    let problem = match exhausted {
+        Exhausted::User(bytes) => format!(
+            "the rows in your cursors exceed the limit of {}MB for one user",
+            bytes >> 20
+        ),
+        Exhausted::Total(bytes) => {
+            format!(
+                "the rows in the cursors of all sessions exceed the server's limit of {}MB",
+                bytes >> 20
+            )
+        }
+    };
+    let fix = "close cursors, add LIMIT, or read the result without a cursor or a fetch size";
+
+    Error::query("53200", format!("{problem}; {fix}"))
 }
 
 /// Passes the rows of a continuous query to a [`RowWriter`].

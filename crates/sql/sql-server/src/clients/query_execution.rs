@@ -124,13 +124,14 @@ impl PostgresClient {
         rows: Rows,
         target: RowTarget<'_>,
     ) -> Result<usize, Error> {
+        self.wire.release_rows();
+
         let (ready, query) = match rows {
             Rows::Ready(rows) => (rows, None),
             Rows::System(text) => (self.run_system_query(&text).await?, None),
             Rows::Query(query) => (Vec::new(), Some(query)),
         };
         let is_iso_8601 = self.settings.get("intervalstyle") == Some("iso_8601");
-        self.wire.release_rows();
         let bytes_left = self.session.memory_limit_bytes()?;
         let mut writer = RowWriter {
             wire: &mut self.wire,
@@ -310,7 +311,10 @@ impl PostgresClient {
         let tokens = Tokens::new(text);
         if mentions_system_names(&tokens) {
             let catalog = self.catalog().await;
-            if let Ok(types) = pgwire::Query::infer_parameter_types(text, declared, &catalog) {
+            if let Ok(limits) = self.catalog_query_limits()
+                && let Ok(types) =
+                    pgwire::Query::infer_parameter_types(text, declared, &catalog, &limits)
+            {
                 return types;
             }
         }

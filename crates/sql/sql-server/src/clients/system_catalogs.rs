@@ -5,12 +5,13 @@ use super::datums::pg_type_of;
 use crate::error::Error;
 use crate::routing::Tokens;
 use crate::settings::STATEMENT_TIMEOUT;
-use pgwire::{Catalog, Column, Datum, Query, Relation};
+use fair_share::Reservation;
+use parking_lot::Mutex;
+use pgwire::{Catalog, Column, Datum, FixedMemoryLimit, PgError, Query, QueryLimits, Relation};
 use sql_batch::batch_name;
 use sql_planner::{ScriptToken, ScriptTokenKind, Source};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use tokio::sync::oneshot;
+use std::time::Duration;
 
 /// The system information functions and OID types whose names start with neither `pg_` nor `has_`.
 const SYSTEM_NAMES: [&str; 23] = [
@@ -39,8 +40,8 @@ const SYSTEM_NAMES: [&str; 23] = [
     "version",
 ];
 
-/// The stack size for which the nesting limits of the evaluator are chosen.
-const STACK_BYTES: usize = 8 << 20;
+/// The time limit of a query on the system catalogs, unless `statement_timeout` is lower.
+const MAX_QUERY_TIME: Duration = Duration::from_secs(60);
 
 fn name_of(token: &ScriptToken<'_>) -> Option<String> {
     matches!(
@@ -80,16 +81,38 @@ pub(super) enum CatalogVersion {
     Local(Vec<String>),
 }
 
-/// Stops the evaluator's thread when the statement is canceled or its client disconnects.
-struct CancelOnDrop(Arc<AtomicBool>);
+/// Applies `statement_memory_limit`, the user's memory budget and interrupts to a query on the system catalogs.
+pub(super) struct CatalogQueryLimits {
+    statement_limit: FixedMemoryLimit,
+    memory: Mutex<Reservation>,
+}
 
-impl Drop for CancelOnDrop {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
+impl QueryLimits for CatalogQueryLimits {
+    fn reserve_memory(&self, bytes: usize) -> Result<(), PgError> {
+        self.statement_limit.reserve_memory(bytes)?;
+
+        self.memory
+            .lock()
+            .try_resize(bytes)
+            .map_err(|exhausted| PgError {
+                code: "53200",
+                message: sql_batch::shared_memory_message(exhausted),
+            })
+    }
+
+    fn is_canceled(&self) -> bool {
+        sql_planner::is_interrupted()
     }
 }
 
 impl PostgresClient {
+    pub(super) fn catalog_query_limits(&self) -> Result<CatalogQueryLimits, Error> {
+        Ok(CatalogQueryLimits {
+            statement_limit: FixedMemoryLimit(self.session.memory_limit_bytes()?),
+            memory: Mutex::new(self.session.memory_reservation()),
+        })
+    }
+
     /// Returns the Postgres catalog for the current declarations.
     pub(super) async fn catalog(&mut self) -> Arc<Catalog> {
         self.session.refresh_catalog().await;
@@ -146,7 +169,7 @@ impl PostgresClient {
             return Ok(None);
         }
         let catalog = self.catalog().await;
-        match Query::new(text, &catalog) {
+        match Query::new(text, &catalog, &self.catalog_query_limits()?) {
             Ok(query) => Ok(Some(
                 query
                     .columns()
@@ -160,32 +183,27 @@ impl PostgresClient {
         }
     }
 
-    /// Runs a query on the system catalogs. It gets a thread of its own, so that it cannot block other sessions.
+    /// Runs a query on the system catalogs.
     pub(super) async fn run_system_query(&mut self, text: &str) -> Result<Vec<Vec<Datum>>, Error> {
-        let (catalog, text, mut settings) =
-            (self.catalog().await, text.to_owned(), self.settings.clone());
+        let catalog = self.catalog().await;
+        let limits = self.catalog_query_limits()?;
+        let deadline = self.session.deadline()?.at_most(MAX_QUERY_TIME);
+
+        let mut settings = self.settings.clone();
         settings.report_statement_timeout(self.session.limit_value(STATEMENT_TIMEOUT));
-        let (guard, (result_tx, result_rx)) = (CancelOnDrop(Arc::default()), oneshot::channel());
-        let is_canceled = Arc::clone(&guard.0);
-        let evaluate = move || {
-            let rows = Query::new(&text, &catalog)
-                .and_then(|query| query.run(&catalog, &mut settings, &is_canceled));
-            // Sending fails only if the statement was canceled.
-            drop(result_tx.send(rows.map(|rows| (rows, settings))));
+
+        let evaluate = async {
+            Ok(Query::new(text, &catalog, &limits)?.run(&catalog, &mut settings, &limits)?)
         };
-        let thread = std::thread::Builder::new()
-            .name("pg-catalog".to_owned())
-            .stack_size(STACK_BYTES);
-        thread
-            .spawn(evaluate)
-            .map_err(|error| Error::query("53000", format!("failed to start a thread: {error}")))?;
-        let result = async {
-            result_rx
-                .await
-                .map_err(|_| Error::query("XX000", "internal error in a catalog query"))
-        };
-        let (rows, settings) = self.session.deadline()?.run(result).await??;
+        let rows = deadline.run(evaluate).await?;
         self.settings = settings;
+
+        // The rows count as those of a cursor until they have been sent, because the client may not read them.
+        let row_bytes = |row: &Vec<Datum>| {
+            size_of_val(row) + row.iter().map(Datum::memory_bytes).sum::<usize>()
+        };
+        self.wire.hold_rows(rows.iter().map(row_bytes).sum())?;
+
         Ok(rows)
     }
 }
@@ -208,7 +226,7 @@ mod tests {
             "SELECT now(), pg_catalog.version(), current_catalog",
         ] {
             assert!(
-                super::Query::new(text, &catalog).is_err()
+                super::Query::new(text, &catalog, &super::FixedMemoryLimit(1 << 20)).is_err()
                     && !reads_system_table(&Tokens::new(text)),
                 "{text}"
             );

@@ -1,6 +1,8 @@
 //! Runs a push query on fetched records within its memory limit. Performs no I/O.
 
 use crate::error::Error;
+use crate::interrupt::check_interrupt;
+use fair_share::Reservation;
 use sql_planner::{Headers, LocalQueryRunner, ResultUpdate, SourceRecord, TransientQuery, Value};
 use std::sync::Arc;
 use streams_dsl::PartitionGroup;
@@ -12,6 +14,8 @@ const MAX_MERGE_BYTES: usize = 64 << 20;
 const MAX_RESULT_BYTES: usize = 16 << 20;
 /// Each of those two buffers also uses at most the query's memory limit divided by this number.
 const BUFFER_DIVISOR: usize = 4;
+/// Memory is reserved in steps of this many bytes, so that most records do not lock the budget.
+const RESERVATION_STEP_BYTES: usize = 64 << 10;
 
 /// Read state of one partition.
 pub(super) struct PartitionReadState {
@@ -102,12 +106,15 @@ pub(super) struct Processor {
     /// The sum of the partitions' `buffered_bytes`.
     buffered_bytes: usize,
     memory_limit_bytes: usize,
+    /// Charges the state and both buffers to the query's user.
+    memory: Reservation,
 }
 
 impl Processor {
     pub(super) fn new(
         query: &Arc<TransientQuery>,
         memory_limit_bytes: usize,
+        memory: Reservation,
     ) -> Result<Processor, Error> {
         let max_bytes = MAX_RESULT_BYTES.min(memory_limit_bytes / BUFFER_DIVISOR);
         Ok(Processor {
@@ -122,6 +129,7 @@ impl Processor {
             is_order_sensitive: query.topics().len() > 1 || query.is_table(),
             buffered_bytes: 0,
             memory_limit_bytes,
+            memory,
         })
     }
 
@@ -236,10 +244,22 @@ impl Processor {
         self.local
             .process_event(topic, event, &mut |result| results.push(result))
             .map_err(Error::other)?;
+
+        check_interrupt()?;
         self.check_memory()
     }
 
-    fn check_memory(&mut self) -> Result<(), Error> {
+    /// Fails if the query exceeds its own memory limit, or the budget that it shares with other statements.
+    pub(super) fn check_memory(&mut self) -> Result<(), Error> {
+        self.check_statement_limit()?;
+
+        let bytes = self.local.state_bytes() + self.buffered_bytes + self.results.bytes;
+        self.memory
+            .try_resize(bytes.next_multiple_of(RESERVATION_STEP_BYTES))
+            .map_err(|exhausted| Error::query("53200", sql_batch::shared_memory_message(exhausted)))
+    }
+
+    fn check_statement_limit(&mut self) -> Result<(), Error> {
         let available = self.memory_limit_bytes.checked_sub(self.buffered_bytes);
         if available.is_some_and(|bytes| self.local.state_fits_in(bytes)) {
             return Ok(());
@@ -259,10 +279,15 @@ impl Processor {
 #[cfg(test)]
 mod tests {
     use super::{Error, Headers, Processor, SourceRecord};
+    use fair_share::{Account, Budget, Limits};
     use sql_planner::{Catalog, StatementOutcome};
 
     /// Returns a processor with 1 MiB of memory and one unread partition for each of `topics`.
     fn start(select: &str, topics: &[&str]) -> Processor {
+        start_in_budget(select, topics, &Budget::new(Limits::half_per_user(1 << 30)))
+    }
+
+    fn start_in_budget(select: &str, topics: &[&str], budget: &Budget) -> Processor {
         let mut catalog = Catalog::new(|| 0);
         for name in topics {
             let with = format!("WITH (KAFKA_TOPIC = '{name}', VALUE_FORMAT = 'JSON')");
@@ -273,7 +298,8 @@ mod tests {
         let Ok(StatementOutcome::RunTransientQuery(query)) = catalog.execute(select) else {
             panic!("{select} should be a push query")
         };
-        let mut processor = Processor::new(&query, 1 << 20).unwrap();
+        let memory = budget.reservation(&Account::of_principal("alice"));
+        let mut processor = Processor::new(&query, 1 << 20, memory).unwrap();
         for name in topics {
             let topic = processor.local.topic_index(name).unwrap();
             processor.add_partition(topic, 0, 0, i64::MAX);
@@ -322,6 +348,22 @@ mod tests {
             ),
             "{outcome:?}"
         );
+    }
+
+    #[test]
+    fn push_queries_of_one_user_share_a_memory_budget() {
+        let budget = Budget::new(Limits::half_per_user(1 << 20));
+        let mut first = start_in_budget("SELECT k FROM a EMIT CHANGES", &["a"], &budget);
+        let mut second = start_in_budget("SELECT k FROM a EMIT CHANGES", &["a"], &budget);
+        assert_eq!(fill(&mut first, 0), 27);
+
+        let error = (0..27)
+            .try_for_each(|_| accept(&mut second, 0, 0))
+            .unwrap_err();
+        assert!(error.to_string().contains("for one user"), "{error}");
+
+        drop(first);
+        accept(&mut second, 0, 0).unwrap();
     }
 
     #[test]

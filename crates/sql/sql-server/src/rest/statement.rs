@@ -3,6 +3,7 @@
 use super::rows::{ResultHeader, RowOutputFormat, RowResponseWriter};
 use super::{RestError, RestRequest, SqlRestServer, StatementRequestBody};
 use crate::error::Error;
+use crate::interrupt::interruptible;
 use crate::query_feed::RowSink;
 use crate::session::{Session, StatementResult};
 use base64::Engine as _;
@@ -10,14 +11,16 @@ use base64::engine::general_purpose::STANDARD;
 use http_server::Response;
 use schema_registry::User;
 use serde_json::{Value as Json, json};
-use sql_planner::{Type, Value};
-use std::rc::Rc;
+use sql_planner::{Interrupt, Type, Value};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
+use tokio::task::JoinSet;
 
 impl SqlRestServer {
     /// Handles `POST /statement`.
     pub(super) async fn execute_one(
-        self: Rc<Self>,
+        self: Arc<Self>,
         call: RestRequest,
     ) -> Result<Response, RestError> {
         let request = StatementRequestBody::parse(&call.body)?;
@@ -40,7 +43,7 @@ impl SqlRestServer {
     /// Starts a task that streams a result until it ends or the client disconnects. Returns the HTTP response as soon
     /// as streaming has started, without waiting for the query to finish.
     pub(super) async fn stream_result(
-        self: Rc<Self>,
+        self: Arc<Self>,
         user: &User,
         session: Session,
         result: StatementResult,
@@ -56,8 +59,8 @@ impl SqlRestServer {
             query.and_then(|query| query.continuous_limit()),
         );
         let id = query.is_some_and(|query| query.is_continuous()).then(|| {
-            self.queries.set(self.queries.get() + 1);
-            format!("transient_{}", self.queries.get())
+            let number = self.queries.fetch_add(1, Ordering::Relaxed) + 1;
+            format!("transient_{number}")
         });
         let (mut rows, response) =
             RowResponseWriter::new(format, &result_header(&result), id.as_deref());
@@ -68,28 +71,66 @@ impl SqlRestServer {
             // Send the result header immediately, because a push query may not produce its first row for a long time.
             rows.flush().await?;
             self.push_queries
-                .borrow_mut()
+                .lock()
                 .insert((principal.clone(), id.clone()), close);
         }
-        tokio::task::spawn_local(async move {
-            let disconnected = rows.wait_for_disconnect();
-            let summary = tokio::select! {
-                summary = write_result(&session, result, &mut rows) => summary,
+
+        let disconnected = rows.wait_for_disconnect();
+        let is_closable = id.is_some();
+        let stopped = async move {
+            tokio::select! {
                 () = disconnected => Err(Error::Disconnected),
-                _ = closed, if id.is_some() => Ok(json!({ "warnings": [] })),
-            };
+                _ = closed, if is_closable => Ok(json!({ "warnings": [] })),
+            }
+        };
+
+        fair_share::spawn(user.account(), async move {
+            let summary =
+                run_until_stopped(write_result(&session, result, &mut rows), stopped).await;
             let limit_reached = limit.is_some_and(|limit| rows.row_count() >= limit);
             if let Err(error) = rows.finish_with_result(summary, limit_reached).await {
                 tracing::debug!(%error, "the client disconnected before the query response was complete");
             }
             if let Some(id) = id {
-                self.push_queries.borrow_mut().remove(&(principal, id));
+                self.push_queries.lock().remove(&(principal, id));
             }
         });
         match started_rx.await {
             Ok(Err(error)) => Err(error),
             Ok(Ok(())) | Err(_) => Ok(response),
         }
+    }
+}
+
+/// Returns the result of `work`, or interrupts it and returns that of `stopped` if that completes first.
+async fn run_until_stopped<T: Send + 'static>(
+    work: impl Future<Output = T>,
+    stopped: impl Future<Output = T> + Send + 'static,
+) -> T {
+    // The watcher is a task of the service's thread, so it runs even while `work` is computing.
+    let interrupt = Interrupt::default();
+    let on_stop = interrupt.clone();
+    let mut watcher = JoinSet::new();
+    watcher.spawn(async move {
+        let result = stopped.await;
+        on_stop.raise();
+        result
+    });
+
+    let joined = tokio::select! {
+        joined = watcher.join_next() => joined,
+        result = interruptible(interrupt.clone(), work) => {
+            if !interrupt.is_raised() {
+                return result;
+            }
+            watcher.join_next().await
+        }
+    };
+
+    match joined {
+        Some(Ok(result)) => result,
+        // The service is shutting down, and is about to drop this task too.
+        Some(Err(_)) | None => std::future::pending().await,
     }
 }
 

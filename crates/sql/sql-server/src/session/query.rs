@@ -4,6 +4,7 @@ use crate::error::Error;
 use crate::query_feed::{QueryTimeouts, RowSink, TransientQueryFeed};
 use crate::settings::Deadline;
 use client::Client;
+use fair_share::Reservation;
 use sql_batch::arrow::array::RecordBatch;
 use sql_batch::{BoundedQuery, FileEncoder, FileFormat, ResultColumn, RunningQuery};
 use sql_planner::{TransientQuery, Type, Value};
@@ -18,6 +19,8 @@ pub struct Query {
     topics: Vec<String>,
     deadline: Deadline,
     kind: QueryKind,
+    /// Counts the query against its user's limit. `None` if the result is already known.
+    admission: Option<Reservation>,
 }
 
 enum QueryKind {
@@ -34,6 +37,7 @@ pub(super) struct ContinuousQuery {
     /// Whether the query reads only the records that arrive after it starts.
     pub(super) starts_late: bool,
     pub(super) memory_limit_bytes: usize,
+    pub(super) memory: Reservation,
 }
 
 fn result_columns(columns: &[(String, Type)]) -> Vec<ResultColumn> {
@@ -63,23 +67,33 @@ pub(crate) fn rows_to_batch(
 }
 
 impl Query {
-    pub(super) fn bounded(query: BoundedQuery, deadline: Deadline) -> Query {
+    pub(super) fn bounded(
+        query: BoundedQuery,
+        deadline: Deadline,
+        admission: Reservation,
+    ) -> Query {
         let (columns, topics) = (query.columns().to_vec(), query.topics());
         Query {
             columns,
             topics,
             deadline,
             kind: QueryKind::Bounded(Box::new(query)),
+            admission: Some(admission),
         }
     }
 
-    pub(super) fn continuous(query: ContinuousQuery, deadline: Deadline) -> Query {
+    pub(super) fn continuous(
+        query: ContinuousQuery,
+        deadline: Deadline,
+        admission: Reservation,
+    ) -> Query {
         let (columns, topics) = (result_columns(&query.plan.columns), query.plan.topics());
         Query {
             columns,
             topics,
             deadline,
             kind: QueryKind::Continuous(Box::new(query)),
+            admission: Some(admission),
         }
     }
 
@@ -94,6 +108,7 @@ impl Query {
             topics,
             deadline: Deadline::after(None),
             kind,
+            admission: None,
         })
     }
 
@@ -158,7 +173,7 @@ impl Query {
     ///
     /// Fails if the query fails or exceeds `statement_timeout`, or if the sink stops accepting rows.
     pub async fn run(self, rows: &mut impl RowSink) -> Result<Vec<String>, Error> {
-        if let QueryKind::Continuous(query) = &self.kind {
+        if let QueryKind::Continuous(query) = self.kind {
             return self.deadline.run(query.run(rows)).await;
         }
         let mut batches = self.into_batches()?;
@@ -191,6 +206,7 @@ impl Query {
             running,
             ready,
             deadline: self.deadline,
+            _admission: self.admission,
         })
     }
 }
@@ -212,12 +228,13 @@ fn push_batch(batch: &RecordBatch, rows: &mut impl RowSink) -> Result<(), Error>
 }
 
 impl ContinuousQuery {
-    async fn run(&self, rows: &mut impl RowSink) -> Result<Vec<String>, Error> {
+    async fn run(self, rows: &mut impl RowSink) -> Result<Vec<String>, Error> {
         let feed = TransientQueryFeed::new(
             &self.client,
             &self.plan,
             self.starts_late,
             self.memory_limit_bytes,
+            self.memory,
         )
         .await?;
         feed.run(rows, self.timeouts).await?;
@@ -237,6 +254,7 @@ impl ContinuousQuery {
 pub(crate) struct Batches {
     running: Option<Box<RunningQuery>>,
     ready: Option<RecordBatch>,
+    _admission: Option<Reservation>,
     deadline: Deadline,
 }
 

@@ -4,6 +4,7 @@ use super::query::{ContinuousQuery, CopyOut, Query};
 use super::{Session, infer_stream};
 use crate::copy::CopyStatement;
 use crate::error::Error;
+use crate::interrupt::check_interrupt;
 use crate::query_runner::{QueryState, query_not_found};
 use crate::routing::Tokens;
 use crate::settings::{Assignment, Deadline, LIMIT_SETTINGS};
@@ -134,9 +135,11 @@ impl Session {
         if self.engine.is_some() && sql_planner::is_change(&text) {
             return Ok(PlannedStatement::Change);
         }
-        let query = match self.execute_in_catalog(statement).await? {
+
+        let deadline = self.deadline()?;
+        let query = match deadline.run(self.execute_in_catalog(statement)).await? {
             StatementOutcome::RunTransientQuery(plan) => {
-                self.continuous_query(plan, &self.catalog)?
+                self.continuous_query(plan, &self.catalog, deadline)?
             }
             StatementOutcome::Print {
                 topic,
@@ -189,7 +192,10 @@ impl Session {
 
     async fn execute_in_catalog(&mut self, statement: &str) -> Result<StatementOutcome, Error> {
         loop {
-            let error = match self.catalog.execute(statement) {
+            let executed = self.catalog.execute(statement);
+            check_interrupt()?;
+
+            let error = match executed {
                 Ok(outcome) => return Ok(outcome),
                 Err(error) => error,
             };
@@ -219,10 +225,11 @@ impl Session {
         if let Some(query) = deadline.run(self.try_key_lookup(text)).await? {
             return Ok(query);
         }
-        Ok(Query::bounded(
-            deadline.run(self.plan_bounded(text, deadline)).await?,
-            deadline,
-        ))
+
+        let admission = self.bounded.admit_query(&self.account())?;
+        let query = deadline.run(self.plan_bounded(text, deadline)).await?;
+
+        Ok(Query::bounded(query, deadline, admission))
     }
 
     /// Plans a query on DataFusion, and checks that the user may read its topics. Streams that are inferred for it
@@ -243,6 +250,7 @@ impl Session {
                 memory_limit_bytes: self.memory_limit_bytes()?,
                 timeout: deadline.remaining(),
                 user: self.user_name.clone(),
+                account: self.account(),
             };
             let error = match self.bounded.engine.plan(text, context).await {
                 Ok(query) => return self.require_read(&query.topics()).map(|()| query),
@@ -266,6 +274,7 @@ impl Session {
         &self,
         plan: Arc<TransientQuery>,
         catalog: &Catalog,
+        deadline: Deadline,
     ) -> Result<Query, Error> {
         self.require_read(&plan.topics())?;
         let starts_late = catalog.setting_value("auto.offset.reset") == Some("latest");
@@ -276,8 +285,11 @@ impl Session {
             timeouts: self.timeouts,
             starts_late,
             memory_limit_bytes,
+            memory: self.memory_reservation(),
         };
-        Ok(Query::continuous(query, self.deadline()?))
+        let admission = self.bounded.admit_query(&self.account())?;
+
+        Ok(Query::continuous(query, deadline, admission))
     }
 
     /// Performs the action that the planner returned for a statement.

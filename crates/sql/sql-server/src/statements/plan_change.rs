@@ -16,7 +16,10 @@ use crate::stored_state::{
 use crate::topics::TopicPreparer;
 use crate::user_clients::UserClient;
 use authorizer::{Operation, Resource};
-use sql_planner::{Catalog, PersistentQuery, QueryControl, SchemaLookup, StatementOutcome};
+use fair_share::Account;
+use sql_planner::{
+    Catalog, PersistentQuery, QueryControl, SchemaLookup, SqlError, StatementOutcome,
+};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -56,6 +59,22 @@ fn source_kind(is_table: bool) -> &'static str {
     if is_table { "table" } else { "stream" }
 }
 
+/// Executes a statement on its user's threads. Every statement waits for the engine's thread to read the command topic,
+/// so that thread must not plan, or wait for the schema registry.
+async fn execute_for_user(
+    catalog: &mut Catalog,
+    statement: &str,
+    account: &Account,
+) -> Result<StatementOutcome, SqlError> {
+    let mut changed = catalog.clone();
+    let statement = statement.to_owned();
+    let execute = async move { (changed.execute(&statement), changed) };
+
+    let outcome;
+    (outcome, *catalog) = fair_share::run(account.clone(), execute).await;
+    outcome
+}
+
 /// Plans one user's statement. It has that user's client, and no access to the engine's.
 pub(super) struct ChangePlanner<'a> {
     pub(super) stored: &'a StoredState,
@@ -78,7 +97,8 @@ impl ChangePlanner<'_> {
         let statement = catalog.substitute_variables(&request.statement)?;
         let hidden = self.restrict_catalog(&mut catalog, &statement);
 
-        let (before, outcome) = self.execute(&mut catalog, &statement).await?;
+        let account = Account::of_principal(&request.user.principal);
+        let (before, outcome) = self.execute(&mut catalog, &statement, &account).await?;
         let records = catalog_diff_records(&before, &catalog);
         if let Some((key, _)) = records.iter().find(|(key, _)| hidden.contains(key)) {
             return Err(names::name_is_taken(key));
@@ -158,10 +178,11 @@ impl ChangePlanner<'_> {
         &self,
         catalog: &mut Catalog,
         statement: &str,
+        account: &Account,
     ) -> Result<(Catalog, StatementOutcome), Error> {
         loop {
             let before = catalog.clone();
-            let error = match catalog.execute(statement) {
+            let error = match execute_for_user(catalog, statement, account).await {
                 Ok(outcome) => return Ok((before, outcome)),
                 Err(error) => error,
             };
