@@ -16,6 +16,8 @@ const SUITE_DIR: &str = "bench/suite";
 const STARTUP_SCRIPT: &str = "bench/suite/startup.py";
 /// The comparison of a mirror with MirrorMaker 2.
 const MIRROR_SCRIPT: &str = "bench/suite/mirror.py";
+/// The benchmark of the budgets for each user at the service ports.
+const BUDGETS_SCRIPT: &str = "bench/suite/budgets.py";
 
 /// Builds and downloads what the arguments need, then runs the gate or the timed benchmarks.
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
@@ -57,7 +59,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
         )?;
     }
 
-    let runs_suite = !matches!(args.first(), Some(&("startup" | "mirror")));
+    let runs_suite = !matches!(args.first(), Some(&("startup" | "mirror" | "budgets")));
     if measures && runs_suite && !has_option(&["--bootstrap-server"]) {
         process::run(
             root,
@@ -75,6 +77,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     let command = match args.split_first() {
         Some((&"startup", options)) => [&[python.as_str(), "-B", STARTUP_SCRIPT], options].concat(),
         Some((&"mirror", options)) => [&[python.as_str(), "-B", MIRROR_SCRIPT], options].concat(),
+        Some((&"budgets", options)) => [&[python.as_str(), "-B", BUDGETS_SCRIPT], options].concat(),
         _ => [&[python.as_str(), "-B", SUITE_DIR], &args[..]].concat(),
     };
     let node =
