@@ -85,7 +85,7 @@ def count_rows(client: HttpClient) -> None:
 
 
 def costly_push_query(client: HttpClient) -> None:
-    total = "REDUCE(GENERATE_SERIES(1, 50000 + n), 0, (s, x) => s + 1)"
+    total = "REDUCE(GENERATE_SERIES(1, 20000 + n), 0, (s, x) => s + 1)"
     run_statement(client, f"SELECT n FROM large WHERE {total} < 0 EMIT CHANGES")
 
 

@@ -117,7 +117,7 @@ impl BatchEngine {
                 .get_or_init(|| Planner::new(&options))
                 .as_ref()
                 .map_err(BatchError::clone)?;
-            planner.plan(&text, &context, &interrupt, &handle)
+            interrupt.scope(|| planner.plan(&text, &context, &interrupt, &handle))
         });
         let waiting = threads
             .handle()

@@ -35,6 +35,9 @@ const METADATA_INTERVAL: Duration = Duration::from_secs(5);
 /// `fetch.max.bytes` of a push query. No memory budget counts the fetched records.
 const MAX_FETCH_BYTES: i32 = 4 << 20;
 
+/// A push query yields its thread after the first record that ends later than this.
+const TIME_SLICE: Duration = Duration::from_millis(50);
+
 /// Only committed records are read, because persistent queries write their results in transactions that may be aborted.
 const ISOLATION: Isolation = Isolation::ReadCommitted;
 
@@ -75,6 +78,13 @@ pub(crate) struct TransientQueryFeed<'a> {
     /// The index of each partition in `processor`.
     partition_indexes: BTreeMap<(Arc<str>, i32), usize>,
     processor: Processor,
+}
+
+/// Starts a time slice, and returns a function that tells whether it is over.
+fn time_slice() -> impl Fn() -> bool {
+    let end = Instant::now() + TIME_SLICE;
+
+    move || Instant::now() >= end
 }
 
 fn headers_of(record: &RecordView<'_>) -> Headers {
@@ -251,12 +261,19 @@ impl<'a> TransientQueryFeed<'a> {
                 break;
             };
             for records in &polled {
-                self.accept_records(records)?;
+                let mut from_offset = 0;
+                while let Some(next_offset) = self.accept_records(records, from_offset)? {
+                    if !self.deliver(rows).await? {
+                        return Ok(());
+                    }
+                    from_offset = next_offset;
+                }
+
                 if self.processor.results.is_full() && !self.deliver(rows).await? {
                     return Ok(());
                 }
             }
-            while !self.processor.process_in_time_order()? {
+            while !self.processor.process_in_time_order(time_slice())? {
                 if !self.deliver(rows).await? {
                     return Ok(());
                 }
@@ -298,16 +315,27 @@ impl<'a> TransientQueryFeed<'a> {
         Ok(rows.row_count() < limit)
     }
 
-    /// Passes fetched records to the processor. Those for which it has no capacity are fetched again later.
-    fn accept_records(&mut self, records: &PartitionRecords) -> Result<(), Error> {
+    /// Passes the fetched records from `from_offset` on to the processor. Those for which it has no capacity are
+    /// fetched again later. If the time slice ends first, returns the offset at which to continue.
+    fn accept_records(
+        &mut self,
+        records: &PartitionRecords,
+        from_offset: i64,
+    ) -> Result<Option<i64>, Error> {
         let Some(&index) = self
             .partition_indexes
             .get(&(records.topic.clone(), records.partition))
         else {
-            return Ok(());
+            return Ok(None);
         };
-        let (mut outcome, mut first_rejected) = (Ok(()), None);
+
+        let is_slice_over = time_slice();
+        let mut outcome = Ok(None);
+        let mut first_rejected = None;
         records.for_each(&mut |record| {
+            if record.offset.0 < from_offset {
+                return ControlFlow::Continue(());
+            }
             if !self.processor.has_capacity(index) {
                 first_rejected = Some(record.offset.0);
                 return ControlFlow::Break(());
@@ -320,20 +348,24 @@ impl<'a> TransientQueryFeed<'a> {
                 value: record.value,
                 headers: &headers_of(record),
             };
-            outcome = self.processor.accept(index, &event);
-            if outcome.is_ok() {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
-            }
+            outcome = match self.processor.accept(index, &event) {
+                Ok(()) if is_slice_over() => Ok(Some(record.offset.0 + 1)),
+                Ok(()) => return ControlFlow::Continue(()),
+                Err(error) => Err(error),
+            };
+            ControlFlow::Break(())
         })?;
+        if let Some(next_offset) = outcome? {
+            return Ok(Some(next_offset));
+        }
+
         if let Some(offset) = first_rejected {
             self.consumer
                 .rewind(&records.topic, records.partition, offset);
         }
         let state = &mut self.processor.partitions[index];
         state.is_at_end |= first_rejected.unwrap_or(records.next_offset()) >= state.end;
-        outcome
+        Ok(None)
     }
 
     /// Waits for records, and meanwhile closes the windows that only idle partitions keep open. Returns no records if

@@ -185,7 +185,7 @@ impl ExecutionPlan for CheckpointExec {
         let context = with_batch_rows(context, rows);
         let mut input = self.input.execute(partition, Arc::clone(&context))?;
         let schema = input.schema();
-        let input = match self.role {
+        let mut input = match self.role {
             Role::Yield => input.boxed(),
             Role::Coalesce => coalesce(input, rows),
             Role::RunBlocking => stream::poll_fn(move |task| {
@@ -205,6 +205,11 @@ impl ExecutionPlan for CheckpointExec {
                 reserved.boxed()
             }
         };
+
+        let interrupt = self.attempt.interrupt.clone();
+        let input =
+            stream::poll_fn(move |task| interrupt.scope(|| input.poll_next_unpin(task))).boxed();
+
         let input = match &self.growth {
             Some(growth) => limit_input(
                 input,

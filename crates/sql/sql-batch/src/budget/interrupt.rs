@@ -4,13 +4,12 @@ use crate::error::BatchError;
 use datafusion::error::Result;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::time::Instant;
 
 /// Reports whether a statement has ended or timed out. Clones share their state, and are equal to each other.
 #[derive(Clone, Debug)]
 pub(crate) struct Interrupt {
-    has_ended: Arc<AtomicBool>,
+    has_ended: Arc<sql_planner::Interrupt>,
     pub(crate) deadline: Option<Instant>,
 }
 
@@ -22,6 +21,11 @@ impl Interrupt {
         }
     }
 
+    /// Calls `work`. If the statement ends meanwhile, the lambdas that `work` evaluates stop early.
+    pub(crate) fn scope<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.has_ended.scope(work)
+    }
+
     /// Fails if the statement must stop.
     pub(crate) fn check(&self) -> Result<()> {
         if self
@@ -30,7 +34,7 @@ impl Interrupt {
         {
             return Err(BatchError::timed_out().into());
         }
-        if self.has_ended.load(Ordering::Relaxed) {
+        if self.has_ended.is_raised() {
             return Err(BatchError::new("57014", "canceling statement due to user request").into());
         }
         Ok(())
@@ -56,6 +60,6 @@ pub(crate) struct InterruptOnDrop(pub(crate) Interrupt);
 
 impl Drop for InterruptOnDrop {
     fn drop(&mut self) {
-        self.0.has_ended.store(true, Ordering::Relaxed);
+        self.0.has_ended.raise();
     }
 }

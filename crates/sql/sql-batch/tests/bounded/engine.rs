@@ -488,6 +488,26 @@ fn a_long_query_shares_its_thread_and_stops_when_dropped() {
 }
 
 #[test]
+fn costly_lambda_stops_when_its_query_is_dropped() {
+    let shop = shop();
+    let sql = "SELECT REDUCE(tags, 0, (a, t) => REDUCE(GENERATE_SERIES(1, 3000), a, (b, x) => \
+               REDUCE(GENERATE_SERIES(1, 3000), b, (c, y) => c + 1))) FROM orders";
+    let running = block_on(shop.engine.plan(sql, shop.context()))
+        .unwrap()
+        .execute();
+
+    // Let the lambda start on the other thread.
+    shop.rows("SELECT count(*) FROM generate_series(1, 300000) AS n WHERE n > 1");
+    drop(running);
+
+    let is_released = (0..1000).any(|_| {
+        shop.rows("SELECT 1");
+        Arc::strong_count(&shop.reader) == 1
+    });
+    assert!(is_released, "the query still holds its reader");
+}
+
+#[test]
 fn window_functions_count_against_the_memory_limit() {
     let fixture = Fixture::new(&[]);
     let run = |function: &str, rows: usize| {

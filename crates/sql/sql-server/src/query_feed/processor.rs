@@ -197,8 +197,12 @@ impl Processor {
     }
 
     /// Processes buffered records in timestamp order, until some partition could still deliver a record that is older
-    /// than the next one. Returns false if it stopped earlier because the results must be delivered first.
-    pub(super) fn process_in_time_order(&mut self) -> Result<bool, Error> {
+    /// than the next one. Returns false if it stopped earlier because the results must be delivered first, or
+    /// because the time slice is over.
+    pub(super) fn process_in_time_order(
+        &mut self,
+        is_slice_over: impl Fn() -> bool,
+    ) -> Result<bool, Error> {
         while self
             .partitions
             .iter()
@@ -235,6 +239,10 @@ impl Processor {
                     headers,
                 },
             )?;
+
+            if is_slice_over() {
+                return Ok(false);
+            }
         }
         Ok(true)
     }
@@ -379,7 +387,7 @@ mod tests {
         let select = "SELECT a.k FROM a JOIN b WITHIN 1 HOUR ON a.k = b.k EMIT CHANGES";
         let mut processor = start(select, &["a", "b"]);
         let left = fill(&mut processor, 0);
-        assert!(processor.process_in_time_order().unwrap());
+        assert!(processor.process_in_time_order(|| false).unwrap());
         assert_eq!(
             (left, processor.is_ahead(0), processor.is_ahead(1)),
             (13, true, false)
@@ -391,9 +399,9 @@ mod tests {
             .partitions
             .iter_mut()
             .for_each(|state| state.is_at_end = true);
-        assert!(!processor.process_in_time_order().unwrap());
+        assert!(!processor.process_in_time_order(|| false).unwrap());
         let mut count = processor.results.take().len();
-        while !processor.process_in_time_order().unwrap() {
+        while !processor.process_in_time_order(|| false).unwrap() {
             count += processor.results.take().len();
         }
         assert_eq!(
