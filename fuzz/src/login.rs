@@ -175,7 +175,12 @@ pub fn fuzz_postgres_startup(data: &[u8]) {
                 handshake = match handshake.receive(take.read_prefixed(), &mut Vec::new()) {
                     Ok(HandshakeStep::Pending(next) | HandshakeStep::StartTls(next)) => next,
                     Ok(HandshakeStep::Ready(_)) => panic!("authenticated without credentials"),
-                    Ok(HandshakeStep::Cancel(_) | HandshakeStep::Rejected(_)) | Err(_) => break,
+                    Ok(
+                        HandshakeStep::Cancel(_)
+                        | HandshakeStep::Rejected(_)
+                        | HandshakeStep::TlsRequired,
+                    )
+                    | Err(_) => break,
                 };
             }
         },

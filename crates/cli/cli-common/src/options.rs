@@ -93,7 +93,17 @@ impl HttpOptions {
 
     /// Returns the listener options for an HTTP service, such as the REST proxy, that runs on its own instead of as
     /// part of a node.
-    pub fn listener_options(&self, access: &ClusterAccess) -> Result<ListenerOptions, Failure> {
+    pub fn listener_options(
+        &self,
+        address: &str,
+        access: &ClusterAccess,
+    ) -> Result<ListenerOptions, Failure> {
+        if self.tls_key.is_some() && !address.starts_with("https://") {
+            return Err(Failure::msg(format!(
+                "--tls-key is given, but --listen {address} does not use TLS: write https://HOST:PORT"
+            )));
+        }
+
         let tls = access.tls_server();
         Ok(ListenerOptions {
             tls: tls.map_err(|error| {
@@ -116,7 +126,10 @@ impl HttpOptions {
     /// Opens the listener of an HTTP service, such as the REST proxy, that runs on its own instead of as part of a
     /// node.
     pub fn listen(&self, address: &str, access: &ClusterAccess) -> Result<Listener, Failure> {
-        Ok(Listener::open(address, &self.listener_options(access)?)?)
+        Ok(Listener::open(
+            address,
+            &self.listener_options(address, access)?,
+        )?)
     }
 }
 

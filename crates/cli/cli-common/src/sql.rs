@@ -86,12 +86,15 @@ pub struct ServerArgs {
         default_value = "127.0.0.1:8088"
     )]
     pub listen: String,
-    /// Also serve PostgreSQL clients, such as psql, at this address
+    /// Also serve PostgreSQL clients, such as psql, at this address. They must use TLS if --listen has https://
     #[arg(long, value_name = "HOST:PORT")]
     pub postgres: Option<String>,
     /// The directory for the local state of queries
     #[arg(long, value_name = "DIR", default_value = "thalweg-sql-state")]
     pub state_dir: PathBuf,
+    /// Start although the client config has credentials. Every client then acts as that Kafka user, without a login
+    #[arg(long)]
+    pub share_kafka_identity: bool,
     /// HTTP listener options.
     #[command(flatten)]
     pub http: HttpOptions,

@@ -14,7 +14,7 @@ use cli_common::sql::{
 };
 use cli_common::time::now_ms;
 use cluster_authorizer::ClusterAuthorizer;
-use schema_registry::AuthenticatedUsers;
+use schema_registry::{AuthenticatedUsers, ServicePort};
 use serde_json::{Value as Json, json};
 use sql_planner::{Catalog, StatementOutcome, Type, Value};
 use sql_server::{BuiltInRegistry, Error, QueryTimeouts, RowSink, Session, StatementResult};
@@ -87,7 +87,7 @@ fn console_users(access: &ClusterAccess) -> Result<AuthenticatedUsers, Failure> 
     // anonymous users before starting this process.
     Ok(AuthenticatedUsers::new(
         "thalweg-console",
-        "Console",
+        ServicePort::Console,
         access.auth_config()?,
         false,
     ))

@@ -11,9 +11,10 @@ use cli_common::runtime::{announce_ready, serve_supervised, serve_until_shutdown
 use cli_common::sql::ServerArgs;
 use disk_reserve::DiskReserveGuard;
 use http_server::{Listener, ListenerOptions, RunningService};
-use network::TlsServer;
-use schema_registry::AuthConfig;
-use sql_server::{Authorizer, Engine, QueryOptions, SessionSource, User, postgres_limits};
+use schema_registry::{AuthConfig, LoginGate};
+use sql_server::{
+    Authorizer, Engine, PostgresLogin, QueryOptions, SessionSource, User, postgres_limits,
+};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use supervisor::{
@@ -45,31 +46,24 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     let reserve_bytes = byte_setting(&child, "thalweg.disk.reserve.bytes")?;
     let _reserve = DiskReserveGuard::start(&engine, Path::new(state_dir), reserve_bytes)?;
 
+    let auth_config = child.auth_config()?;
+    let http = child.take_listener(ServicePort::Sql, child.limits())?;
+    let http = http.ok_or_else(|| Failure::msg("the node did not provide the HTTP port"))?;
+
     let mut services = Vec::new();
-    if let Some(listener) = child.take_listener(ServicePort::Sql, child.limits())? {
-        let secret = child
-            .launch_config
-            .settings
-            .get(cli_common::sql::FORWARDING_SECRET_SETTING)
-            .map(Secret::new);
-        services.push(start_http(
-            &engine,
-            listener.with_forwarding_secret(secret),
-            child.auth_config()?,
-        )?);
-    }
     if let Some(listener) =
         child.take_listener(ServicePort::Postgres, postgres_limits(&child.limits()))?
     {
-        let requires_login = access.requires_postgres_login(listener.is_remotely_reachable());
-        let accounts = requires_login.then_some(node as _);
-        services.push(start_postgres(
-            &engine,
-            listener,
-            accounts,
-            access.tls_server()?,
-        )?);
+        let gate = postgres_gate(&listener, &http, &auth_config);
+        let login = PostgresLogin::new(gate, Some(node), access.tls_server()?);
+        services.push(start_postgres(&engine, listener, login)?);
     }
+
+    let settings = &child.launch_config.settings;
+    let secret = settings.get(cli_common::sql::FORWARDING_SECRET_SETTING);
+    let http = http.with_forwarding_secret(secret.map(Secret::new));
+    services.push(start_http(&engine, http, auth_config)?);
+
     serve_supervised(&services, &child.node)
 }
 
@@ -100,12 +94,20 @@ pub(crate) fn run_standalone(args: &ServerArgs) -> Result<(), Failure> {
     args.log.init(LogLevels::default());
     restrict_umask();
     let access = args.connection.service_access(&args.http)?;
+    if access.service.has_credentials() && !args.share_kafka_identity {
+        return Err(Failure::msg(
+            "the client config has credentials, but this server cannot authenticate its own clients: everyone who \
+             reaches its ports would have the permissions of that Kafka user. Use the SQL server of a node \
+             (`thalweg server --sql`), or accept this with --share-kafka-identity",
+        ));
+    }
+
     let access = ClusterAccess {
         anonymous: AnonymousAccess::Trusted,
         logins: None,
         ..access
     };
-    let options = args.http.listener_options(&access)?;
+    let options = args.http.listener_options(&args.listen, &access)?;
     let listener = Listener::open(&args.listen, &options)?;
     let engine = Engine::start(
         access.cluster()?,
@@ -113,23 +115,32 @@ pub(crate) fn run_standalone(args: &ServerArgs) -> Result<(), Failure> {
         None,
         &QueryOptions::default(),
     )?;
-    let mut services = vec![start_http(&engine, listener, access.auth_config()?)?];
+    let auth_config = access.auth_config()?;
+    let mut services = Vec::new();
     if let Some(address) = &args.postgres {
-        let (tls, limits) = (options.tls.clone(), postgres_limits(&options.limits));
-        let listener = Listener::open(
-            address,
-            &ListenerOptions {
-                tls: None,
-                limits,
-                ..options
-            },
-        )?;
-        tracing::info!(address = %listener.address(), "Postgres");
-        services.push(start_postgres(&engine, listener, None, tls)?);
+        let postgres_options = ListenerOptions {
+            tls: None,
+            limits: postgres_limits(&options.limits),
+            ..options.clone()
+        };
+        let postgres = Listener::open(address, &postgres_options)?;
+        tracing::info!(address = %postgres.address(), "Postgres");
+
+        let gate = postgres_gate(&postgres, &listener, &auth_config);
+        let login = PostgresLogin::new(gate, None, options.tls);
+        services.push(start_postgres(&engine, postgres, login)?);
     }
-    serve_until_shutdown(&services, || {
-        announce_ready(args.connection.output, services[0].url())
-    })
+
+    let url = listener.to_string();
+    services.push(start_http(&engine, listener, auth_config)?);
+    serve_until_shutdown(&services, || announce_ready(args.connection.output, url))
+}
+
+/// Returns the gate of the Postgres port. It serves the same data as the HTTP port, so it requires TLS if that does.
+fn postgres_gate(postgres: &Listener, http: &Listener, auth_config: &AuthConfig) -> LoginGate {
+    let is_public = postgres.is_remotely_reachable();
+
+    LoginGate::new(ServicePort::Postgres, auth_config, is_public).requiring_tls_like(http)
 }
 
 fn start_http(
@@ -147,11 +158,10 @@ fn start_http(
 fn start_postgres(
     engine: &Engine,
     listener: Listener,
-    accounts: Option<Arc<dyn CredentialStore + Send + Sync>>,
-    tls: Option<Arc<TlsServer>>,
+    login: PostgresLogin,
 ) -> Result<RunningService, Failure> {
     let sessions = SessionSource::Engine(engine.session_factory("thalweg-postgres"));
-    let serve = move |listener| sql_server::serve_postgres(listener, sessions, accounts, tls);
+    let serve = move |listener| sql_server::serve_postgres(listener, sessions, login);
     RunningService::start("postgres", listener, serve).map_err(Failure::msg)
 }
 

@@ -39,6 +39,8 @@ pub struct ServiceStatus {
     pub memory_bytes: usize,
     /// The reason for the last exit.
     pub last_failure: Option<String>,
+    /// The number of failed logins, by the name of the port.
+    pub failed_logins: BTreeMap<&'static str, u64>,
 }
 
 impl Display for ServiceStatus {
@@ -84,6 +86,7 @@ exported! {
     "thalweg_service_up" Gauge &["service"], "1 while a service process of this node is running and ready.";
     "thalweg_service_restarts_total" Counter &["service"], "Restarts of a service process.";
     "thalweg_service_memory_bytes" Gauge &["service"], "Anonymous memory of a service process. The memory limit applies to this value.";
+    "thalweg_service_failed_logins_total" Counter &["port"], "Logins with wrong credentials at a service port of this node.";
     "thalweg_mirror_state" Gauge &["mirror", "state"], "1 for the current state of a mirror.";
     "thalweg_mirror_problems" Gauge &["mirror"], "Problems that keep topics, groups or ACLs from being mirrored. Reported by the mirror coordinator.";
     "thalweg_mirror_failed_partitions" Gauge &["mirror"], "Mirrored partitions that cannot continue without an operator. Reported by the mirror coordinator.";

@@ -256,10 +256,18 @@ async fn authenticate(
     let user = service
         .users
         .authenticate(credentials.clone(), client_ip)
-        .await?;
+        .await;
+
+    // A session with rejected credentials would cause a failed login with each further request of its browser.
+    let is_rejected = user.as_ref().is_err_and(|error| error.status() == 401);
+    if is_rejected && let Some(session) = request.cookie(SESSION_COOKIE) {
+        service.sessions.lock().end(session);
+    }
+
+    let user = user?;
     user.apply_request_limits(&request)?;
 
-    let ctx = service.user_context(user).await?;
+    let ctx = service.user_context(Arc::clone(&user)).await?;
     routed.extensions_mut().insert(Caller {
         service,
         ctx,
@@ -267,7 +275,7 @@ async fn authenticate(
         credentials,
     });
 
-    Ok(next.run(routed).await)
+    Ok(user.run_while_logged_in(next.run(routed)).await?)
 }
 
 /// Lets users see their own changes at once. A request that failed may also have changed something.

@@ -54,7 +54,9 @@ use parking_lot::Mutex;
 pub use remote_segments::{remote_metadata_partitions, remote_partition_sizes};
 use response::HttpError;
 use schema_formats::data::SchemaRecordDecoder;
-use schema_registry::{AuthConfig, AuthenticatedUsers, ClusterConnectionConfig, LoginConfig, User};
+use schema_registry::{
+    AuthConfig, AuthenticatedUsers, ClusterConnectionConfig, LoginConfig, ServicePort, User,
+};
 use session::Sessions;
 pub use sql::{ListingFuture, SqlExecutor, SqlRequest, StatementFuture};
 use std::collections::BTreeMap;
@@ -168,7 +170,7 @@ fn start_service(
         .is_some_and(LoginConfig::accepts_passwords);
     Arc::new(ConsoleService {
         audit_callback: auth_config.audit_callback.clone(),
-        users: AuthenticatedUsers::new(SERVICE_NAME, "Console", auth_config, is_public),
+        users: AuthenticatedUsers::new(SERVICE_NAME, ServicePort::Console, auth_config, is_public),
         accepts_passwords,
         cluster,
         service_client: OnceCell::new(),

@@ -1,8 +1,8 @@
 //! Browser sessions.
 //!
 //! A session stores the user's credentials, not permissions. The credentials are revalidated against the cluster every
-//! minute (`schema_registry::AuthenticatedUsers`), so a password change ends the session. This module does no I/O,
-//! except that session IDs come from the system's random source.
+//! ten seconds (`schema_registry::LoginGate`), so a password change ends the session. This module does no I/O, except
+//! that session IDs come from the system's random source.
 
 use crate::oidc::{OidcTokens, TokenRefresh};
 use auth::Credentials;

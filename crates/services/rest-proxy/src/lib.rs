@@ -25,7 +25,9 @@ use http_server::{Listener, Request, normalize_path, route_by};
 use parking_lot::Mutex;
 use reply::ProxyError;
 use schema_formats::data::SchemaRecordDecoder;
-use schema_registry::{AuthConfig, AuthenticatedUsers, ClusterConnectionConfig, SchemaStore, User};
+use schema_registry::{
+    AuthConfig, AuthenticatedUsers, ClusterConnectionConfig, SchemaStore, ServicePort, User,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +46,7 @@ pub async fn serve(
     let address = listener.address().to_string();
     let users = AuthenticatedUsers::new(
         SERVICE_NAME,
-        "RestProxy",
+        ServicePort::RestProxy,
         auth_config,
         listener.is_remotely_reachable(),
     );

@@ -31,8 +31,8 @@ use std::time::Duration;
 use topic::SchemasTopic;
 pub use topic::{SCHEMAS_TOPIC, SchemaSnapshot, load_schemas};
 pub use users::{
-    AnonymousPolicy, AuditCallback, AuthConfig, AuthenticatedUsers, AuthzDecision, LoginConfig,
-    User, log_failed_login,
+    AnonymousPolicy, AuditCallback, AuthConfig, AuthenticatedUsers, AuthzDecision, FailedLogin,
+    FailedLoginCallback, LoginConfig, LoginGate, ServicePort, User,
 };
 
 /// Backoff between attempts to connect to the cluster.
@@ -103,7 +103,7 @@ pub async fn serve(
     const SERVICE_NAME: &str = "thalweg-schema-registry";
     let users = AuthenticatedUsers::new(
         SERVICE_NAME,
-        "SchemaRegistry",
+        ServicePort::SchemaRegistry,
         auth_config,
         listener.is_remotely_reachable(),
     );

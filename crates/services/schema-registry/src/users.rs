@@ -2,18 +2,24 @@
 //! same permissions as in the cluster. The service asks the cluster to verify credentials and to check permissions, so
 //! users and ACLs are configured only once.
 
+mod login_gate;
+mod revocation;
+
 use crate::{ClusterConnectionConfig, to_http_response};
 use auth::{Credentials, unverified_user};
 use authorizer::{Operation, Resource};
 use axum::Router;
 use axum::extract::State;
-use axum::middleware::map_request_with_state;
+use axum::middleware::{Next, from_fn_with_state};
 use client::{Admin, AuthorizedOperations, Client, ClientOptions};
 use http_server::{Request, Response};
+use login_gate::LOGIN_CHECK_INTERVAL;
+pub use login_gate::{FailedLogin, FailedLoginCallback, LoginGate, ServicePort};
 use network::{
     Channel, ChannelError, ChannelOptions, ClientSecurity, ImpersonatedUser, UserLoginConfig,
 };
 use parking_lot::Mutex;
+use revocation::RevocationWatch;
 use schema_formats::registry::RegistryError;
 use schema_formats::rest::{self, AclResource, RequiredPermission};
 use std::collections::BTreeMap;
@@ -23,8 +29,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long verified credentials are cached. After that they are revalidated, in case the password has changed.
-const CREDENTIALS_TTL: Duration = Duration::from_secs(60);
+/// How long a user must have been inactive to be evicted from a full cache.
+const EVICTION_AGE: Duration = Duration::from_secs(60);
 /// How long a user's permissions are cached.
 const PERMISSIONS_TTL: Duration = Duration::from_secs(5);
 /// Maximum number of cached users.
@@ -33,8 +39,8 @@ const MAX_CACHED_PERMISSIONS: usize = 10_000;
 /// The number of characters from the end of a bearer token that are included in the login key, to tell different tokens
 /// apart.
 const TOKEN_SUFFIX_LEN: usize = 16;
-/// The logged length of a user name that has not been verified.
-const LOGGED_USER_BYTES_MAX: usize = 256;
+/// The logged length of the name of a resource that was denied. Any user can choose it.
+const LOGGED_RESOURCE_BYTES_MAX: usize = 300;
 
 /// How a service authenticates its users, and how it connects to the cluster for them.
 #[derive(Clone)]
@@ -47,8 +53,10 @@ pub struct AuthConfig {
     /// identity. If they are set, host-based ACLs are checked against the user's real IP address. Otherwise, the
     /// brokers see the service's IP address.
     pub node: Option<ClusterConnectionConfig>,
-    /// Callback for each authorization decision.
+    /// Callback for each authorization decision. Without one, denials are logged.
     pub audit_callback: Option<AuditCallback>,
+    /// Callback for each failed login, which is logged in any case.
+    pub failed_login_callback: Option<FailedLoginCallback>,
 }
 
 impl AuthConfig {
@@ -60,6 +68,7 @@ impl AuthConfig {
             login_config: None,
             node: None,
             audit_callback: None,
+            failed_login_callback: None,
         }
     }
 }
@@ -148,7 +157,7 @@ pub struct AuthzDecision<'a> {
 /// The authenticated users of a service.
 pub struct AuthenticatedUsers {
     service: &'static str,
-    api: &'static str,
+    gate: LoginGate,
     auth_config: AuthConfig,
     /// Cached users, keyed by [`User::login_key`].
     cache: Mutex<BTreeMap<String, CachedUser>>,
@@ -161,25 +170,25 @@ struct CachedUser {
 }
 
 impl AuthenticatedUsers {
-    /// Creates the user cache of a service. `service` is the service's Kafka client ID, and `api` is its name in the
-    /// audit log. `is_public` says whether the service is reachable from other machines. If it is, and logins are
-    /// configured, anonymous requests are rejected.
+    /// Creates the user cache of a service. `service` is the service's Kafka client ID, and `is_public` says whether other
+    /// machines can reach its port.
     #[must_use]
     pub fn new(
         service: &'static str,
-        api: &'static str,
+        port: ServicePort,
         auth_config: AuthConfig,
         is_public: bool,
     ) -> AuthenticatedUsers {
-        let is_open = !is_public || auth_config.login_config.is_none();
-        let anonymous_policy = if is_open {
-            auth_config.anonymous_policy
-        } else {
+        let gate = LoginGate::new(port, &auth_config, is_public);
+        let anonymous_policy = if gate.requires_login() {
             AnonymousPolicy::Rejected
+        } else {
+            auth_config.anonymous_policy
         };
+
         AuthenticatedUsers {
             service,
-            api,
+            gate,
             auth_config: AuthConfig {
                 anonymous_policy,
                 ..auth_config
@@ -191,7 +200,7 @@ impl AuthenticatedUsers {
     /// Makes `router` authenticate each request before any of its handlers, fallbacks or middleware run. They find the
     /// user in the extension `Arc<User>`.
     pub fn require_authentication(self, router: Router) -> Router {
-        router.layer(map_request_with_state(Arc::new(self), authenticate_request))
+        router.layer(from_fn_with_state(Arc::new(self), authenticate_request))
     }
 
     /// Authenticates a request that came from `host`, and returns its user.
@@ -219,9 +228,11 @@ impl AuthenticatedUsers {
             let known = self.cache.lock();
             let found = known
                 .get(&key)
-                .filter(|known| known.credentials == credentials);
+                .filter(|known| known.credentials == credentials && !known.user.is_revoked());
             let is_valid = |known: &&CachedUser| {
-                !fresh || credentials.is_none() || known.verified_at.elapsed() < CREDENTIALS_TTL
+                !fresh
+                    || credentials.is_none()
+                    || known.verified_at.elapsed() < LOGIN_CHECK_INTERVAL
             };
             found.filter(is_valid).map(|known| Arc::clone(&known.user))
         };
@@ -230,7 +241,19 @@ impl AuthenticatedUsers {
         }
         let cluster = match (login, &self.auth_config.anonymous_policy) {
             (Some((logins, credentials)), _) => {
-                self.verify_credentials(logins, credentials).await.map(Some)
+                let options = self.channel_options(None);
+                let verification = Self::verify_credentials(options, logins, credentials);
+
+                // Credentials that were valid before are no guess, even if the client does not wait for the result.
+                if remembered(false).is_some() {
+                    verification.await.map(Some)
+                } else {
+                    let claimed_user = logins.claimed_username(credentials);
+                    let verified =
+                        self.gate
+                            .verify_to_completion(host, &claimed_user, verification);
+                    verified.await.map(Some)
+                }
             }
             (None, AnonymousPolicy::Rejected) => Err(RegistryError::new(
                 401,
@@ -241,11 +264,12 @@ impl AuthenticatedUsers {
         };
 
         let is_rejected = cluster.as_ref().is_err_and(|error| error.code == 401);
-        if is_rejected && let Some((logins, credentials)) = login {
-            log_failed_login(self.api, host, &logins.claimed_username(credentials));
-        }
         if is_rejected && remembered(false).is_some() {
             self.cache.lock().remove(&key);
+        }
+        if is_rejected && let Some((logins, credentials)) = login {
+            let claimed_user = logins.claimed_username(credentials);
+            self.gate.reject_login(host, &claimed_user).await;
         }
 
         let user = match (cluster?, remembered(false)) {
@@ -255,7 +279,10 @@ impl AuthenticatedUsers {
                     || "ANONYMOUS".to_owned(),
                     |(logins, user_credentials)| logins.claimed_username(user_credentials),
                 );
-                let user = self.connect(cluster, &name, host, key.clone()).await?;
+                let mut user = self.connect(cluster, &name, host, key.clone()).await?;
+                user.revocation =
+                    login.map(|(logins, credentials)| self.watch_login(name, logins, credentials));
+
                 // Check the cache again, because a concurrent request with the same credentials may have cached a user
                 // while this request was connecting.
                 remembered(false).unwrap_or_else(|| Arc::new(user))
@@ -263,7 +290,7 @@ impl AuthenticatedUsers {
         };
         let mut known = self.cache.lock();
         if known.len() >= USERS_MAX {
-            known.retain(|_, known| known.verified_at.elapsed() < CREDENTIALS_TTL);
+            known.retain(|_, known| known.verified_at.elapsed() < EVICTION_AGE);
         }
         if known.len() < USERS_MAX {
             known.insert(
@@ -276,6 +303,28 @@ impl AuthenticatedUsers {
             );
         }
         Ok(user)
+    }
+
+    fn watch_login(
+        &self,
+        user: String,
+        logins: &LoginConfig,
+        credentials: &Credentials,
+    ) -> RevocationWatch {
+        let options = self.channel_options(None);
+        let logins = logins.clone();
+        let credentials = credentials.clone();
+
+        RevocationWatch::start(self.gate.clone(), user, move || {
+            let options = options.clone();
+            let logins = logins.clone();
+            let credentials = credentials.clone();
+
+            async move {
+                let verified = Self::verify_credentials(options, &logins, &credentials).await;
+                verified.is_err_and(|error| error.code == 401)
+            }
+        })
     }
 
     fn channel_options(&self, security: Option<Arc<ClientSecurity>>) -> ChannelOptions {
@@ -353,14 +402,15 @@ impl AuthenticatedUsers {
             key,
             client,
             permissions: Mutex::default(),
-            api: self.api,
+            api: self.gate.port().name(),
             audit_callback,
+            revocation: None,
         })
     }
 
     /// Verifies credentials by logging in to the cluster. Returns the connection settings that worked.
     async fn verify_credentials(
-        &self,
+        options: ChannelOptions,
         logins: &LoginConfig,
         credentials: &Credentials,
     ) -> Result<ClusterConnectionConfig, RegistryError> {
@@ -385,11 +435,12 @@ impl AuthenticatedUsers {
             .iter()
             .filter(|mechanism| mechanism.uses_password() == is_password)
         {
-            let channel = self.channel_options(
-                mechanism
+            let channel = ChannelOptions {
+                security: mechanism
                     .for_credentials(credentials)
                     .map_err(|error| unavailable(error.into()))?,
-            );
+                ..options.clone()
+            };
             for address in logins.bootstrap.split(',') {
                 match Channel::connect(address.trim(), channel.clone()).await {
                     Ok(_) => {
@@ -416,11 +467,18 @@ impl AuthenticatedUsers {
     }
 }
 
-/// Logs a failed login to a service. The brokers cannot, because they see only the service's address.
-pub fn log_failed_login(service: &str, address: IpAddr, claimed_user: &str) {
-    let user = &claimed_user[..claimed_user.floor_char_boundary(LOGGED_USER_BYTES_MAX)];
+/// Logs a denial that has no audit log to go to. The brokers do not see it, because the service has decided.
+fn log_denial(decision: &AuthzDecision<'_>) {
+    let resource = decision.resource.to_string();
 
-    tracing::info!(service, %address, ?user, "authentication failed");
+    tracing::info!(
+        service = decision.api,
+        address = %decision.client_ip,
+        principal = ?decision.principal,
+        operation = decision.operation.name(),
+        resource = ?&resource[..resource.floor_char_boundary(LOGGED_RESOURCE_BYTES_MAX)],
+        "access denied"
+    );
 }
 
 /// An authenticated or anonymous user.
@@ -434,6 +492,8 @@ pub struct User {
     permissions: Mutex<BTreeMap<AclResource, (AuthorizedOperations, Instant)>>,
     api: &'static str,
     audit_callback: Option<AuditCallback>,
+    /// `None` for an anonymous user.
+    revocation: Option<RevocationWatch>,
 }
 
 impl fmt::Display for User {
@@ -455,6 +515,27 @@ impl User {
     #[must_use]
     pub fn account(&self) -> fair_share::Account {
         fair_share::Account::of_principal(&self.principal)
+    }
+
+    /// Runs the handler of one of this user's requests. If the cluster stops accepting the user's credentials, the
+    /// handler is dropped, or its streamed response is aborted.
+    ///
+    /// # Errors
+    /// Returns 401 if the login is revoked before the handler has responded.
+    pub async fn run_while_logged_in(
+        &self,
+        handler: impl Future<Output = axum::response::Response>,
+    ) -> Result<axum::response::Response, RegistryError> {
+        match &self.revocation {
+            Some(revocation) => revocation.guard(handler).await,
+            None => Ok(handler.await),
+        }
+    }
+
+    fn is_revoked(&self) -> bool {
+        self.revocation
+            .as_ref()
+            .is_some_and(RevocationWatch::is_revoked)
     }
 
     /// Returns the key that uniquely identifies this login.
@@ -535,7 +616,12 @@ impl User {
             resource,
             is_allowed,
         };
-        self.audit_callback.iter().for_each(|audit| audit(&decided));
+        match &self.audit_callback {
+            Some(audit) => audit(&decided),
+            None if !is_allowed => log_denial(&decided),
+            None => {}
+        }
+
         match is_allowed {
             true => Ok(()),
             false => Err(RegistryError::new(
@@ -614,17 +700,20 @@ async fn authenticate_request(
     State(users): State<Arc<AuthenticatedUsers>>,
     request: Request,
     mut routed: axum::extract::Request,
-) -> Result<axum::extract::Request, Response> {
+    next: Next,
+) -> Result<axum::response::Response, Response> {
+    let reject = |error| to_http_response(rest::Response::from_error("application/json", &error));
+
     let credentials = request.credentials()?;
     let user = users
         .authenticate(credentials, request.client_ip())
         .await
-        .map_err(|error| {
-            to_http_response(rest::Response::from_error("application/json", &error))
-        })?;
+        .map_err(reject)?;
 
     user.apply_request_limits(&request)?;
 
-    routed.extensions_mut().insert(user);
-    Ok(routed)
+    routed.extensions_mut().insert(Arc::clone(&user));
+    user.run_while_logged_in(next.run(routed))
+        .await
+        .map_err(reject)
 }

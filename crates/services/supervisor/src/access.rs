@@ -17,6 +17,20 @@ pub struct KafkaEndpoint {
     pub properties: BTreeMap<String, String>,
 }
 
+impl KafkaEndpoint {
+    /// Returns whether a client with this configuration authenticates, with SASL or with a certificate.
+    #[must_use]
+    pub fn has_credentials(&self) -> bool {
+        let value = |name: &str| self.properties.get(name).map_or("", |value| value.trim());
+
+        let protocol = value("security.protocol").to_ascii_uppercase();
+        let has_key =
+            !value("ssl.keystore.location").is_empty() || !value("ssl.keystore.key").is_empty();
+
+        protocol.starts_with("SASL_") || (protocol == "SSL" && has_key)
+    }
+}
+
 /// The permissions of a request without credentials.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AnonymousAccess {
@@ -90,14 +104,6 @@ impl ClusterAccess {
         })
     }
 
-    /// Returns whether the Postgres port requires a password. Like the HTTP services, it never trusts an anonymous
-    /// client from another machine if users can log in.
-    #[must_use]
-    pub fn requires_postgres_login(&self, is_remotely_reachable: bool) -> bool {
-        self.anonymous != AnonymousAccess::Trusted
-            || (is_remotely_reachable && self.logins.is_some())
-    }
-
     /// Returns how the service authenticates its users.
     ///
     /// # Errors
@@ -124,6 +130,7 @@ impl ClusterAccess {
             login_config,
             node,
             audit_callback: None,
+            failed_login_callback: None,
         })
     }
 

@@ -5,7 +5,7 @@ use crate::access::AccessError;
 use crate::limits::{exit_with_parent, limit_memory};
 use crate::protocol::{
     EncodedFiles, HelloMessage, LaunchConfig, NodeApi, NodeCall, OwnedAction, RELEASE_VERSION,
-    ServicePort, StoredCredential, fingerprint, send,
+    StoredCredential, fingerprint, send,
 };
 use auth::{ScramCredential, ScramHash};
 use authorizer::{Action, Principal};
@@ -13,7 +13,7 @@ use http_server::{Listener, ListenerLimits, MemoryBudget};
 use network::StoreFiles;
 use parking_lot::Mutex;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
-use schema_registry::{AuthConfig, AuthzDecision};
+use schema_registry::{AuthConfig, AuthzDecision, FailedLogin, ServicePort};
 use serde::de::DeserializeOwned;
 use std::io::{self, BufRead, BufReader, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -120,13 +120,17 @@ impl SupervisedProcess {
         Ok(Some(Listener::from_socket(socket.into(), tls, limits)?))
     }
 
-    /// Returns the authentication settings for this process's services. Their authorization decisions are recorded in
-    /// the node's audit log.
+    /// Returns the authentication settings for this process's services. Their failed logins and authorization
+    /// decisions are reported to the node.
     ///
     /// # Errors
     /// Fails if a setting is invalid or a key store cannot be read.
     pub fn auth_config(&self) -> Result<AuthConfig, AccessError> {
         let mut config = self.launch_config.access.auth_config()?;
+
+        let node = Arc::clone(&self.node);
+        config.failed_login_callback = Some(Arc::new(move |login| node.audit_failed_login(&login)));
+
         if self.launch_config.is_audited {
             let node = Arc::clone(&self.node);
             config.audit_callback = Some(Arc::new(move |decided: &AuthzDecision<'_>| {
@@ -204,6 +208,10 @@ impl NodeApi for NodeConnection {
             }),
             is_allowed,
         })
+    }
+
+    fn audit_failed_login(&self, login: &FailedLogin) {
+        self.call(&NodeCall::FailedLogin(login.clone()))
     }
 
     fn tls_files(&self) -> StoreFiles {

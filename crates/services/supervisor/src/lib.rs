@@ -22,5 +22,6 @@ mod supervisor;
 pub use access::{AccessError, AnonymousAccess, ClusterAccess, KafkaEndpoint, LoginSettings};
 pub use child::{AttachError, NodeConnection, SupervisedProcess};
 pub use limits::{exit_with_parent, limit_memory};
-pub use protocol::{LaunchConfig, NodeApi, ServicePort};
+pub use protocol::{LaunchConfig, NodeApi};
+pub use schema_registry::ServicePort;
 pub use supervisor::{ProcessSpec, Supervisor};

@@ -4,6 +4,7 @@ use crate::access::ClusterAccess;
 use auth::{ScramCredential, ScramHash};
 use authorizer::{Action, Operation, Principal, Resource, ResourceType};
 use network::StoreFiles;
+use schema_registry::{FailedLogin, ServicePort};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -15,21 +16,6 @@ use std::path::PathBuf;
 pub(crate) const RELEASE_VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The maximum size in bytes of a message that a child process sends to its parent node.
 pub(crate) const MAX_NODE_CALL_BYTES: usize = 1 << 20;
-
-/// Identifies a listening port of a child process by the service that it provides.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ServicePort {
-    /// The schema registry's REST API.
-    SchemaRegistry,
-    /// The REST proxy.
-    RestProxy,
-    /// The web console.
-    Console,
-    /// ksqlDB's REST API.
-    Sql,
-    /// The PostgreSQL protocol.
-    Postgres,
-}
 
 /// The configuration of a child. The supervisor restarts the child when it changes.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,6 +61,9 @@ pub trait NodeApi: Send + Sync {
     /// Records a decision of the service `api` in the audit log.
     fn audit(&self, api: &str, action: &Action<'_>, is_allowed: bool);
 
+    /// Records a failed login in the audit log.
+    fn audit_failed_login(&self, login: &FailedLogin);
+
     /// Returns a user's SCRAM credential, with which the Postgres port verifies a login.
     fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential>;
 
@@ -101,6 +90,8 @@ pub(crate) enum NodeCall {
     /// Asks for the node's TLS files. The response is [`EncodedFiles`], or `null` if the files still have the
     /// [`fingerprint`] that the child knows.
     TlsFiles { known: u64 },
+    /// Counts a failed login, and records it in the node's audit log. The response is `null`.
+    FailedLogin(FailedLogin),
     /// Looks up a user's SCRAM credential. The response is an optional [`StoredCredential`].
     ScramCredential { is_sha512: bool, user: String },
 }

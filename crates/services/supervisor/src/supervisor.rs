@@ -13,13 +13,15 @@
 use crate::limits::{OUT_OF_MEMORY_STATUS, anonymous_rss_bytes};
 use crate::protocol::{
     EncodedFiles, HelloMessage, LaunchConfig, MAX_NODE_CALL_BYTES, NodeApi, NodeCall, PortSpec,
-    RELEASE_VERSION, ServicePort, StoredCredential, fingerprint, send,
+    RELEASE_VERSION, StoredCredential, fingerprint, send,
 };
 use auth::ScramHash;
 use http_server::Listener;
 use parking_lot::{Condvar, Mutex};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use rustix::process::{Pid, Signal, kill_process};
+use schema_registry::ServicePort;
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, IoSlice, Read};
 use std::mem::MaybeUninit;
@@ -82,6 +84,8 @@ struct ChildProcessState {
     is_stopping: bool,
     restart_count: u64,
     last_failure: Option<String>,
+    /// The number of failed logins at each port, over all restarts.
+    failed_logins: BTreeMap<ServicePort, u64>,
 }
 
 impl ChildProcessState {
@@ -102,9 +106,13 @@ impl Supervisor {
     /// # Errors
     /// Fails if the supervising thread cannot be spawned.
     pub fn start(spec: ProcessSpec) -> io::Result<Supervisor> {
+        let state = ChildProcessState {
+            failed_logins: spec.listeners.iter().map(|(port, _)| (*port, 0)).collect(),
+            ..ChildProcessState::default()
+        };
         let shared = Arc::new(SupervisorShared {
             name: spec.name,
-            state: Mutex::default(),
+            state: Mutex::new(state),
             state_changed: Condvar::new(),
         });
         let thread_shared = Arc::clone(&shared);
@@ -133,6 +141,11 @@ impl Supervisor {
                     .and_then(|pid| anonymous_rss_bytes(pid).ok())
                     .unwrap_or(0),
                 last_failure: state.last_failure.clone(),
+                failed_logins: state
+                    .failed_logins
+                    .iter()
+                    .map(|(port, count)| (port.name(), *count))
+                    .collect(),
             }
         })
     }
@@ -341,6 +354,19 @@ impl SupervisorShared {
                     &has_changed.then(|| EncodedFiles::from_iter(encoded)),
                 )
             }
+            NodeCall::FailedLogin(login) => {
+                *self
+                    .state
+                    .lock()
+                    .failed_logins
+                    .entry(login.port)
+                    .or_default() += 1;
+
+                if let Some(node) = node {
+                    node.audit_failed_login(&login);
+                }
+                send(socket, &())
+            }
             NodeCall::ScramCredential { is_sha512, user } => {
                 let hash = if is_sha512 {
                     ScramHash::Sha512
@@ -443,7 +469,7 @@ mod tests {
             listeners: Vec::new(),
             launch_config: Box::new(|| LaunchConfig {
                 access: crate::ClusterAccess::default(),
-                settings: std::collections::BTreeMap::new(),
+                settings: BTreeMap::new(),
                 memory_bytes_max: 0,
                 connections_per_address: 0,
                 is_audited: false,

@@ -21,6 +21,8 @@ pub struct Handshake<'a> {
     key: CancelKey,
     credential_store: Option<&'a dyn CredentialStore>,
     offers_tls: bool,
+    /// Whether the client still has to request TLS before it can start a session.
+    needs_tls: bool,
     input: Vec<u8>,
     startup_parameters: Vec<(String, String)>,
     /// The state of the SCRAM login. `None` until the startup message has been received.
@@ -45,6 +47,9 @@ pub enum HandshakeStep<'a> {
     Cancel(CancelKey),
     /// Authentication as this user failed. The caller must send the pending output and close the connection.
     Rejected(String),
+    /// The client tried to start a session without TLS. The caller must send the pending output and close the
+    /// connection.
+    TlsRequired,
     /// The handshake is complete, and the client can run statements. The connection's buffers may already hold input to
     /// process and output to send.
     Ready(Box<Connection>),
@@ -63,10 +68,27 @@ impl<'a> Handshake<'a> {
             key,
             credential_store,
             offers_tls,
+            needs_tls: false,
             input: Vec::new(),
             startup_parameters: Vec::new(),
             login: None,
         }
+    }
+
+    /// Rejects a client that starts a session without TLS. As in PostgreSQL, a cancel request needs no TLS, because
+    /// most drivers send it in cleartext.
+    #[must_use]
+    pub fn requiring_tls(self) -> Handshake<'a> {
+        Handshake {
+            needs_tls: true,
+            ..self
+        }
+    }
+
+    /// Returns the user as whom the client is trying to authenticate, once it has named one.
+    #[must_use]
+    pub fn claimed_user(&self) -> Option<&str> {
+        self.login.as_ref().map(|login| login.user.as_str())
     }
 
     /// Processes bytes from the client, and appends the response to `output`.
@@ -108,11 +130,17 @@ impl<'a> Handshake<'a> {
                     return Err(ProtocolError("received unencrypted data after SSL request"));
                 }
                 output.push(b'S');
+                self.needs_tls = false;
                 return Ok(HandshakeStep::StartTls(self));
             }
             SSL_REQUEST_CODE | GSS_REQUEST_CODE => output.push(b'N'),
             CANCEL_REQUEST_CODE => {
                 return Ok(HandshakeStep::Cancel((body.read_i32()?, body.read_i32()?)));
+            }
+            _ if self.needs_tls => {
+                let message = "this server requires TLS: connect with sslmode=verify-full";
+                write_error(output, "28000", message, None);
+                return Ok(HandshakeStep::TlsRequired);
             }
             version if version >> 16 == 3 => {
                 while body.0.first().is_some_and(|byte| *byte != 0) {

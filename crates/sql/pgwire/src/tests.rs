@@ -231,6 +231,26 @@ fn client_can_request_tls_only_once() {
 }
 
 #[test]
+fn required_tls_applies_to_sessions_but_not_to_cancel_requests() {
+    const STARTUP: [u8; 8] = [0, 0, 0, 8, 0, 3, 0, 0];
+    const CANCEL: [u8; 16] = [0, 0, 0, 16, 4, 210, 22, 46, 0, 0, 0, 1, 0, 0, 0, 2];
+    let handshake = || Handshake::new((1, 0), None, true).requiring_tls();
+
+    let step = handshake().receive(&STARTUP, &mut Vec::new());
+    assert!(matches!(step, Ok(HandshakeStep::TlsRequired)));
+
+    let step = handshake().receive(&CANCEL, &mut Vec::new());
+    assert!(matches!(step, Ok(HandshakeStep::Cancel((1, 2)))));
+
+    let Ok(HandshakeStep::StartTls(secure)) = handshake().receive(&SSL_REQUEST, &mut Vec::new())
+    else {
+        panic!("the server should accept TLS")
+    };
+    let step = secure.receive(&STARTUP, &mut Vec::new());
+    assert!(matches!(step, Ok(HandshakeStep::Ready(_))));
+}
+
+#[test]
 fn http_request_on_postgres_port_is_rejected() {
     assert!(
         Handshake::new((1, 0), None, false)

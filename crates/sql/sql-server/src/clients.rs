@@ -19,10 +19,9 @@ use crate::error::Error;
 use crate::interrupt::{interruptible, run_for_user};
 use crate::permissions::User;
 use crate::session::Session;
-use auth::CredentialStore;
 use http_server::{BusyGuard, ConnectionStream, LimitError, Listener, ListenerLimits};
 use login::HandshakeOutcome;
-use network::TlsServer;
+pub use login::PostgresLogin;
 use output::Wire;
 use pgwire::{CancelKey, Catalog, FrontendRequest, Settings};
 use relay::{Cancellation, PIPE_BYTES, relay};
@@ -73,8 +72,7 @@ impl SessionSource {
 /// The state that all connections share.
 struct PostgresServer {
     source: SessionSource,
-    credentials: Option<Arc<dyn CredentialStore + Send + Sync>>,
-    tls: Option<Arc<TlsServer>>,
+    login: PostgresLogin,
     /// The sessions by their cancellation keys.
     sessions: RefCell<BTreeMap<CancelKey, OpenSession>>,
 }
@@ -85,13 +83,11 @@ struct OpenSession {
     cancel: Weak<Cancellation>,
 }
 
-/// Serves Postgres clients until the listener fails. If `credentials` is given, clients must authenticate. If `tls` is
-/// given, clients can request TLS. Must run inside a `LocalSet`.
+/// Serves Postgres clients until the listener fails. Must run inside a `LocalSet`.
 pub async fn serve_postgres(
     listener: Listener,
     source: SessionSource,
-    credentials: Option<Arc<dyn CredentialStore + Send + Sync>>,
-    tls: Option<Arc<TlsServer>>,
+    login: PostgresLogin,
 ) -> io::Error {
     if let SessionSource::Engine(factory) = &source {
         factory.wait_for_cluster().await;
@@ -99,8 +95,7 @@ pub async fn serve_postgres(
 
     let server = Rc::new(PostgresServer {
         source,
-        credentials,
-        tls,
+        login,
         sessions: RefCell::default(),
     });
     listener
@@ -139,12 +134,8 @@ impl PostgresServer {
         let [id, secret] =
             [network::random_bytes(), network::random_bytes()].map(i32::from_be_bytes);
         let key = (id & i32::MAX, secret);
-        let accounts = self
-            .credentials
-            .as_deref()
-            .map(|accounts| accounts as &dyn CredentialStore);
-        match login::perform_handshake(stream, key, accounts, self.tls.clone()).await? {
-            HandshakeOutcome::Session(mut stream, mut connection) => {
+        match self.login.perform_handshake(stream, key).await? {
+            HandshakeOutcome::Session(mut stream, mut connection, login) => {
                 let _busy = match self.admit_session(&stream, connection.user()) {
                     Ok(busy) => busy,
                     Err(rejected) => {
@@ -189,12 +180,11 @@ impl PostgresServer {
                     transaction: None,
                 };
 
-                relay(
-                    stream,
-                    pipe,
-                    run_for_user(account, client.serve(reader, cancelled)),
-                )
-                .await
+                let session = run_for_user(account, client.serve(reader, cancelled));
+                tokio::select! {
+                    served = relay(stream, pipe, session) => served,
+                    () = self.login.revoked(login) => Ok(()),
+                }
             }
             HandshakeOutcome::Cancel(key) => {
                 if let Some(cancelled) = self

@@ -34,7 +34,7 @@ mod topics;
 mod user_clients;
 
 pub use bounded::QueryOptions;
-pub use clients::{SessionSource, postgres_limits, serve_postgres};
+pub use clients::{PostgresLogin, SessionSource, postgres_limits, serve_postgres};
 pub use engine::{Engine, SessionFactory};
 pub use error::Error;
 pub use permissions::{Authorizer, User};

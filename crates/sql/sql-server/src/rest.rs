@@ -22,7 +22,7 @@ use axum::{Extension, Router};
 use http_server::{Body, Listener, Request, Response, route_by};
 use parking_lot::Mutex;
 use rows::RowOutputFormat;
-use schema_registry::{AuthConfig, AuthenticatedUsers, User};
+use schema_registry::{AuthConfig, AuthenticatedUsers, ServicePort, User};
 use serde_json::{Value as Json, json};
 use sql_planner::{StatementOutcome, Type, Value};
 use std::collections::BTreeMap;
@@ -49,7 +49,7 @@ pub async fn serve(
     const SERVICE_NAME: &str = "thalweg-sql";
     let users = AuthenticatedUsers::new(
         SERVICE_NAME,
-        "Sql",
+        ServicePort::Sql,
         auth_config,
         listener.is_remotely_reachable(),
     );

@@ -201,6 +201,39 @@ impl AuditLog {
         on.record(decision, None, kind);
     }
 
+    /// Records that the service `api` rejected a login. It counts as a denial of the anonymous user, because a client
+    /// could claim a new name, and so get a new budget, with each attempt.
+    pub fn record_failed_login(&self, api: &str, host: IpAddr, claimed_user: &str) {
+        const PRINCIPAL: &str = "User:ANONYMOUS";
+
+        let Some(on) = &self.0 else {
+            return;
+        };
+
+        let key = on.hasher.hash_one((api, host, claimed_user));
+        let mut state = on.state.lock();
+        if state.count_repeat(key) {
+            return;
+        }
+
+        let written_at = on.clock.wall_time();
+        if !state.admit_denial(written_at, PRINCIPAL) {
+            return;
+        }
+
+        let line = json!({
+            "timestamp": written_at.0,
+            "principal": PRINCIPAL,
+            "host": host.to_string(),
+            "api": api,
+            "operation": "LOGIN",
+            "resource": format!("USER:{}", shorten(claimed_user)),
+            "allowed": false,
+            "reason": "authentication failed",
+        });
+        state.buffer_first_line(key, written_at, line, LineKind::Routine);
+    }
+
     /// Writes the buffered audit lines, and the repeat count of each entry whose deduplication window has ended. If
     /// `stops` is set, the node is shutting down and all repeat counts are written.
     pub fn flush(&self, stops: bool, log_dirs: &[LogDirHandle]) {

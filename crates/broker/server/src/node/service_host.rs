@@ -6,8 +6,8 @@ use apis::authentication::scram_credential;
 use apis::request::audit::AuditEvent;
 use auth::{ScramCredential, ScramHash};
 use authorizer::Action;
-use config::NodeConfig;
-use std::net::SocketAddr;
+use config::{CERTIFICATE_ONLY_USERS, NodeConfig, is_certificate_only_user};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 /// A handle to a running node, used by the supervisor of the child processes that run services such as the schema
@@ -104,9 +104,21 @@ impl ServiceHost {
             .record_non_kafka_decision(&decision);
     }
 
-    /// Returns a user's SCRAM credential.
+    /// Records in the audit log that the service `api` rejected the credentials of a client at `host`.
+    pub fn audit_failed_login(&self, api: &str, host: IpAddr, claimed_user: &str) {
+        let audit = &self.broker.authorization.audit;
+        audit.record_failed_login(api, host, claimed_user);
+    }
+
+    /// Returns the SCRAM credential with which a user can log in. A user who may log in only with a certificate has
+    /// none, even if a credential was stored before that restriction.
     #[must_use]
     pub fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
+        let certificate_only_users = self.broker.context.config.value(CERTIFICATE_ONLY_USERS);
+        if is_certificate_only_user(certificate_only_users, user) {
+            return None;
+        }
+
         scram_credential(&self.broker.context.quorum.borrow_image(), hash, user)
     }
 }

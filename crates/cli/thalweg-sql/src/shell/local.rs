@@ -12,8 +12,8 @@ use http_server::{Listener, ListenerLimits, ListenerOptions};
 use schema_registry::ClusterConnectionConfig;
 use sql_planner::{Catalog, PersistentQuery, QueryControl, StatementOutcome, Type, Value};
 use sql_server::{
-    BuiltInRegistry, Error, Query, QueryRunner, QueryTimeouts, RemoteRegistry, RowSink, Session,
-    StatementResult,
+    BuiltInRegistry, Error, PostgresLogin, Query, QueryRunner, QueryTimeouts, RemoteRegistry,
+    RowSink, Session, StatementResult,
 };
 use std::io;
 use std::sync::Arc;
@@ -142,9 +142,10 @@ impl LocalSession {
         let listener = Listener::open(&format!("127.0.0.1:{port}"), &options)?;
         let mut endings = ShutdownSignals::new()?;
         output::print_line(format_args!("ready {}", listener.address()))?;
+        let login = PostgresLogin::trusting_local_clients();
         let clients = LocalSet::new();
         tokio::select! {
-            error = clients.run_until(sql_server::serve_postgres(listener, session, None, None)) => Err(cannot(error)),
+            error = clients.run_until(sql_server::serve_postgres(listener, session, login)) => Err(cannot(error)),
             () = endings.next() => Ok(()),
         }
     }

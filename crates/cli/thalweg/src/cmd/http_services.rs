@@ -178,7 +178,7 @@ impl ConsoleArgs {
             }
         }
         let (name, access) = weakest.expect("there is at least one cluster");
-        match Listener::open(&self.listen, &http.listener_options(&access)?) {
+        match Listener::open(&self.listen, &http.listener_options(&self.listen, &access)?) {
             Err(error @ ListenError::Unauthenticated(_)) => {
                 Err(Failure::msg(format!("--cluster {name}: {error}")))
             }

@@ -5,7 +5,9 @@ use http_server::{Listener, ListenerOptions};
 use schema_registry::{AnonymousPolicy, AuthConfig, ClusterConnectionConfig};
 use std::io::Write;
 use std::path::Path;
-use thalweg_sql_server::{Engine, Error, QueryOptions, SessionSource, serve, serve_postgres};
+use thalweg_sql_server::{
+    Engine, Error, PostgresLogin, QueryOptions, SessionSource, serve, serve_postgres,
+};
 use tokio::task::LocalSet;
 
 /// Starts the engine and prints `ready` followed by the ksqlDB API port and the Postgres port.
@@ -36,8 +38,7 @@ pub(crate) async fn run(bootstrap: &str, dir: &str) -> Result<(), Error> {
     both.spawn_local(serve_postgres(
         postgres,
         SessionSource::Engine(entry.clone()),
-        None,
-        None,
+        PostgresLogin::trusting_local_clients(),
     ));
     let error = both.run_until(serve(rest, entry, auth_config)).await;
     Err(error_with_context("the engine stopped", error))

@@ -164,7 +164,7 @@ fn check_standalone_server_is_refused(
     let (_server, standalone_url) = start(
         context,
         "sql-server",
-        &[&["sql-server"], &as_admin[..]].concat(),
+        &[&["sql-server", "--share-kafka-identity"], &as_admin[..]].concat(),
     )?;
 
     for (url, expected) in [

@@ -49,6 +49,13 @@ pub(super) fn write_service_metrics(services: &[ServiceStatus], out: &mut Promet
             .iter()
             .map(|one| ([&one.name as _], one.memory_bytes)),
     );
+    out.write(
+        "thalweg_service_failed_logins_total",
+        services
+            .iter()
+            .flat_map(|one| &one.failed_logins)
+            .map(|(port, count)| ([port as _], *count)),
+    );
 }
 
 /// Returns the field of `/proc/self/stat` that has the given number in proc(5). The line cannot simply be split on

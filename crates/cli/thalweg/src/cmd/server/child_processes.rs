@@ -12,6 +12,7 @@ use cli_common::output::Failure;
 use cli_common::sql::FORWARDING_SECRET_SETTING;
 use config::{NodeConfig, SecurityProtocol};
 use http_server::{ListenError, Listener, ListenerOptions};
+use schema_registry::{FailedLogin, LoginGate};
 use server::{Node, ServiceHost};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -332,8 +333,9 @@ impl ChildProcessKind {
         };
         // The Postgres listener gets its own options, because that protocol negotiates TLS itself and authenticates
         // with SCRAM.
+        let public_gate = LoginGate::new(ServicePort::Postgres, &access.auth_config()?, true);
         let postgres = ListenerOptions {
-            has_authentication: access.requires_postgres_login(true),
+            has_authentication: public_gate.requires_login(),
             protocol_protects_passwords: true,
             allow_unauthenticated_remote: http.allow_unauthenticated_remote,
             ..ListenerOptions::default()
@@ -469,6 +471,11 @@ impl NodeApi for ServiceHostAdapter {
 
     fn audit(&self, api: &str, action: &Action<'_>, is_allowed: bool) {
         self.0.audit(api, action, is_allowed);
+    }
+
+    fn audit_failed_login(&self, login: &FailedLogin) {
+        self.0
+            .audit_failed_login(login.port.name(), login.address, &login.claimed_user);
     }
 
     fn tls_files(&self) -> network::StoreFiles {
