@@ -7,9 +7,9 @@
 //! instead. `--certificates`, `--engines`, `--measurements`, `--mirroring` and `--rust-client` do the same for the
 //! tasks with those names.
 //!
-//! The harness shares no code with the node. `--diff PAGE [--only clients|requests]` compares Thalweg with Apache Kafka
-//! and writes the differences to `PAGE` (`cargo xtask diff`). For environment variables, see
-//! `tests/conformance/README.md`.
+//! The harness shares no code with the node, except for the list of service ports.
+//! `--diff PAGE [--only clients|requests]` compares Thalweg with Apache Kafka and writes the differences to `PAGE`
+//! (`cargo xtask diff`). For environment variables, see `tests/conformance/README.md`.
 
 mod clients;
 mod diff;

@@ -42,6 +42,7 @@ mod misconfiguration;
 mod monitoring;
 mod operator_tasks;
 mod permissions;
+mod port_security;
 mod postgres_comparison;
 mod record_commands;
 mod record_formats;
@@ -334,7 +335,7 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("sql_postgres_port_enforces_acls", permissions::postgres_acls_apply),
     ("services_free_the_postgres_sessions_of_dead_clients", service_supervision::postgres_sessions),
     ("services_with_an_invalid_config_fail_startup", service_supervision::invalid_service_configs),
-    ("services_authorize_the_callers_host", permissions::host_acls_apply),
+    ("security_rules_apply_at_every_port", port_security::rules_apply_at_every_port),
     ("services_enforce_acls_on_schema_aliases_and_references", permissions::schema_acls_apply),
     ("services_authorize_queries_as_their_author", permissions::query_acls_apply),
     ("services_apply_or_reject_topic_options_in_sql_statements", permissions::sql_topic_options_apply),

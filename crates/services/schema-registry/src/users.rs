@@ -170,8 +170,8 @@ struct CachedUser {
 }
 
 impl AuthenticatedUsers {
-    /// Creates the user cache of a service. `service` is the service's Kafka client ID, and `is_public` says whether other
-    /// machines can reach its port.
+    /// Creates the user cache of a service. `service` is the service's Kafka client ID, and `is_public` says whether
+    /// other machines can reach its port.
     #[must_use]
     pub fn new(
         service: &'static str,

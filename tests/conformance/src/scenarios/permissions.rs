@@ -17,7 +17,6 @@ const ALICE_CREDENTIALS: &str = "alice:ali";
 /// The address that the test's requests come from. It differs from 127.0.0.1, which the node uses when it connects to
 /// itself.
 const CLIENT_HOST: &str = "127.0.0.2";
-const OTHER_HOST: &str = "127.0.0.3";
 
 /// A node with an authorizer, the topics `rides` and `fares`, all HTTP services and a Postgres port.
 struct Node {
@@ -170,33 +169,6 @@ impl Node {
             })
         })
     }
-}
-
-pub(super) fn host_acls_apply(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let node = Node::start(context)?;
-    node.run_as_admin(&format!(
-        "acl allow alice produce --topic rides --host {CLIENT_HOST}"
-    ))?;
-    node.run_as_admin("acl allow alice produce --topic fares --host 127.0.0.1")?;
-    let schema = json!({ "schema": "\"string\"" });
-    for (host, topic, status) in [
-        (CLIENT_HOST, "rides", 200),
-        (OTHER_HOST, "rides", 403),
-        (CLIENT_HOST, "fares", 403),
-    ] {
-        node.expect_status(
-            status,
-            (ALICE_CREDENTIALS, host),
-            &format!("{}/topics/{topic}/partitions", node.proxy),
-            &Value::Null,
-        )?;
-        let register = format!("POST {}/subjects/{topic}-value/versions", node.registry);
-        node.expect_status(status, (ALICE_CREDENTIALS, host), &register, &schema)?;
-    }
-    node.stop_and_check_audit_log(&[
-        &["User:alice", OTHER_HOST, "rest-proxy", "TOPIC:rides"],
-        &["User:alice", CLIENT_HOST, "TOPIC:fares"],
-    ])
 }
 
 /// The shell finds the SQL server without any permission on its topic, and the console passes on its user's address.

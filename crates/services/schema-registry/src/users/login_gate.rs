@@ -138,8 +138,8 @@ impl LoginGate {
         tokio::time::sleep(FAILED_LOGIN_DELAY).await;
     }
 
-    /// Runs `verification`, and records a failed login if it is dropped because the client has disconnected. The brokers
-    /// delay only a rejection, so a client could otherwise guess passwords unrecorded by leaving before that arrives.
+    /// Runs `verification`, and records a failed login if it is dropped because the client has disconnected. The
+    /// brokers delay only a rejection, so a client could otherwise guess passwords unrecorded by not waiting for it.
     pub(super) async fn verify_to_completion<T>(
         &self,
         address: IpAddr,
