@@ -24,7 +24,7 @@ pub type InternalValueFormatter = fn(&[u8]) -> Option<Vec<u8>>;
 #[derive(Clone, Debug)]
 pub struct DeadLetterOptions {
     /// The configs with which a dead-letter topic is created.
-    pub topic_configs: Vec<(&'static str, String)>,
+    pub topic_configs: Vec<(&'static str, &'static str)>,
     /// Whether a dead-letter record has the key, value and headers of the original record. Default: `true`. A record of
     /// more than 1,000,000 bytes is never copied.
     pub copies_records: bool,

@@ -73,7 +73,7 @@ async fn create_internal_topic(
 pub(crate) async fn ensure_single_partition_topic(
     client: &Client,
     name: &str,
-    configs: &[(&str, impl AsRef<str> + Sync)],
+    configs: &[(&str, &str)],
     options: &StreamsOptions,
 ) -> Result<(), Error> {
     let new = NewTopic {
@@ -83,7 +83,7 @@ pub(crate) async fn ensure_single_partition_topic(
         assignments: BTreeMap::new(),
         configs: configs
             .iter()
-            .map(|(name, value)| ((*name).to_owned(), value.as_ref().to_owned()))
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
             .collect_map(),
     };
     create_if_missing(&Admin::new(client.clone()), &new)

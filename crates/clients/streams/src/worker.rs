@@ -151,8 +151,8 @@ pub(crate) struct Worker {
     global_stores: GlobalStores,
     tasks: ActiveTasks,
     standbys: StandbyTasks,
-    /// Whether a transaction is open.
-    is_open: bool,
+    /// When the open transaction began, if there is one.
+    txn_opened_at: Option<Instant>,
     /// Whether an error has left the producer unusable.
     is_producer_broken: bool,
     /// The dead-letter topics that this thread has tried to create, and whether each of them exists.
@@ -201,7 +201,7 @@ impl Worker {
             global_stores,
             tasks: BTreeMap::new(),
             standbys: StandbyTasks::new(&client, &shared),
-            is_open: false,
+            txn_opened_at: None,
             is_producer_broken: false,
             dead_letter_topics: BTreeMap::new(),
             failure_tracker: FailureTracker::new(&shared.options.failed),
@@ -224,7 +224,12 @@ impl Worker {
         mut stop: watch::Receiver<bool>,
     ) -> Result<(), Error> {
         loop {
-            match self.join_and_process(&mut stop).await {
+            let outcome = self.join_and_process(&mut stop).await;
+            if outcome.is_err() {
+                self.limit_next_txn_if_slow();
+            }
+
+            match outcome {
                 Ok(ExitReason::Rebalance) => self
                     .shared
                     .state_tracker
@@ -258,7 +263,7 @@ impl Worker {
     }
 
     async fn abort_and_leave(self: Box<Self>) -> Result<(), Error> {
-        if self.is_open {
+        if self.txn_opened_at.is_some() {
             self.producer.abort().await?;
         }
         self.membership.leave().await
@@ -271,11 +276,10 @@ impl Worker {
             .shared
             .new_producer(&self.client, self.shared.thread_id(self.thread_index))
             .await?;
-        (
-            self.is_open,
-            self.is_producer_broken,
-            self.membership.is_sole_streams_member,
-        ) = (false, false, false);
+
+        self.txn_opened_at = None;
+        self.is_producer_broken = false;
+        self.membership.is_sole_streams_member = false;
         Ok(())
     }
 

@@ -136,11 +136,25 @@ impl Worker {
 
     /// Begins a transaction if exactly-once is enabled and none is open.
     fn begin_txn_if_needed(&mut self) -> Result<(), Error> {
-        if !self.is_open && self.shared.options.guarantee == ProcessingGuarantee::ExactlyOnce {
+        if self.txn_opened_at.is_none()
+            && self.shared.options.guarantee == ProcessingGuarantee::ExactlyOnce
+        {
             self.producer.begin_transaction()?;
-            self.is_open = true;
+            self.txn_opened_at = Some(Instant::now());
         }
         Ok(())
+    }
+
+    /// Makes the next transactions smaller if the open one has used half of its timeout beyond the commit interval.
+    pub(super) fn limit_next_txn_if_slow(&mut self) {
+        let slow_after = self.shared.options.commit_interval + TRANSACTION_TIMEOUT / 2;
+
+        if self
+            .txn_opened_at
+            .is_some_and(|opened_at| opened_at.elapsed() >= slow_after)
+        {
+            self.failure_tracker.on_slow_transaction();
+        }
     }
 
     /// Applies the error policy to a task's records that were late or could not be decoded or processed.
@@ -274,7 +288,8 @@ impl Worker {
                 self.begin_txn_if_needed()?;
                 self.producer.commit_offsets(&member, &offsets).await?;
                 self.producer.commit().await?;
-                self.is_open = false;
+                self.limit_next_txn_if_slow();
+                self.txn_opened_at = None;
             }
             ProcessingGuarantee::AtLeastOnce => {
                 self.producer.flush().await?;

@@ -4,6 +4,8 @@
 //! commit and reprocesses the records, leaving out the one that failed. Some failures, such as an oversized result,
 //! appear only at commit time. In that case the thread repeatedly halves the number of records per commit until it has
 //! found the record responsible.
+//!
+//! The same limit keeps transactions within their timeout when output is slow, for example under a producer quota.
 
 use super::ActiveTasks;
 use crate::active_task::{FailedRecords, RecordPosition};
@@ -17,6 +19,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 /// suggests that the records are not at fault. For example, if the result of a closing window cannot be written, every
 /// record that advances stream time fails.
 const MAX_CONSECUTIVE_FAILURES: usize = 100;
+
+/// How many times fewer records follow a slow transaction. Each commit doubles the limit again.
+const SLOW_TRANSACTION_DIVISOR: usize = 8;
 
 /// State of the search for a failing record.
 pub(super) struct FailureTracker {
@@ -105,6 +110,14 @@ impl FailureTracker {
         });
     }
 
+    /// Lowers the records per commit after a transaction that came close to its timeout or exceeded it. Call this
+    /// before the commit or the failure is recorded.
+    pub(super) fn on_slow_transaction(&mut self) {
+        let records = self.uncommitted_record_count / SLOW_TRANSACTION_DIVISOR;
+
+        self.max_records_per_commit = records.max(1);
+    }
+
     /// Returns whether the thread can resume from its last commit after this error.
     pub(super) fn can_recover_from(&mut self, error: &Error) -> bool {
         let last = self
@@ -180,6 +193,23 @@ mod tests {
             &mut FailureTracker::new(&ErrorPolicy::Stop),
             0
         ));
+    }
+
+    #[test]
+    fn slow_transactions_shrink() {
+        let mut failures = FailureTracker::new(&ErrorPolicy::Stop);
+
+        let mut sizes = Vec::new();
+        for _ in 0..5 {
+            let size = failures.records_left_before_commit().min(1_000);
+            sizes.push(size);
+
+            failures.record_outcome(&Ok(size), None);
+            failures.on_slow_transaction();
+            failures.on_commit(&super::ActiveTasks::new());
+        }
+
+        assert_eq!(sizes, [1_000, 250, 62, 14, 2]);
     }
 
     #[test]
