@@ -14,9 +14,6 @@ use authorizer::Operation;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 
-/// Maximum number of subjects to check when authorizing a schema that many subjects share.
-const MAX_SUBJECTS_CHECKED: usize = 100;
-
 /// A resource that permissions apply to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AclResource {
@@ -91,7 +88,7 @@ impl RequiredPermission {
         let topics = subjects
             .iter()
             .map(|subject| AclResource::Topic(topic_of(subject).to_owned()));
-        let any_of: Vec<AclResource> = topics.take(MAX_SUBJECTS_CHECKED).collect();
+        let any_of: Vec<AclResource> = topics.collect();
         (!any_of.is_empty()).then_some(RequiredPermission {
             operation: Operation::Describe,
             any_of,
@@ -321,6 +318,20 @@ mod tests {
             body: body.as_bytes(),
             ..Request::default()
         }
+    }
+
+    #[test]
+    fn other_subjects_of_a_schema_do_not_displace_the_users_own() {
+        let others = (0..200).map(|number| format!("a-{number}-value"));
+        let subjects = others.chain(["own-value".to_owned()]).collect();
+
+        let needed = RequiredPermission::for_any_subject(&subjects).unwrap();
+
+        assert!(
+            needed
+                .any_of
+                .contains(&AclResource::Topic("own".to_owned()))
+        );
     }
 
     fn populated_state() -> RegistryState {
