@@ -82,6 +82,9 @@ pub struct StreamsOptions {
     pub replication_factor: Option<i16>,
     /// `topic.*`: configs for the topics that the application creates.
     pub topic_configs: BTreeMap<String, String>,
+    /// Configs that the application sets on its internal and dead-letter topics before it uses them, even if it did not
+    /// create them. Requires the permission to alter their configs.
+    pub enforced_topic_configs: BTreeMap<String, String>,
     /// `auto.offset.reset`: where to start reading, and where to resume if records were deleted before the application
     /// read them. If `None`, the application starts at the earliest record, and fails if records are deleted before it
     /// reads them.
@@ -144,6 +147,7 @@ impl Default for StreamsOptions {
             shared_state_dir: None,
             replication_factor: None,
             topic_configs: BTreeMap::new(),
+            enforced_topic_configs: BTreeMap::new(),
             start: None,
             metadata_max_age: Duration::from_secs(10),
             session_timeout: SESSION_TIMEOUT,

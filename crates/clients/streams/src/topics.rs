@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::options::StreamsOptions;
 use crate::resolved_topology::InternalTopic;
-use client::{Admin, Client, ClusterMetadata, NewTopic};
+use client::{Admin, Client, ClusterMetadata, ConfigResource, NewTopic};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{CollectMap, ErrorCode, Uuid};
@@ -37,9 +37,28 @@ pub(crate) async fn ensure_topics(
                 topic.name, topic.partitions
             )));
         }
+
+        enforce_configs(admin, &topic.name, options).await?;
         ids.insert(topic.name.clone(), id);
     }
     Ok(ids)
+}
+
+/// Sets [`StreamsOptions::enforced_topic_configs`] on a topic.
+async fn enforce_configs(
+    admin: &Admin,
+    topic: &str,
+    options: &StreamsOptions,
+) -> Result<(), Error> {
+    if options.enforced_topic_configs.is_empty() {
+        return Ok(());
+    }
+
+    let enforced = options.enforced_topic_configs.clone().into_iter();
+    let changes = enforced.map(|(name, value)| (name, Some(value))).collect();
+
+    let resource = ConfigResource::Topic(topic.to_owned());
+    Ok(admin.alter_configs(&resource, &changes).await?)
 }
 
 async fn create_internal_topic(
@@ -86,9 +105,10 @@ pub(crate) async fn ensure_single_partition_topic(
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
             .collect_map(),
     };
-    create_if_missing(&Admin::new(client.clone()), &new)
-        .await
-        .map(drop)
+
+    let admin = Admin::new(client.clone());
+    create_if_missing(&admin, &new).await?;
+    enforce_configs(&admin, name, options).await
 }
 
 async fn create_if_missing(admin: &Admin, new: &NewTopic) -> Result<(Uuid, usize), Error> {

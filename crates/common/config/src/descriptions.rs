@@ -406,7 +406,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("streams.session.timeout.ms", "The time in ms without a heartbeat after which a member is removed from this streams group."),
     ("super.users", "Users who can perform all operations regardless of ACLs, as a semicolon-separated list of TYPE:NAME, such as User:admin."),
     ("telemetry.max.bytes", "The maximum size in bytes of the metrics in one client push."),
-    ("thalweg.acl.derived.from", "A comma-separated list of up to 100 topics from which this topic's records are derived. Reading this topic also requires READ on each of them. SQL sets it on the internal topics of a query."),
+    ("thalweg.acl.derived.from", "A comma-separated list of up to 100 topics from which this topic's records are derived. Reading, writing, changing or deleting this topic also requires READ on each of them. SQL sets it on the internal topics of a query."),
     ("thalweg.audit.log", "A file that records authorization decisions as JSON lines: the user, the operation and whether it was allowed. Empty disables it."),
     ("thalweg.audit.log.allowed", "Which allowed operations the audit log records: none, changes, or all. Denied operations are recorded in any case."),
     ("thalweg.backup.compacted.max.bytes", "The size in bytes up to which a compacted partition is copied into cluster backups. A larger one makes the backup incomplete. 0 excludes all compacted topics except `_schemas`."),

@@ -131,7 +131,7 @@ impl Authorizer {
         }
     }
 
-    /// Returns an authorizer with the same ACLs, for which reading a derived topic also requires READ on its origins.
+    /// Returns an authorizer with the same ACLs, for which using a derived topic also requires READ on its origins.
     #[must_use]
     pub fn with_topic_origins(&self, topic_origins: Arc<TopicOrigins>) -> Self {
         Self {
@@ -148,24 +148,25 @@ impl Authorizer {
 
     /// Authorizes an action. A DENY ACL overrides every ALLOW ACL.
     ///
-    /// Reading a derived topic also requires READ on its origins, but not on the origins of those.
+    /// Using a derived topic also requires READ on its origins, but not on the origins of those. That includes changing
+    /// and deleting it, which would otherwise be ways to remove the requirement.
     #[must_use]
     pub fn authorize<'a>(&'a self, action: &Action<'a>) -> AuthorizationResult<'a> {
         let result = self.authorize_by_acls(action);
-
-        let reads_topic = action.operation == Operation::Read
-            && action.resource.resource_type == ResourceType::Topic;
-        if !result.is_allowed || !reads_topic {
+        if !result.is_allowed || action.resource.resource_type != ResourceType::Topic {
             return result;
         }
 
-        for origin in self
-            .topic_origins
-            .get(action.resource.name)
-            .into_iter()
-            .flatten()
-        {
+        let Some(origins) = self.topic_origins.get(action.resource.name) else {
+            return result;
+        };
+        if self.is_exempt_from_origins(action) {
+            return result;
+        }
+
+        for origin in origins {
             let read_origin = Action {
+                operation: Operation::Read,
                 resource: Resource::topic(origin),
                 ..*action
             };
@@ -178,6 +179,22 @@ impl Authorizer {
         }
 
         result
+    }
+
+    fn is_exempt_from_origins(&self, action: &Action<'_>) -> bool {
+        match action.operation {
+            Operation::Describe | Operation::DescribeConfigs => true,
+            Operation::Read | Operation::Write => false,
+            // The owner of a topic must not be able to lock out those who manage the cluster's ACLs.
+            _ => {
+                let alter_cluster = Action {
+                    operation: Operation::Alter,
+                    resource: Resource::CLUSTER,
+                    ..*action
+                };
+                self.authorize_by_acls(&alter_cluster).is_allowed
+            }
+        }
     }
 
     fn authorize_by_acls<'a>(&'a self, action: &Action<'a>) -> AuthorizationResult<'a> {

@@ -115,21 +115,29 @@ fn deny_acl_overrides_allow_acl_for_every_pattern_type() {
 }
 
 #[test]
-fn reading_a_derived_topic_requires_read_on_each_origin() {
-    let origins = [("state".to_owned(), vec!["in".to_owned(), "out".to_owned()])];
-    let authorizer =
-        authorizer_with(&["allow User:* ALL topic *", "deny User:alice READ topic out"])
-            .with_topic_origins(Arc::new(origins.into()));
+fn using_a_derived_topic_requires_read_on_each_origin() {
+    use Operation::{AlterConfigs, Delete, Describe, Read, Write};
 
-    assert!(!is_allowed(&authorizer, ALICE, Operation::Read, "state"));
-    assert!(is_allowed(&authorizer, ALICE, Operation::Read, "in"));
-    assert!(is_allowed(&authorizer, ALICE, Operation::Describe, "state"));
-    assert!(is_allowed(
-        &authorizer,
-        "User:bob",
-        Operation::Read,
-        "state"
-    ));
+    let origins = [("state".to_owned(), vec!["in".to_owned(), "out".to_owned()])];
+    let acls = [
+        "allow User:* ALL topic *",
+        "deny User:alice READ topic out",
+        "deny User:operator READ topic in",
+        "allow User:operator ALTER cluster kafka-cluster",
+    ];
+    let authorizer = authorizer_with(&acls).with_topic_origins(Arc::new(origins.into()));
+
+    let allowed = |principal| {
+        let mut operations = vec![Read, Write, AlterConfigs, Delete, Describe];
+        operations.retain(|operation| is_allowed(&authorizer, principal, *operation, "state"));
+        operations
+    };
+    assert_eq!(allowed(ALICE), [Describe]);
+    assert_eq!(allowed("User:operator"), [AlterConfigs, Delete, Describe]);
+    assert_eq!(
+        allowed("User:bob"),
+        [Read, Write, AlterConfigs, Delete, Describe]
+    );
 }
 
 #[test]

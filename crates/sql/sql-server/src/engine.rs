@@ -9,7 +9,7 @@ use crate::query_runner::{QueryIdentity, QueryRunner, QuerySettings, QueryState}
 use crate::query_status::{ClusterQueryStatus, StatusReporter};
 use crate::registry::BuiltInRegistry;
 use crate::session::{EngineHandle, Session};
-use crate::shared_state::{CatchUpRequests, EngineRequest, SharedEngineState};
+use crate::shared_state::{CatchUpRequests, CommandResult, EngineRequest, SharedEngineState};
 use crate::statements::CommandTopic;
 use crate::stored_state::StoredQuery;
 use crate::threads::{CLIENT_ID, QueryThreadPool};
@@ -26,8 +26,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use streams::{SharedStateDir, StreamsOptions};
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 
-/// Maximum number of queued statements.
+/// Maximum number of queued statements, and of statements in progress.
 const MAX_QUEUED_STATEMENTS: usize = 100;
 /// The smallest memory budget of a persistent query, in bytes.
 const MIN_QUERY_MEMORY_BYTES: usize = 16 << 20;
@@ -259,24 +260,39 @@ async fn run_engine_loop(
     let mut running = BTreeMap::new();
     let work = async {
         let following = tokio::task::spawn_local(Rc::clone(&statements).consume());
+        let mut applying = JoinSet::new();
+
         loop {
             tokio::select! {
-                moved = positions.changed() => if moved.is_err() { break },
-                request = requests.recv() => {
-                    let Some(request) = request else { break };
-                    let changed = statements.apply_statement(&request).await;
-                    if changed.is_ok() {
+                moved = positions.changed() => {
+                    if moved.is_err() {
+                        break;
+                    }
+                    if *positions.borrow_and_update() >= 0 {
                         reconcile_queries(&shared, &mut queries, &mut running).await;
                     }
-                    // Ignore the error if the client has disconnected.
-                    drop(request.reply.send(changed));
-                    continue;
                 }
-            }
-            if *positions.borrow_and_update() >= 0 {
-                reconcile_queries(&shared, &mut queries, &mut running).await;
+                request = requests.recv(), if applying.len() < MAX_QUEUED_STATEMENTS => {
+                    let Some(request) = request else { break };
+
+                    let statements = Rc::clone(&statements);
+                    applying.spawn_local(async move {
+                        let outcome = statements.apply_statement(&request).await;
+                        (request, outcome)
+                    });
+                }
+                Some(applied) = applying.join_next() => match applied {
+                    Ok((request, outcome)) => {
+                        if outcome.is_ok() {
+                            reconcile_queries(&shared, &mut queries, &mut running).await;
+                        }
+                        respond(&queries, request, outcome);
+                    }
+                    Err(error) => tracing::error!(%error, "a statement panicked"),
+                },
             }
         }
+
         following.abort();
     };
     tokio::select! {
@@ -286,6 +302,24 @@ async fn run_engine_loop(
     if let Err(error) = queries.stop_all().await {
         tracing::info!(%error, "some queries were in a failed state when the engine stopped");
     }
+}
+
+/// Responds to a statement once the query that it has replaced, if any, no longer processes records.
+fn respond(queries: &QueryRunner, request: EngineRequest, outcome: Result<CommandResult, Error>) {
+    let started = outcome
+        .as_ref()
+        .ok()
+        .and_then(|result| result.query.as_deref());
+    let predecessor = started.map(|id| queries.wait_for_predecessor(id));
+
+    tokio::task::spawn_local(async move {
+        if let Some(predecessor) = predecessor {
+            predecessor.await;
+        }
+
+        // Ignore the error if the client has disconnected.
+        drop(request.reply.send(outcome));
+    });
 }
 
 /// Starts, pauses, resumes and terminates queries so that they match the definitions stored in the command topic.
@@ -323,7 +357,7 @@ async fn reconcile_queries(
         } else {
             // Stop the query that is being replaced, but do not delete its offsets or state, because the new version of
             // the query resumes from them.
-            queries.stop(id).await;
+            queries.stop(id);
             start_query(shared, queries, query).await;
         }
         running.insert(id.clone(), Arc::clone(query));

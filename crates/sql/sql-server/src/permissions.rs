@@ -144,10 +144,10 @@ impl Permissions {
     }
 
     fn require_registry_permission(&self, needed: &RequiredPermission) -> Result<(), Error> {
-        let choices = needed.any_of.iter().map(|resource| match resource {
-            AclResource::Topic(name) => (needed.operation, Resource::topic(name)),
-            AclResource::Cluster => (needed.operation, Resource::CLUSTER),
-        });
+        let choices = needed
+            .any_of
+            .iter()
+            .map(|resource| (needed.operation, to_resource(resource)));
         self.require_any(&choices.collect::<Vec<_>>())
     }
 
@@ -157,6 +157,13 @@ impl Permissions {
             permissions: self.clone(),
             read_checks_by_id: Mutex::default(),
         })
+    }
+}
+
+fn to_resource(resource: &AclResource) -> Resource<'_> {
+    match resource {
+        AclResource::Topic(name) => Resource::topic(name),
+        AclResource::Cluster => Resource::CLUSTER,
     }
 }
 
@@ -210,8 +217,11 @@ impl UserSchemas {
             }
         }
 
-        let needed =
+        let mut needed =
             RequiredPermission::for_schema_subjects(&self.permissions.schemas.state()?, id);
+        for permission in &mut needed {
+            self.keep_one_resource(permission);
+        }
         let outcome = self.require_all(&needed);
 
         let check = ReadCheck {
@@ -221,6 +231,19 @@ impl UserSchemas {
         };
         checks.insert(id, check);
         outcome
+    }
+
+    /// Keeps the first resource on which the user has the permission, or else the first of all. Any number of subjects
+    /// can share a schema, and the periodic check must stay cheap.
+    fn keep_one_resource(&self, needed: &mut RequiredPermission) {
+        let is_allowed = |resource| {
+            self.permissions
+                .allows(needed.operation, to_resource(resource))
+        };
+        let index = needed.any_of.iter().position(is_allowed).unwrap_or(0);
+
+        needed.any_of.drain(..index);
+        needed.any_of.truncate(1);
     }
 
     fn require_all(&self, needed: &[RequiredPermission]) -> Result<(), FormatError> {

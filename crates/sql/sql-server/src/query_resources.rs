@@ -11,17 +11,37 @@ use sql_planner::PersistentQuery;
 use std::collections::BTreeSet;
 use streams::ErrorPolicy;
 
+/// Separates the result topic from the number in an application ID.
+const MARKER: &str = "-sql-";
+
 /// The policy for unreadable and late records: send them to the topic `APPLICATION-dead`.
 pub(crate) const DEAD_LETTER_POLICY: ErrorPolicy = ErrorPolicy::DeadLetter(None);
 
 /// Returns the application ID of a query that runs as its author. It starts with the result topic's name, so that a
 /// prefixed ACL for the result also covers the query's other resources. `number` is unique in the cluster.
-pub(crate) fn authored_application_id(query: &PersistentQuery, number: i64) -> String {
-    format!("{}{number}", application_prefix(query))
+///
+/// # Errors
+///
+/// Fails if the ID could start with that of another query, whose termination would then delete this query's topics.
+pub(crate) fn authored_application_id(
+    query: &PersistentQuery,
+    number: i64,
+) -> Result<String, Error> {
+    let topic = &query.into.topic;
+
+    let mut after_markers = topic.split(MARKER).skip(1);
+    if after_markers.any(|rest| rest.starts_with(|first: char| first.is_ascii_digit())) {
+        return Err(Error::other(format!(
+            "a query cannot write to topic {topic}: names with {MARKER} and a number are reserved for the state of \
+             queries; use another KAFKA_TOPIC"
+        )));
+    }
+
+    Ok(format!("{}{number}", application_prefix(query)))
 }
 
 fn application_prefix(query: &PersistentQuery) -> String {
-    format!("{}-sql-", query.into.topic)
+    format!("{}{MARKER}", query.into.topic)
 }
 
 /// Returns the name of the dead-letter topic of the query that runs as `application`.
@@ -48,10 +68,10 @@ pub(crate) fn internal_topics(
 }
 
 /// Returns the topic config that keeps the query's internal topics from anyone who may not read its sources or result.
-pub(crate) fn derived_from_config(query: &PersistentQuery) -> (&'static str, String) {
+pub(crate) fn derived_from_config(query: &PersistentQuery) -> (String, String) {
     let origins = Vec::from_iter(origins(query));
 
-    (DERIVED_FROM_CONFIG, origins.join(","))
+    (DERIVED_FROM_CONFIG.to_owned(), origins.join(","))
 }
 
 fn origins(query: &PersistentQuery) -> BTreeSet<String> {
@@ -72,11 +92,10 @@ pub(crate) fn authorize(
         )));
     }
 
+    // The query's own topics are derived from its result.
+    author.require(Operation::Read, Resource::topic(&query.into.topic))?;
+
     let mut topics = internal_topics(query, application)?;
-    if !topics.is_empty() {
-        // The query reads its internal topics, which are derived from its result.
-        author.require(Operation::Read, Resource::topic(&query.into.topic))?;
-    }
     topics.push(dead_letter_topic(application));
 
     require_resources(author, application, &topics).map_err(|error| {
@@ -104,7 +123,12 @@ fn require_resources(
 
     for topic in topics {
         author.require_to_create_topic(topic)?;
-        for operation in [Operation::Read, Operation::Write, Operation::Delete] {
+        for operation in [
+            Operation::Read,
+            Operation::Write,
+            Operation::AlterConfigs,
+            Operation::Delete,
+        ] {
             author.require(operation, Resource::topic(topic))?;
         }
     }

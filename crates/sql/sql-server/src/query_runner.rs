@@ -140,6 +140,8 @@ pub struct QueryRunner {
     running: BTreeMap<String, RunningQuery>,
     /// Queries that could not be started, each with its error.
     start_failures: BTreeMap<String, (QueryIdentity, LocalQueryStatus)>,
+    /// The states of the stopped queries that may still be committing. Each channel closes when its query has finished.
+    stopping: BTreeMap<String, watch::Receiver<QueryState>>,
     options: StreamsOptions,
     report: QueryFailureCallback,
     /// Whether failed queries are restarted automatically.
@@ -170,6 +172,7 @@ impl QueryRunner {
         Ok(QueryRunner {
             running,
             start_failures,
+            stopping: BTreeMap::new(),
             options,
             report: on_failure,
             auto_restart,
@@ -187,6 +190,7 @@ impl QueryRunner {
         QueryRunner {
             running,
             start_failures,
+            stopping: BTreeMap::new(),
             options,
             report: Arc::new(on_failure),
             auto_restart: true,
@@ -233,38 +237,13 @@ impl QueryRunner {
             copies_dead_letters,
         } = settings;
 
-        let dead_letter_configs =
-            DEAD_LETTER_TOPIC_CONFIGS.map(|(name, value)| (name, value.to_owned()));
         let skipped = Arc::new(SkipCounters::default());
-        let mut options = StreamsOptions {
-            on_decode_error: DEAD_LETTER_POLICY,
-            on_late_record: Some(DEAD_LETTER_POLICY),
-            dead_letters: DeadLetterOptions {
-                topic_configs: dead_letter_configs.to_vec(),
-                copies_records: copies_dead_letters,
-                is_topic_optional: true,
-                format_internal_value: Some(sql_planner::internal_row_to_json),
-            },
-            skip_counters: Some(Arc::clone(&skipped)),
-            results_bytes_max: usize::try_from(
-                RESULTS_BYTES_MAX.min(telemetry::memory_limit_bytes() / 4),
-            )
-            .ok(),
-            ..self.options.clone()
-        };
-        options.replication_factor = query
-            .into
-            .topic_settings
-            .replicas
-            .or(options.replication_factor);
-        options.accepts_future_timestamps = true;
-
+        let mut options = self.options_for(&query, &skipped);
+        options.dead_letters.copies_records = copies_dead_letters;
         if permissions.is_some() {
-            let (name, origins) = derived_from_config(&query);
             options
-                .topic_configs
-                .insert(name.to_owned(), origins.clone());
-            options.dead_letters.topic_configs.push((name, origins));
+                .enforced_topic_configs
+                .extend([derived_from_config(&query)]);
         }
 
         let desired_state = watch::Sender::new(if is_paused {
@@ -281,14 +260,21 @@ impl QueryRunner {
             identity: identity.clone(),
             query: Arc::clone(&query),
             options,
-            creator_permissions: permissions,
+            permissions,
             report: Arc::clone(&self.report),
             auto_restart: self.auto_restart,
             desired_state: desired_state.subscribe(),
             state,
             skipped: Arc::clone(&skipped),
         };
-        self.spawner.spawn(move |clients| work.run(clients)).await;
+
+        let predecessor = self.wait_for_predecessor(&identity.id);
+        let run = move |clients| async move {
+            predecessor.await;
+            work.run(clients).await;
+        };
+        self.spawner.spawn(run).await;
+
         let running = RunningQuery {
             query,
             application: identity.application,
@@ -297,6 +283,27 @@ impl QueryRunner {
             skipped,
         };
         self.running.insert(identity.id, running);
+    }
+
+    fn options_for(&self, query: &PersistentQuery, skipped: &Arc<SkipCounters>) -> StreamsOptions {
+        let results_bytes_max = RESULTS_BYTES_MAX.min(telemetry::memory_limit_bytes() / 4);
+        let replicas = query.into.topic_settings.replicas;
+
+        StreamsOptions {
+            on_decode_error: DEAD_LETTER_POLICY,
+            on_late_record: Some(DEAD_LETTER_POLICY),
+            dead_letters: DeadLetterOptions {
+                topic_configs: DEAD_LETTER_TOPIC_CONFIGS.to_vec(),
+                is_topic_optional: true,
+                format_internal_value: Some(sql_planner::internal_row_to_json),
+                ..DeadLetterOptions::default()
+            },
+            skip_counters: Some(Arc::clone(skipped)),
+            results_bytes_max: usize::try_from(results_bytes_max).ok(),
+            replication_factor: replicas.or(self.options.replication_factor),
+            accepts_future_timestamps: true,
+            ..self.options.clone()
+        }
     }
 
     /// Returns whether a query with this ID has been started.
@@ -372,13 +379,26 @@ impl QueryRunner {
         }
     }
 
-    /// Stops a query without deleting its state, so that it can be resumed or replaced. Waits until the query has
-    /// committed its offsets.
-    pub(crate) async fn stop(&mut self, id: &str) {
+    /// Asks a query to stop without deleting its state, so that it can be replaced. Its successor waits for it.
+    pub(crate) fn stop(&mut self, id: &str) {
         self.start_failures.remove(id);
-        if let Some(mut running) = self.running.remove(id) {
+        self.stopping.retain(|_, state| state.has_changed().is_ok());
+
+        if let Some(running) = self.running.remove(id) {
             running.desired_state.send_replace(DesiredQueryState::Stop);
-            while running.state.changed().await.is_ok() {}
+            self.stopping.insert(id.to_owned(), running.state);
+        }
+    }
+
+    /// Waits until the last stopped version of a query has committed its offsets. That takes long if its author is
+    /// throttled, so the engine itself must not wait.
+    pub(crate) fn wait_for_predecessor(&self, id: &str) -> impl Future<Output = ()> + Send + use<> {
+        let state = self.stopping.get(id).cloned();
+
+        async move {
+            if let Some(mut state) = state {
+                while state.changed().await.is_ok() {}
+            }
         }
     }
 
@@ -483,7 +503,7 @@ struct PersistentQueryTask {
     identity: QueryIdentity,
     query: Arc<PersistentQuery>,
     options: StreamsOptions,
-    creator_permissions: Option<Permissions>,
+    permissions: Option<Permissions>,
     report: QueryFailureCallback,
     auto_restart: bool,
     desired_state: watch::Receiver<DesiredQueryState>,
@@ -538,7 +558,7 @@ impl PersistentQueryTask {
         let until = async {
             tokio::select! {
                 () = self.forward_control_requests(handle) => {}
-                error = self.wait_for_revocation(), if self.creator_permissions.is_some() => revoked = Some(error),
+                error = self.wait_for_revocation(), if self.permissions.is_some() => revoked = Some(error),
             }
         };
         supervise(
@@ -550,7 +570,7 @@ impl PersistentQueryTask {
     }
 
     fn authorize(&self) -> Result<(), Error> {
-        self.creator_permissions
+        self.permissions
             .as_ref()
             .map_or(Ok(()), |author| author.require_to_run(&self.query))
     }

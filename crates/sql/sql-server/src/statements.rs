@@ -4,6 +4,9 @@
 //! All SQL engines of a cluster replay the same topic, and there is no leader. Before writing, an engine takes over a
 //! shared transactional ID, which fences all other writers, and reads the topic to its end. Each statement is therefore
 //! validated against all earlier ones. The schema registry uses the same approach.
+//!
+//! Planning uses the client of the statement's user, which a quota can slow down without limit. A statement is therefore
+//! planned before it takes its turn to write, and is planned again only if the topic has grown in the meantime.
 
 mod plan_change;
 
@@ -32,6 +35,8 @@ use tokio::time::Instant;
 
 /// Timeout for a statement, regardless of the cluster's health.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a statement may be planned again while other statements wait for their turn.
+const REPLAN_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// Transactional ID shared by all engines of a cluster.
 const TRANSACTIONAL_ID: &str = "thalweg-sql";
@@ -42,6 +47,18 @@ enum ApplyChangeError {
     Permanent(Error),
     /// A retriable failure: another engine fenced this one, or the cluster was unavailable.
     Retriable(Error),
+}
+
+impl ApplyChangeError {
+    fn retriable(error: impl Into<Error>) -> ApplyChangeError {
+        ApplyChangeError::Retriable(error.into())
+    }
+}
+
+/// A change whose records were written, but whose transaction is not known to have committed.
+struct UnconfirmedWrite {
+    last_offset: i64,
+    change: PlannedChange,
 }
 
 impl<E: Into<Error>> From<E> for ApplyChangeError {
@@ -57,6 +74,8 @@ pub(crate) struct CommandTopic {
     state: RefCell<StoredState>,
     /// The transactional producer, reused until another engine fences it.
     producer: RefCell<Option<Rc<Producer>>>,
+    /// Held by the statement whose turn it is to write.
+    write_turn: tokio::sync::Mutex<()>,
 }
 
 impl CommandTopic {
@@ -71,6 +90,7 @@ impl CommandTopic {
             user_clients,
             shared,
             producer: RefCell::default(),
+            write_turn: tokio::sync::Mutex::default(),
         })
     }
 
@@ -135,94 +155,142 @@ impl CommandTopic {
         request: &EngineRequest,
     ) -> Result<CommandResult, Error> {
         let deadline = Instant::now() + STATEMENT_TIMEOUT;
-        let mut unsure = None;
-        loop {
-            match self.try_apply(request, &mut unsure).await {
-                Ok(changed) => return Ok(changed),
+        let mut unconfirmed = None;
+
+        let change = loop {
+            match self.try_apply(request, deadline, &mut unconfirmed).await {
+                Ok(change) => break change,
                 Err(ApplyChangeError::Retriable(error)) if Instant::now() < deadline => {
                     tracing::debug!(%error, "statement interrupted; retrying");
-                    self.producer.replace(None);
                     tokio::time::sleep(RETRY_BACKOFF).await;
                 }
                 Err(ApplyChangeError::Permanent(error) | ApplyChangeError::Retriable(error)) => {
                     return Err(error);
                 }
             }
+        };
+
+        if let Some(topic) = &change.topic_to_delete {
+            let client = self.user_clients.get(&request.user).await?;
+            Admin::new((*client).clone()).delete_topic(topic).await?;
         }
+
+        Ok(change.result)
     }
 
     /// Makes one attempt to apply a statement.
-    ///
-    /// If an earlier attempt wrote records but its transaction commit was not acknowledged, `unsure` holds that
-    /// attempt's last offset and response. This function uses them to avoid applying the statement twice.
     async fn try_apply(
         &self,
         request: &EngineRequest,
-        unsure: &mut Option<(i64, CommandResult)>,
-    ) -> Result<CommandResult, ApplyChangeError> {
-        self.wait_for_offset(0).await?;
+        deadline: Instant,
+        unconfirmed: &mut Option<UnconfirmedWrite>,
+    ) -> Result<PlannedChange, ApplyChangeError> {
+        // A statement that may have been written must not be rejected as a duplicate of itself.
+        let mut draft = None;
+        if unconfirmed.is_none() {
+            // The session has already caught up with all acknowledged changes.
+            self.wait_for_offset(0).await?;
+            let position = *self.watch_position().borrow();
+
+            draft = Some(self.plan(request, position, deadline).await?);
+        }
+
+        let _turn = self.write_turn.lock().await;
+        let written = self.write(request, draft, unconfirmed).await;
+        if matches!(written, Err(ApplyChangeError::Retriable(_))) {
+            self.producer.replace(None);
+        }
+        written
+    }
+
+    /// Fences the other engines, and writes `draft` if it is still current, or else a new plan.
+    async fn write(
+        &self,
+        request: &EngineRequest,
+        draft: Option<PlannedChange>,
+        unconfirmed: &mut Option<UnconfirmedWrite>,
+    ) -> Result<PlannedChange, ApplyChangeError> {
         let producer = self
             .acquire_producer()
             .await
-            .map_err(|error| ApplyChangeError::Retriable(error.into()))?;
-        let end = self
-            .log
-            .end()
-            .await
-            .map_err(|error| ApplyChangeError::Retriable(error.into()))?;
+            .map_err(ApplyChangeError::retriable)?;
+        let end = self.log.end().await.map_err(ApplyChangeError::retriable)?;
         self.wait_for_offset(end).await?;
-        if let Some((offset, result)) = unsure.take()
-            && self.log.has(offset)
+
+        if let Some(write) = unconfirmed.take()
+            && self.log.has(write.last_offset)
         {
-            return Ok(result);
+            return Ok(write.change);
         }
 
+        let change = match draft {
+            Some(draft) if draft.result.sequence_number == end => draft,
+            _ => {
+                self.plan(request, end, Instant::now() + REPLAN_TIMEOUT)
+                    .await?
+            }
+        };
+        if change.records.is_empty() {
+            return Ok(change);
+        }
+
+        let remember = |last_offset| {
+            *unconfirmed = Some(UnconfirmedWrite {
+                last_offset,
+                change: change.clone(),
+            });
+        };
+        let written = write_in_transaction(&producer, &change.records, remember).await;
+        let last_offset = written.map_err(ApplyChangeError::retriable)?;
+
+        self.wait_for_offset(last_offset + 1).await?;
+        Ok(change)
+    }
+
+    /// Plans a statement against the current state, which must include all records before the offset `end`.
+    async fn plan(
+        &self,
+        request: &EngineRequest,
+        end: i64,
+        deadline: Instant,
+    ) -> Result<PlannedChange, ApplyChangeError> {
         let stored = self.state.borrow().clone();
-        let client = self
-            .user_clients
-            .get(&request.user)
-            .await
-            .map_err(ApplyChangeError::Retriable)?;
         let permissions = self.shared.permissions(request.user.clone());
-        let topic_names = match permissions {
-            Some(_) => self.all_topic_names().await?,
-            None => Vec::new(),
+
+        let plan = async {
+            let client = self
+                .user_clients
+                .get(&request.user)
+                .await
+                .map_err(ApplyChangeError::retriable)?;
+            let topic_names = match permissions {
+                Some(_) => self.all_topic_names().await?,
+                None => Vec::new(),
+            };
+
+            let planner = ChangePlanner {
+                stored: &stored,
+                client: &client,
+                permissions: permissions.as_ref(),
+                schemas: self.shared.schemas_of(request.user.clone()),
+                registrar: SchemaRegistrar::built_in(self.log.client()),
+                topic_names: &topic_names,
+                number: end,
+            };
+            Ok(planner.plan(request).await?)
         };
 
-        let planner = ChangePlanner {
-            stored: &stored,
-            client: &client,
-            permissions: permissions.as_ref(),
-            schemas: self.shared.schemas_of(request.user.clone()),
-            registrar: SchemaRegistrar::built_in(self.log.client()),
-            topic_names: &topic_names,
-            number: end,
-        };
-        let PlannedChange {
-            records,
-            result,
-            topic_to_delete,
-        } = planner.plan(request).await?;
-
-        if !records.is_empty() {
-            let written = write_in_transaction(&producer, &records, |offset| {
-                *unsure = Some((offset, result.clone()))
-            })
-            .await;
-            let last = written.map_err(|error| ApplyChangeError::Retriable(error.into()))?;
-            self.wait_for_offset(last + 1).await?;
-        }
-        if let Some(topic) = topic_to_delete {
-            Admin::new((*client).clone()).delete_topic(&topic).await?;
-        }
-        Ok(result)
+        tokio::time::timeout_at(deadline, plan).await.unwrap_or_else(|_| {
+            let reason = "timed out preparing the statement's topics; check the cluster's health and your quotas";
+            Err(ApplyChangeError::Retriable(Error::other(reason)))
+        })
     }
 
     /// Returns the names of all topics, including those that the user of a statement may not describe.
     async fn all_topic_names(&self) -> Result<Vec<String>, ApplyChangeError> {
         match Admin::new(self.log.client().clone()).list_topics().await {
             Ok(topics) => Ok(topics.into_iter().map(|topic| topic.name).collect()),
-            Err(error) => Err(ApplyChangeError::Retriable(error.into())),
+            Err(error) => Err(ApplyChangeError::retriable(error)),
         }
     }
 

@@ -312,7 +312,7 @@ async function acls() {
   }
   thalweg(["topic", "create", "mine", "--partitions", "1"]);
   for (const topic of ["rides", "rides-copy"]) thalweg(["acl", "allow", "alice", "read", "--topic", topic]);
-  thalweg(["acl", "allow", "alice", "write", "--topic", "mine"]);
+  thalweg(["acl", "allow", "alice", "read,write", "--topic", "mine"]);
   thalweg(["acl", "allow", "alice", "all", "--topic", "mine-sql-*", "--group", "mine-sql-*", "--txn", "mine-sql-*"]);
   await open(settings.console);
   await logIn("admin", "a:dmin");

@@ -436,8 +436,8 @@ pub(super) fn query_acls_apply(context: &ScenarioContext<'_>) -> Result<(), Test
     };
     node.run_as_admin("acl allow alice read --topic rides")?;
     node.run_as_admin("acl allow alice describe --topic fares")?;
-    node.run_as_admin("acl allow alice write,create --topic mine")?;
-    node.run_as_admin("acl allow alice write --topic uncreated")?;
+    node.run_as_admin("acl allow alice read,write,create --topic mine")?;
+    node.run_as_admin("acl allow alice read,write --topic uncreated")?;
     for result in ["mine", "uncreated"] {
         let names = format!("{result}-sql-*");
         node.run_as_admin(&format!(

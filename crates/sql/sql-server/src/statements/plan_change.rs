@@ -27,6 +27,7 @@ use std::sync::Arc;
 const USER_BYTES_MAX: usize = 4 << 20;
 
 /// The records that apply a change, and the response to send once they are written.
+#[derive(Clone)]
 pub(super) struct PlannedChange {
     pub(super) records: Vec<CommandRecord>,
     pub(super) result: CommandResult,
@@ -282,7 +283,7 @@ impl ChangePlanner<'_> {
 
         let id = format!("{}_{name}_{}", query.kind, self.number);
         let application = match author {
-            Some(_) => query_resources::authored_application_id(query, self.number),
+            Some(_) => query_resources::authored_application_id(query, self.number)?,
             None => format!("sql-{}", sanitize_id(&id)),
         };
         Ok(NewQueryIdentity {
@@ -512,7 +513,14 @@ fn plan_alter_or_drop(
         .filter_map(|(key, _)| key.strip_prefix("source/").map(str::to_owned))
         .collect();
     for name in &dropped {
+        let key = format!("source/{name}");
         let uses = |query: &&Arc<StoredQuery>| {
+            // In another user's query, a private name refers to the topic of that name.
+            let author = query.author.as_ref();
+            if author.is_some_and(|author| stored.is_private_to_another(&key, &author.principal)) {
+                return false;
+            }
+
             query.reads.contains(name) || query.into == *name && !query.creates_output(name)
         };
         let users: Vec<&str> = stored

@@ -138,6 +138,12 @@ pub(super) fn check_internal_topics(node: &Node) -> Result<(), TestError> {
 
     node.expect_sql(403, ALICE, create, "--group 'hr-totals-sql-*'")?;
     node.run_as_admin("acl allow alice all --group hr-* --txn hr-*")?;
+    node.expect_sql(
+        400,
+        ALICE,
+        &create.replace("hr-totals", "hr-a-sql-7-b"),
+        "reserved",
+    )?;
     node.expect_sql(200, ALICE, create, "hr-totals")?;
 
     let find_changelog = || {
