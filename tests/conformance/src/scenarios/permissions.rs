@@ -538,6 +538,10 @@ pub(super) fn query_acls_apply(context: &ScenarioContext<'_>) -> Result<(), Test
     node.run_as_admin("acl deny alice read --topic rides")?;
     await_state("ERROR")?;
     node.run_sql(200, ALICE_CREDENTIALS, "DROP STREAM mine;")?;
+
+    node.run_sql(200, ALICE_CREDENTIALS, "DROP TYPE t0;")?;
+    tenants::check_throttled_statement(&node)?;
+
     node.stop_and_check_audit_log(&[
         &["User:alice", CLIENT_HOST, "\"Sql\"", "READ", "TOPIC:rides"],
         &["User:alice", "CREATE", "uncreated"],

@@ -2,7 +2,7 @@
 
 use super::{ADMIN_CREDENTIALS, ALICE_CREDENTIALS, CLIENT_HOST, Node, cluster_id};
 use conformance::error::{TestError, ensure};
-use conformance::process::{CLIENT_DEADLINE, poll_until, run};
+use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until, run};
 use serde_json::json;
 use std::process::Command;
 
@@ -243,4 +243,40 @@ pub(super) fn check_foreign_schemas(node: &Node) -> Result<(), TestError> {
         }
     }
     Ok(())
+}
+
+/// A statement that waits for the tenant's quota does not delay the statements of others. Uses up that quota.
+pub(super) fn check_throttled_statement(node: &Node) -> Result<(), TestError> {
+    let create = |name: &str| {
+        format!(
+            "CREATE STREAM {name} (n INT) WITH (KAFKA_TOPIC = '{name}', FORMAT = 'JSON', PARTITIONS = 2);"
+        )
+    };
+    node.run_as_admin("quota set --user alice controller_mutation_rate=0.01")?;
+    node.run_sql(200, ALICE_CREDENTIALS, &create("hr_first"))?;
+
+    let body = json!({ "ksql": create("hr_second") }).to_string();
+    let mut curl = Command::new("curl");
+    curl.args([
+        "-sS",
+        "-u",
+        ALICE_CREDENTIALS,
+        "-H",
+        "Content-Type: application/json",
+    ]);
+    curl.args(["-d", &body, &format!("{}/ksql", node.sql)]);
+    let mut throttled = ChildProcess::start(&mut curl, &node.dir.join("throttled.log"))?;
+
+    // Several statements, so that at least one arrives after the tenant's.
+    for name in ["other_1", "other_2", "other_3"] {
+        node.run_sql(200, ADMIN_CREDENTIALS, &create(name))?;
+    }
+
+    ensure(throttled.is_alive(), || {
+        format!(
+            "the throttled statement ended first: {}",
+            throttled.output_text()
+        )
+    })?;
+    throttled.kill()
 }
