@@ -219,27 +219,10 @@ pub(super) fn postgres_acls_apply(context: &ScenarioContext<'_>) -> Result<(), T
     const DENIED: &str = "ERROR:  42501";
     let node = Node::start(context)?;
     let psql = external_tools::psql_binary()?;
-    let config = context.path("admin.properties").display().to_string();
-    let login = [
-        "--bootstrap-server",
-        &node.bootstrap,
-        "--command-config",
-        &config,
-    ];
-    let user = [
-        "--alter",
-        "--entity-type",
-        "users",
-        "--entity-name",
-        "alice",
-    ];
-    let args = [
-        &login[..],
-        &user,
-        &["--add-config", "SCRAM-SHA-256=[password=ali]"],
-    ]
-    .concat();
-    context.with_shared_jvm(|java| java.run_tool("org.apache.kafka.tools.ConfigCommand", &args))?;
+
+    std::fs::write(context.path("password"), "ali").context("writing the password")?;
+    node.run_as_admin("user create alice --password-file password")?;
+
     for name in ["rides", "fares", "hidden"] {
         let options = format!("KAFKA_TOPIC='{name}', FORMAT='JSON', PARTITIONS=1");
         let declare =
