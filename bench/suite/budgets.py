@@ -42,6 +42,8 @@ REGISTRY = "thalweg.schema.registry.listen"
 SETTINGS = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "allow.everyone.if.no.acl.found": "true",
+    # The node connects to itself without a login, and must be a super user to impersonate the users.
+    "super.users": "User:ANONYMOUS",
     "sasl.enabled.mechanisms": "SCRAM-SHA-256",
     "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,USERS:SASL_PLAINTEXT",
     "inter.broker.listener.name": "PLAINTEXT",
