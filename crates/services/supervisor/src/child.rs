@@ -20,6 +20,7 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, sync_channel};
 
 /// The reason why a child process could not connect to its parent node.
 #[derive(Debug, thiserror::Error)]
@@ -79,7 +80,7 @@ impl SupervisedProcess {
             .collect();
 
         let node = Arc::new(NodeConnection {
-            socket: Mutex::new(socket),
+            calls: start_call_thread(socket)?,
             tls_files: Mutex::default(),
         });
         let provider = Arc::clone(&node);
@@ -164,7 +165,7 @@ impl SupervisedProcess {
 
 /// A child's connection to its node. Calls block the calling thread for one round trip over a Unix socket.
 pub struct NodeConnection {
-    socket: Mutex<BufReader<UnixStream>>,
+    calls: SyncSender<PendingCall>,
     /// The TLS files that the node sent last.
     tls_files: Mutex<StoreFiles>,
 }
@@ -178,11 +179,47 @@ impl NodeConnection {
     /// Sends a call to the parent node and returns the response. Exits this process if the node cannot be reached,
     /// because requests cannot be authorized safely without the node.
     fn call<T: DeserializeOwned>(&self, call: &NodeCall) -> T {
-        let mut socket = self.socket.lock();
-        send(socket.get_ref(), call)
-            .and_then(|()| receive(&mut socket))
-            .unwrap_or_else(|_| std::process::exit(1))
+        let round_trip = || -> Option<T> {
+            let (response_tx, response_rx) = sync_channel(1);
+            let call = serde_json::to_value(call).ok()?;
+
+            self.calls.send(PendingCall { call, response_tx }).ok()?;
+            serde_json::from_value(response_rx.recv().ok()?).ok()
+        };
+
+        round_trip().unwrap_or_else(|| std::process::exit(1))
     }
+}
+
+/// Maximum number of calls that wait for the call thread. Further callers wait for space.
+const MAX_PENDING_CALLS: usize = 1024;
+
+struct PendingCall {
+    call: serde_json::Value,
+    response_tx: SyncSender<serde_json::Value>,
+}
+
+/// Starts the thread that makes all calls to the node. It ends if a call fails, which its caller notices.
+///
+/// Callers do not lock the socket themselves, because the threads of a user who exceeds the CPU budget have a low
+/// priority. Every other user would wait while such a thread holds the lock and is not scheduled.
+fn start_call_thread(mut socket: BufReader<UnixStream>) -> io::Result<SyncSender<PendingCall>> {
+    let (calls, pending) = sync_channel(MAX_PENDING_CALLS);
+
+    let make_calls = move || -> io::Result<()> {
+        for PendingCall { call, response_tx } in pending {
+            send(socket.get_ref(), &call)?;
+
+            let delivered = response_tx.send(receive(&mut socket)?);
+            assert!(delivered.is_ok(), "a caller waits for its response");
+        }
+        Ok(())
+    };
+    std::thread::Builder::new()
+        .name("node-calls".to_owned())
+        .spawn(make_calls)?;
+
+    Ok(calls)
 }
 
 impl NodeApi for NodeConnection {
