@@ -41,6 +41,18 @@ pub(super) fn run(args: &AddNodeArgs) -> Result<(), Failure> {
     append_node(&mut state.nodes, &args.host, role, &state.ports).map_err(Failure::msg)?;
     let node = state.nodes.last().expect("a node was just appended");
 
+    let node_dir = dir.join(node.name());
+    for path in [&node_dir, &node_dir.with_extension("pem")] {
+        if path.exists() {
+            return Err(Failure::msg(format!(
+                "cannot create node {}: {} exists, but the node is not in {STATE_FILE}. If an interrupted \
+                 `add-node` left it, delete it and try again",
+                node.id,
+                path.display()
+            )));
+        }
+    }
+
     let config = write_node_dir(dir, node, &state, &authority)?;
     format_joining_node(&config, &state.cluster_id)?;
 
@@ -48,7 +60,6 @@ pub(super) fn run(args: &AddNodeArgs) -> Result<(), Failure> {
     replacement.write(STATE_FILE, &state.to_json());
     replacement.apply()?;
 
-    let node_dir = dir.join(node.name());
     let config_path = node_dir.join(CONFIG_FILE);
     let start = if node.is_loopback() {
         format!(

@@ -29,6 +29,8 @@ install --backup=numbered -m 640 -g thalweg server.properties.debian "$root/etc/
 # The directory is moved and not copied, because a node must never start twice from its initial state.
 chown -R thalweg:thalweg data
 mv data "$root$data"
-rm node.pem server.properties.debian
+
+# Without these copies, `thalweg security renew` and `rotate-ca` tell you to update the installed files.
+rm node.pem ca.pem server.properties.debian
 
 echo "Installed node $id. Start it with: systemctl start --no-block thalweg"
