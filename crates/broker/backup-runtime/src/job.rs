@@ -10,8 +10,8 @@ pub use leaders::MAX_PARTITIONS_PER_REQUEST;
 use crate::error::BackupError;
 use crate::store::{BackupStore, to_json};
 use backup::{
-    Backup, BackupName, Coverage, InstanceId, OwnershipStatus, PartitionBackup, SCHEMAS_TOPIC,
-    TopicBackup,
+    Backup, BackupName, Coverage, InstanceId, LastComplete, OwnershipStatus, PartitionBackup,
+    SCHEMAS_TOPIC, TopicBackup,
 };
 use client::Admin;
 use metadata::MetadataImage;
@@ -76,21 +76,19 @@ impl BackupJob<'_> {
                 .map_or(1, |last| last.sequence.saturating_add(1)),
             id,
         };
-        // The new backup replaces an unreadable one, so the skipped backups need no report.
-        let (previous_name, previous) = match self.store.read_latest(&names, &mut Vec::new()).await
-        {
-            Err(error) if error.lacks_key_pair() => (None, None),
-            // Inheriting from it would encrypt whatever a writer to the bucket has put there.
-            Err(BackupError::Unencrypted(_)) => (None, None),
-            read => read?.unzip(),
-        };
-        let nothing_omitted_at_ms = match &previous {
+
+        let (previous_name, previous) = self.read_previous(&names).await?.unzip();
+        let last_complete = match &previous {
             Some(Backup {
                 omission: Some(omission),
                 ..
-            }) => omission.complete_at_ms,
-            Some(previous) => previous.time_ms,
-            None => self.time_ms,
+            }) => omission.last_complete,
+            _ => LastComplete {
+                time_ms: previous
+                    .as_ref()
+                    .map_or(self.time_ms, |previous| previous.time_ms),
+                backup_id: previous_name.unwrap_or(name).id,
+            },
         };
 
         backup.inherit(
@@ -124,12 +122,43 @@ impl BackupJob<'_> {
         backup
             .topics
             .retain(|topic| image.topics().by_id(topic.id).is_some());
-        size_limit::fit(&mut backup, MAX_DOCUMENT_BYTES, nothing_omitted_at_ms);
+        size_limit::fit(&mut backup, MAX_DOCUMENT_BYTES, last_complete);
 
         self.store
             .write(&name.key(), &to_json(&backup), self.bytes_per_second)
             .await?;
         Ok((name, backup))
+    }
+
+    /// Reads the newest of `names`, from which the next backup inherits.
+    async fn read_previous(
+        &self,
+        names: &[BackupName],
+    ) -> Result<Option<(BackupName, Backup)>, BackupError> {
+        // The new backup replaces an unreadable one, so the skipped backups need no report.
+        let mut skipped = Vec::new();
+
+        match self.store.read_latest(names, &mut skipped).await {
+            Err(error) if error.lacks_key_pair() => return Ok(None),
+            Err(BackupError::Unencrypted(_)) => {}
+            read => return read,
+        }
+
+        // Inheriting data from an unencrypted backup would encrypt whatever a writer to the bucket has put there. Only
+        // the references that keep earlier backups from being deleted are taken over.
+        let store = self.store.allowing_unencrypted();
+        let Some((name, unencrypted)) = store.read_latest(names, &mut skipped).await? else {
+            return Ok(None);
+        };
+
+        let references = Backup {
+            losses: unencrypted.losses,
+            omission: unencrypted.omission,
+            time_ms: unencrypted.time_ms,
+            groups_complete_at_ms: self.time_ms,
+            ..Backup::default()
+        };
+        Ok(Some((name, references)))
     }
 
     async fn capture_metadata(&self, instance: InstanceId) -> Result<Backup, BackupError> {

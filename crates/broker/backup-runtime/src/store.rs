@@ -2,7 +2,7 @@
 
 use crate::error::BackupError;
 use backup::{
-    Backup, BackupName, CLUSTERS_DIR, DataLoss, FORMAT_VERSION, Heartbeat, InstanceId, Ownership,
+    Backup, BackupName, CLUSTERS_DIR, FORMAT_VERSION, Heartbeat, InstanceId, Ownership,
     OwnershipStatus, RETAINED_BACKUPS, cluster_dir, records_dir,
 };
 use remote_storage::{DataKey, Document, RemoteSegmentStore, RemoteStorageError};
@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use types::Uuid;
 
 const HEARTBEAT: &str = "heartbeat";
 const OWNERSHIP: &str = "ownership";
@@ -82,14 +83,14 @@ impl BackupStore {
     }
 
     /// Deletes the backups before a cluster's newest [`RETAINED_BACKUPS`], and the chunks that only they use. Keeps
-    /// the backups that have the records of `losses`.
+    /// the backups with the IDs in `pinned`.
     ///
     /// # Errors
     /// Fails on an object store error.
     pub async fn delete_old_backups(
         &self,
         instance: InstanceId,
-        losses: &[DataLoss],
+        pinned: &[Uuid],
     ) -> Result<(), BackupError> {
         let names = self.list_backups(Some(instance)).await?;
         let (old, retained) = names.split_at(names.len().saturating_sub(RETAINED_BACKUPS));
@@ -97,10 +98,9 @@ impl BackupStore {
             return Ok(());
         };
         let mut used = BTreeSet::new();
-        let (before_losses, old): (Vec<&BackupName>, Vec<_>) = old
-            .iter()
-            .partition(|name| losses.iter().any(|loss| loss.backup_id == name.id));
-        for name in retained.iter().chain(before_losses) {
+        let (kept, old): (Vec<&BackupName>, Vec<_>) =
+            old.iter().partition(|name| pinned.contains(&name.id));
+        for name in retained.iter().chain(kept) {
             // A backup from before encryption was enabled keeps its chunks too.
             match self.allowing_unencrypted().read_backup(*name).await {
                 // A damaged backup cannot be restored, so it needs no chunks.

@@ -190,6 +190,18 @@ impl Backup {
         }
     }
 
+    /// Returns the IDs of the earlier backups that must be retained, because they have data that this one lacks.
+    #[must_use]
+    pub fn pinned_backups(&self) -> Vec<Uuid> {
+        let before_losses = self.losses.iter().map(|loss| loss.backup_id);
+        let before_omission = self
+            .omission
+            .as_ref()
+            .map(|omission| omission.last_complete.backup_id);
+
+        before_losses.chain(before_omission).collect()
+    }
+
     /// Records that `partition` has lost records that the backup `backup_id` has.
     pub fn add_loss(&mut self, partition: String, backup_id: Uuid) {
         self.losses.push(DataLoss {
@@ -211,7 +223,10 @@ impl Backup {
         let times = included
             .flat_map(|topic| &topic.partitions)
             .map(|partition| partition.complete_at_ms);
-        let omitted = self.omission.iter().map(|omission| omission.complete_at_ms);
+        let omitted = self
+            .omission
+            .iter()
+            .map(|omission| omission.last_complete.time_ms);
 
         times
             .chain(omitted)

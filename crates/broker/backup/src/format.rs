@@ -64,8 +64,18 @@ pub struct Backup {
 pub struct Omission {
     /// How much is missing, with an example.
     pub description: String,
-    /// The start of the last backup that omitted nothing.
-    pub complete_at_ms: i64,
+    /// The last backup that omitted nothing. It is retained for as long as something is omitted.
+    pub last_complete: LastComplete,
+}
+
+/// The last backup that omitted nothing, or the first backup if all have omitted something.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastComplete {
+    /// The start of that backup, in ms since the Unix epoch.
+    pub time_ms: i64,
+    /// Its ID.
+    #[serde(with = "uuid_text")]
+    pub backup_id: Uuid,
 }
 
 /// A loss of backed-up records in a cluster that kept running, as when every replica of a partition loses its disk.

@@ -11,7 +11,8 @@ mod recovery;
 pub use capture::{SCHEMAS_TOPIC, is_backed_up, is_restore_in_progress, retention_defaults};
 pub use format::{
     AclBackup, Backup, Configs, Coverage, DataLoss, FORMAT_VERSION, GroupBackup, GroupOffset,
-    LogCopy, Omission, PartitionBackup, QuotaBackup, RecordChunk, TopicBackup, UserBackup,
+    LastComplete, LogCopy, Omission, PartitionBackup, QuotaBackup, RecordChunk, TopicBackup,
+    UserBackup,
 };
 pub use names::{
     BackupName, CLUSTERS_DIR, RETAINED_BACKUPS, cluster_dir, records_dir, unused_chunks,

@@ -243,7 +243,9 @@ impl Coordinator {
             bytes_per_second: config.remote_copy_bytes_per_second(),
         };
         let (name, backup) = job.run(instance, id).await?;
-        let (summary, losses) = (summarize(name, &backup), backup.losses.clone());
+        let summary = summarize(name, &backup);
+        let losses = backup.losses.clone();
+        let pinned = backup.pinned_backups();
         drop(backup);
         for DataLoss {
             partition,
@@ -260,7 +262,7 @@ impl Coordinator {
                 tracing::warn!(%id, %problem, "cluster backup is incomplete; run `thalweg cluster backup`")
             }
         }
-        if let Err(reason) = self.store.delete_old_backups(instance, &losses).await {
+        if let Err(reason) = self.store.delete_old_backups(instance, &pinned).await {
             context
                 .metrics
                 .tiered_storage

@@ -7,7 +7,7 @@
 //!
 //! Users, ACLs, quotas and cluster configs are never omitted. Only administrators can add them.
 
-use backup::{Backup, Omission};
+use backup::{Backup, LastComplete, Omission};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::io;
@@ -63,8 +63,7 @@ impl<'a> Entry<'a> {
 }
 
 /// Omits entries until the JSON of `backup` has at most `max_bytes`, or only the administrators' data is left.
-/// `complete_at_ms` is the start of the last backup that omitted nothing.
-pub(super) fn fit(backup: &mut Backup, max_bytes: usize, complete_at_ms: i64) {
+pub(super) fn fit(backup: &mut Backup, max_bytes: usize, last_complete: LastComplete) {
     if json_bytes(backup) <= max_bytes {
         return;
     }
@@ -105,7 +104,7 @@ pub(super) fn fit(backup: &mut Backup, max_bytes: usize, complete_at_ms: i64) {
             omitted.len(),
             largest.describe()
         ),
-        complete_at_ms,
+        last_complete,
     });
 
     let omitted: BTreeSet<_> = omitted
@@ -186,6 +185,10 @@ mod tests {
     use backup::{Configs, Coverage, GroupBackup, GroupOffset, TopicBackup};
     use types::Uuid;
 
+    const LAST_COMPLETE: super::LastComplete = super::LastComplete {
+        time_ms: 7,
+        backup_id: types::Uuid(3),
+    };
     const MAX_BYTES: usize = 40_000;
 
     fn add_topic(backup: &mut Backup, name: String, config_bytes: usize) {
@@ -241,12 +244,12 @@ mod tests {
                 adders
                     .iter()
                     .for_each(|add| add(&mut backup, "team-b-orders".to_owned(), 3_000));
-                fit(&mut backup, MAX_BYTES, 7);
+                fit(&mut backup, MAX_BYTES, LAST_COMPLETE);
                 assert!(backup.omission.is_none());
 
                 (0..count)
                     .for_each(|number| flood(&mut backup, format!("{prefix}{number}"), bytes));
-                fit(&mut backup, MAX_BYTES, 7);
+                fit(&mut backup, MAX_BYTES, LAST_COMPLETE);
 
                 assert!(json_bytes(&backup) <= MAX_BYTES);
                 assert_eq!(backup.topics[0].name, "team-b-orders");
@@ -258,6 +261,7 @@ mod tests {
                     backup.problems()
                 );
                 assert_eq!(backup.complete_at_ms(), 7);
+                assert_eq!(backup.pinned_backups(), [types::Uuid(3)]);
             }
         }
     }
