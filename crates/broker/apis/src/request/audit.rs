@@ -5,7 +5,8 @@
 //! Identical entries are merged. The first is written immediately, and all repeats within the same minute are written
 //! as one more line with a count. A client that repeats a request a million times therefore produces two lines.
 //! If a principal causes lines faster than they are written, its denials and reads are dropped and counted, and its
-//! changes are refused. No line about a change in a Kafka request is dropped.
+//! changes are refused. The nodes and super users are never refused, so that an unwritable file stops neither the
+//! cluster nor its repair. Only their changes, and those that services report, can be dropped.
 //! On the file system of a log directory, the file counts as unwritable once the disk reserve is almost used up.
 //! The file is reopened for each write, so you can rotate it by renaming it.
 
@@ -101,8 +102,7 @@ impl AuditLog {
         };
 
         let kind = if is_allowed && !is_routine {
-            on.check_room_for_change(caller.principal())?;
-            LineKind::Change
+            on.admit_change(caller)?
         } else {
             LineKind::Routine
         };
@@ -128,13 +128,13 @@ impl AuditLog {
     /// Returns REQUEST_TIMED_OUT, which clients retry, while too many of the caller's lines are unwritten.
     pub(crate) fn check_room_for_change(&self, caller: &Caller) -> Result<(), ApiError> {
         match &self.0 {
-            Some(on) if !caller.is_node() => on.check_room_for_change(caller.principal()),
+            Some(on) if !caller.is_node() => on.admit_change(caller).map(drop),
             _ => Ok(()),
         }
     }
 
     /// Records a change that the caller has made after [`Caller::check`] or [`AuditLog::check_room_for_change`]. Such
-    /// lines are never merged or dropped.
+    /// lines are never merged.
     pub(crate) fn record_change(&self, caller: &Caller, change: &str) {
         if let Some(on) = self
             .0
@@ -142,7 +142,10 @@ impl AuditLog {
             .filter(|on| on.logs_changes && !caller.is_node())
         {
             let line = change_line(on.clock.wall_time(), caller, change);
-            on.state.lock().buffer_line(&line, LineKind::Change);
+
+            // If the caller would be refused now, the change was admitted earlier, so its line must be kept.
+            let kind = on.admit_change(caller).unwrap_or(LineKind::Change);
+            on.state.lock().buffer_line(&line, kind);
         }
     }
 
@@ -161,7 +164,7 @@ impl AuditLog {
             return Ok(());
         };
         let principal = caller.principal();
-        on.check_room_for_change(principal)?;
+        let kind = on.admit_change(caller)?;
 
         let key = on.hasher.hash_one((
             principal.principal_type,
@@ -177,7 +180,7 @@ impl AuditLog {
 
         let mut state = on.state.lock();
         if !state.merge_change(key, &line) {
-            state.buffer_first_line(key, now, line, LineKind::Change);
+            state.buffer_first_line(key, now, line, kind);
         }
         Ok(())
     }
@@ -194,7 +197,7 @@ impl AuditLog {
         };
 
         let kind = if decision.is_allowed && !is_routine {
-            LineKind::ServiceChange
+            LineKind::UnrefusableChange
         } else {
             LineKind::Routine
         };
@@ -329,6 +332,18 @@ impl EnabledAuditLog {
         }
     }
 
+    /// Returns the kind of line with which a change by the caller is recorded, or the error that refuses the change.
+    fn admit_change(&self, caller: &Caller) -> Result<LineKind, ApiError> {
+        let Err(refusal) = self.check_room_for_change(caller.principal()) else {
+            return Ok(LineKind::Change);
+        };
+
+        if caller.is_authorized(Operation::ClusterAction, Resource::CLUSTER) {
+            return Ok(LineKind::UnrefusableChange);
+        }
+        Err(refusal)
+    }
+
     fn check_room_for_change(&self, principal: authorizer::Principal<'_>) -> Result<(), ApiError> {
         let principal = principal.to_string();
         if self.state.lock().has_room(&principal, LineKind::Change) {
@@ -444,11 +459,22 @@ impl EnabledAuditLog {
     }
 
     fn write(&self, lines: &[u8]) -> std::io::Result<()> {
-        OpenOptions::new()
+        let mut file = OpenOptions::new()
             .create(true)
             .append(true)
-            .open(&self.path)?
-            .write_all(lines)
+            .open(&self.path)?;
+        let metadata = file.metadata()?;
+
+        let written = file.write_all(lines);
+
+        // All lines are written again later, so a part of them must not stay in the file.
+        if written.is_err()
+            && metadata.is_file()
+            && let Err(error) = file.set_len(metadata.len())
+        {
+            tracing::warn!(%error, "failed to remove a partial write from the audit log");
+        }
+        written
     }
 }
 

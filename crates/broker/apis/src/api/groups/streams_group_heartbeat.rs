@@ -97,12 +97,20 @@ async fn create_topics_and_respond(
 ) -> StreamsGroupHeartbeatResponse<'static> {
     let StreamsHeartbeatResult {
         mut response,
-        topics_to_create,
+        mut topics_to_create,
     } = heartbeat;
-    let (topics_to_create, denied): (Vec<_>, Vec<_>) = topics_to_create
-        .into_iter()
-        .partition(|topic| authorize_topic(caller, topic).is_ok());
-    let denied: Vec<&str> = denied.iter().map(|topic| &*topic.name).collect();
+
+    let mut denied = Vec::new();
+    topics_to_create.retain(|topic| match authorize_topic(caller, topic) {
+        Ok(()) => true,
+        // The audit log has no room for the change. The next heartbeat tries again.
+        Err(error) if error.code == ErrorCode::RequestTimedOut => false,
+        Err(_) => {
+            denied.push(topic.name.to_string());
+            false
+        }
+    });
+
     let unauthorized = (!denied.is_empty())
         .then(|| format!("Unauthorized to CREATE on topics {}", denied.join(", ")));
     let creation_failures = if topics_to_create.is_empty() {

@@ -106,8 +106,8 @@ pub(crate) async fn auto_create_topics(
     let mut results = Vec::new();
     let mut ordinary = Vec::new();
     for name in names {
-        let code = if authorize_create(caller, name).is_err() {
-            ErrorCode::TopicAuthorizationFailed
+        let code = if let Err(error) = authorize_create(caller, name) {
+            error.code
         } else if controller::is_internal_topic(name) {
             auto_create_internal_topic(broker, caller, name).await
         } else {

@@ -24,9 +24,9 @@ pub(super) const MAX_DENIALS_PER_WINDOW: u64 = 1_000;
 pub(super) enum LineKind {
     /// A change in a Kafka request. It is always buffered, because the request is refused beforehand instead.
     Change,
-    /// A change that a service reports, and that the node cannot refuse. It is dropped, but services report one change
-    /// at a time, so that happens only if the file cannot be written.
-    ServiceChange,
+    /// A change that a service reports, or that a node or super user makes without room for a [`LineKind::Change`].
+    /// It is dropped, which in practice happens only if the file cannot be written.
+    UnrefusableChange,
     /// A denial, an allowed read or write, or a count of missing lines. It is dropped.
     Routine,
 }
@@ -35,7 +35,7 @@ impl LineKind {
     fn max_unwritten_bytes(self) -> usize {
         match self {
             LineKind::Change => 32 << 20,
-            LineKind::ServiceChange => 16 << 20,
+            LineKind::UnrefusableChange => 16 << 20,
             LineKind::Routine => 4 << 20,
         }
     }
@@ -43,7 +43,7 @@ impl LineKind {
     /// Returns how much of a limit of the deduplication table the lines of this kind may use.
     fn dedup_share(self, limit: usize) -> usize {
         match self {
-            LineKind::Change | LineKind::ServiceChange => limit,
+            LineKind::Change | LineKind::UnrefusableChange => limit,
             LineKind::Routine => limit / 2,
         }
     }

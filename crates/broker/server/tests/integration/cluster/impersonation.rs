@@ -8,6 +8,7 @@ use network::Channel;
 use protocol::custom_tagged_fields::IDENTITY_TAG;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
+use protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use protocol::messages::metadata_request::MetadataRequest;
 use protocol::wire::UnknownTags;
 use std::collections::BTreeMap;
@@ -73,6 +74,26 @@ async fn create_topics(channel: &Channel, names: impl Iterator<Item = String>) -
         .collect()
 }
 
+/// Asks to delete groups whose names add up to more than a user's share of the audit log's buffer. Returns whether any
+/// deletion was refused for that reason.
+async fn is_flood_refused(channel: &Channel) -> bool {
+    let padding = "x".repeat(30_000);
+    let names = (0..600).map(|number| format!("bob-{number}-{padding}").into());
+    let request = DeleteGroupsRequest {
+        groups_names: names.collect(),
+        ..DeleteGroupsRequest::default()
+    };
+
+    let frame = channel
+        .send(&request, 2)
+        .await
+        .expect("the broker should respond");
+    let response = frame.decode().expect("the response should be valid");
+
+    let mut codes = response.results.iter().map(|result| result.error_code);
+    codes.any(|code| code == ErrorCode::RequestTimedOut.code())
+}
+
 fn allow_all(user: &str, resource_type: ResourceType, pattern: PatternType, name: &str) -> Acl {
     let codes = [
         resource_type.code(),
@@ -131,6 +152,12 @@ async fn only_a_node_impersonates_and_then_has_the_acls_quotas_and_audit_lines_o
             PatternType::Prefixed,
             "bob-",
         ),
+        allow_all(
+            "User:bob",
+            ResourceType::Group,
+            PatternType::Prefixed,
+            "bob-",
+        ),
     ];
     admin.create_acls(&acls).await.unwrap();
 
@@ -176,6 +203,13 @@ async fn only_a_node_impersonates_and_then_has_the_acls_quotas_and_audit_lines_o
     let created = create_topics(&bob, (1..=22).map(|number| format!("bob-{number}"))).await;
     assert_eq!(created, [0; 22]);
     await_audit_line(&[&both[..], &["created topic bob-22 "]].concat()).await;
+
+    // While the file is unwritable, a user's changes are refused, but not those of a node.
+    while std::fs::create_dir(&audit_log).is_err() {
+        std::fs::remove_file(&audit_log).unwrap();
+    }
+    assert!(is_flood_refused(&bob).await);
+    assert!(!is_flood_refused(&connect_as(&cluster, "node").await).await);
 
     let entity = vec![("user".to_owned(), Some("bob".to_owned()))];
     let quota = BTreeMap::from([("request_percentage".to_owned(), Some(0.001))]);
