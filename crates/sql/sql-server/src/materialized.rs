@@ -106,7 +106,10 @@ impl MaterializedTables {
                 ready: sender,
                 stopped: self.stopped.clone(),
             };
-            self.spawner.spawn(move |clients| task.run(clients)).await;
+            let account = task.user.account();
+            self.spawner
+                .spawn(&account, move |clients| task.run(clients))
+                .await;
         }
 
         let opened = ready

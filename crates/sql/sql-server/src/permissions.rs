@@ -40,6 +40,10 @@ impl User {
         }
     }
 
+    pub(crate) fn account(&self) -> fair_share::Account {
+        fair_share::Account::of_principal(&self.principal)
+    }
+
     /// Returns the principal without the type `User`.
     pub(crate) fn name(&self) -> &str {
         self.principal

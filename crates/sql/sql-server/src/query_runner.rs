@@ -273,7 +273,7 @@ impl QueryRunner {
             predecessor.await;
             work.run(clients).await;
         };
-        self.spawner.spawn(run).await;
+        self.spawner.spawn(&identity.user.account(), run).await;
 
         let running = RunningQuery {
             query,
@@ -371,8 +371,9 @@ impl QueryRunner {
         }
         if let Some((identity, _)) = self.start_failures.remove(id) {
             let options = self.options.clone();
+            let account = identity.user.account();
             self.spawner
-                .spawn(move |clients| async move {
+                .spawn(&account, move |clients| async move {
                     purge_application(&clients, &identity, &options).await
                 })
                 .await;

@@ -98,7 +98,7 @@ impl ChangePlanner<'_> {
         let statement = catalog.substitute_variables(&request.statement)?;
         let hidden = self.restrict_catalog(&mut catalog, &statement);
 
-        let account = Account::of_principal(&request.user.principal);
+        let account = request.user.account();
         let (before, outcome) = self.execute(&mut catalog, &statement, &account).await?;
         let records = catalog_diff_records(&before, &catalog);
         if let Some((key, _)) = records.iter().find(|(key, _)| hidden.contains(key)) {
