@@ -22,6 +22,7 @@ const LOGGERS: &[&str] = &[
     "thalweg_client",
     "thalweg_console",
     "thalweg_coordinator_runtime",
+    "thalweg_fair_share",
     "thalweg_http_server",
     "thalweg_kerberos",
     "thalweg_log_dirs",
