@@ -282,7 +282,7 @@ impl TopicConfigLookup<'_> {
 
 /// The topic config that lists the topics whose READ permission a user of the topic also needs.
 pub const DERIVED_FROM_CONFIG: &str = "thalweg.acl.derived.from";
-/// The maximum number of topics in [`DERIVED_FROM_CONFIG`]. Each one adds an ACL lookup to the authorization of a request.
+/// The maximum number of topics in [`DERIVED_FROM_CONFIG`]. Each one adds an ACL lookup to a request.
 pub const MAX_DERIVED_FROM_TOPICS: usize = 100;
 
 /// Validates a topic's overrides, individually and in combination.

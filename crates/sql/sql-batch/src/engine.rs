@@ -109,7 +109,8 @@ impl BatchEngine {
             self.options.clone(),
             text.to_owned(),
         );
-        let (handle, interrupt) = (threads.handle().clone(), Interrupt::new(deadline));
+        let handle = threads.handle().clone();
+        let interrupt = Interrupt::new(deadline);
         let statement = InterruptOnDrop(interrupt.clone());
         // Planning never yields, so it must not occupy a thread that executes queries.
         let planning = threads.handle().spawn_blocking(move || {

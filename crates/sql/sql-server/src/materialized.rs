@@ -1,8 +1,8 @@
 //! Local materialized copies of tables, for key lookups. The first lookup in a table creates its copy, which is then
 //! kept up to date.
 //!
-//! With ACLs, each principal has its own copies, which are read with its own client. A copy is therefore charged to that
-//! principal's quota, and is deleted when the principal may no longer read the table.
+//! With ACLs, each principal has its own copies, which are read with its own client. A copy is therefore charged to
+//! that principal's quota, and is deleted when the principal may no longer read the table.
 
 use crate::error::Error;
 use crate::permissions::User;

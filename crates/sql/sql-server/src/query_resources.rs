@@ -80,7 +80,7 @@ fn origins(query: &PersistentQuery) -> BTreeSet<String> {
     origins
 }
 
-/// Checks that the author of a new query may use its resources, and delete them when the query is terminated.
+/// Checks that the author of a new query may use its topics and other resources, and delete its own ones later.
 pub(crate) fn authorize(
     author: &Permissions,
     query: &PersistentQuery,
@@ -92,8 +92,17 @@ pub(crate) fn authorize(
         )));
     }
 
-    // The query's own topics are derived from its result.
-    author.require(Operation::Read, Resource::topic(&query.into.topic))?;
+    author.require_read(&query.topics())?;
+
+    // Reading the result is required because the query's own topics are derived from it.
+    for operation in [Operation::Write, Operation::Read] {
+        let result = Resource::topic(&query.into.topic);
+
+        author.require(operation, result).map_err(|error| {
+            let fix = "choose another result topic with WITH (KAFKA_TOPIC = '..'), or ask for READ and WRITE on it";
+            Error::Forbidden(format!("{error}; {fix}"))
+        })?;
+    }
 
     let mut topics = internal_topics(query, application)?;
     topics.push(dead_letter_topic(application));

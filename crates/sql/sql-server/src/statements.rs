@@ -5,8 +5,8 @@
 //! shared transactional ID, which fences all other writers, and reads the topic to its end. Each statement is therefore
 //! validated against all earlier ones. The schema registry uses the same approach.
 //!
-//! Planning uses the client of the statement's user, which a quota can slow down without limit. A statement is therefore
-//! planned before it takes its turn to write, and is planned again only if the topic has grown in the meantime.
+//! Planning uses the client of the statement's user, which a quota can slow down without limit. A statement is
+//! therefore planned before it takes its turn to write, and is planned again only if the topic has grown since.
 
 mod plan_change;
 

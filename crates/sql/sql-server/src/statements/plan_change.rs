@@ -237,7 +237,6 @@ impl ChangePlanner<'_> {
         let identity = self.identity_of(query)?;
         check_internal_topic_names(query, &identity.application)?;
         if let Some(author) = self.permissions {
-            author.require_to_run(query)?;
             query_resources::authorize(author, query, &identity.application)?;
         }
 

@@ -78,7 +78,7 @@ impl NameConstraints {
 
         Err(Failure::msg(format!(
             "the CA cannot sign for {name}, because it is limited to {self}. Use such a host, or first replace the CA: \
-             run `thalweg security rotate-ca start` with --domain or --ip-range"
+             run `thalweg security rotate-ca start` with --domain or --ip-range, and then the steps that it prints"
         )))
     }
 

@@ -166,7 +166,8 @@ pub(super) fn append_node(
         .any(|other| other.is_loopback() != node.is_loopback())
     {
         return Err(
-            "nodes on other machines cannot reach a loopback address: use that machine's name"
+            "nodes on other machines cannot reach a loopback address: either all nodes have one, or all have the name \
+             of their machine"
                 .into(),
         );
     }
