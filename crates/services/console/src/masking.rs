@@ -108,9 +108,11 @@ impl MaskingRules {
 /// Returns whether a topic's name starts with the application ID of a SQL query: `sql-QUERY`, or `RESULT-sql-NUMBER` in
 /// a cluster with ACLs.
 pub(crate) fn has_sql_application_id(topic: &str) -> bool {
-    let mut after_markers = topic.split("-sql-").skip(1);
+    // The second hyphen is matched separately, because it can also be the first one of the next marker.
+    let after_markers = topic.split("-sql").skip(1);
+    let mut after_hyphens = after_markers.filter_map(|rest| rest.strip_prefix('-'));
     let is_numbered =
-        after_markers.any(|rest| rest.starts_with(|first: char| first.is_ascii_digit()));
+        after_hyphens.any(|rest| rest.starts_with(|first: char| first.is_ascii_digit()));
 
     topic.starts_with("sql-") || is_numbered
 }

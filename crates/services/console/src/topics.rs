@@ -119,6 +119,7 @@ mod tests {
             "_thalweg_sql_status",
             "sql-CTAS_BUSY_1-counts-changelog",
             "hr-busy-sql-1-counts-changelog",
+            "hr-sql-sql-1-counts-changelog",
         ] {
             assert!(is_internal_topic(name), "{name}");
         }

@@ -29,7 +29,10 @@ pub(crate) fn authored_application_id(
 ) -> Result<String, Error> {
     let topic = &query.into.topic;
 
-    let mut after_markers = topic.split(MARKER).skip(1);
+    // Two markers can share a hyphen, so every position is tried.
+    let mut after_markers = topic
+        .match_indices('-')
+        .filter_map(|(start, _)| topic[start..].strip_prefix(MARKER));
     if after_markers.any(|rest| rest.starts_with(|first: char| first.is_ascii_digit())) {
         return Err(Error::other(format!(
             "a query cannot write to topic {topic}: names with {MARKER} and a number are reserved for the state of \

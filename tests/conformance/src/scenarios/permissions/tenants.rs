@@ -141,7 +141,7 @@ pub(super) fn check_internal_topics(node: &Node) -> Result<(), TestError> {
     node.expect_sql(
         400,
         ALICE,
-        &create.replace("hr-totals", "hr-a-sql-7-b"),
+        &create.replace("hr-totals", "hr-sql-sql-7-b"),
         "reserved",
     )?;
     node.expect_sql(200, ALICE, create, "hr-totals")?;
