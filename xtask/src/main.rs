@@ -28,6 +28,7 @@ mod tidy;
 mod upgrade;
 
 use builds::Targets;
+use conformance::external_tools::SqlComparison;
 use std::path::Path;
 use std::process::ExitCode;
 use steps::StepRunner;
@@ -38,7 +39,7 @@ usage: cargo xtask TASK [ARGUMENT..]
   every commit:     test, ci, tidy, libraries
   long checks:      nightly, sim, fuzz, crash, soak, upgrade, mirroring, rust-client, engines, object-stores,
                     certificates, containers, kubernetes
-  comparisons:      diff, migration, kafka-tests, sql-diff, bench, measurements
+  comparisons:      diff, migration, kafka-tests, sql-diff, view-diff, view-tpch, bench, measurements
   other checks:     advisories, workflows
   generated files:  codegen, book, console-libraries
   packages, tools:  package, peers
@@ -116,7 +117,9 @@ fn run(root: &Path, task: &str, args: &[String]) -> Result<(), String> {
         "diff" => run_harness("conformance", &["--diff", DIFFERENCES_PAGE]),
         "migration" => run_harness("conformance", &MIGRATION_SCENARIO_FILTERS),
         "kafka-tests" => kafka_tests::run(&steps, &words),
-        "sql-diff" => sql_diff::run(root, args),
+        "sql-diff" => sql_diff::run(root, SqlComparison::Queries, args),
+        "view-diff" => sql_diff::run(root, SqlComparison::Views, args),
+        "view-tpch" => sql_diff::run(root, SqlComparison::TpchViews, args),
         "bench" => bench::run(root, args),
         "measurements" => run_harness("conformance", &["--measurements"]),
 

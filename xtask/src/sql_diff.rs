@@ -1,14 +1,16 @@
-//! `cargo xtask sql-diff [--queries N] [--seed S]`: compares the results of generated queries with PostgreSQL's.
+//! `cargo xtask sql-diff`, `view-diff` and `view-tpch`: compare the results of queries and views with PostgreSQL's.
+//!
+//! The arguments go to the Python script, which lists them with `--help`.
 
 use crate::builds;
 use crate::steps::StepRunner;
-use conformance::external_tools;
+use conformance::external_tools::{self, SqlComparison};
 use std::path::Path;
 
-pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
+pub(crate) fn run(root: &Path, comparison: SqlComparison, args: &[String]) -> Result<(), String> {
     let node = builds::node_under_test(&StepRunner::new(root))?;
 
-    let mut command = external_tools::sql_diff_command(&node)?;
+    let mut command = external_tools::sql_diff_command(comparison, &node)?;
     let status = command
         .args(args)
         .status()

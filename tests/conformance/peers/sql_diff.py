@@ -2,152 +2,45 @@
 
 A query is right if both return the same column names, types and rows, or if both fail with the same class of error. It
 is refused if only Thalweg fails, and wrong otherwise. The run fails if a query is wrong or more than 1% are refused.
-Needs pg8000.
+Needs pg8000 and confluent-kafka.
 """
 
 import argparse
 import collections
-import contextlib
-import datetime
 import decimal
-import json
 import math
-import os
-import pathlib
 import random
-import shutil
-import signal
-import socket
-import subprocess
 import sys
-import tempfile
-import time
-import urllib.request
 
 import pg8000.native
 
 sys.dont_write_bytecode = True
 import sql_queries
+import sql_servers
+from sql_servers import Record, Table
 
-STARTUP_SECONDS = 120
-QUERY_SECONDS = 120
 MAX_REFUSED_SHARE = 0.01
 # Applies to floats, and to decimals with more than 12 places, which are rounded quotients.
 TOLERANCE = 1e-11
 
-POSTGRES_TYPES = {"numeric": "numeric(10, 2)", "float": "double precision"}
-THALWEG_TYPES = {"numeric": "DECIMAL(10, 2)", "float": "DOUBLE", "text": "STRING", "bool": "BOOLEAN",
-                 "timestamptz": "TIMESTAMP"}
 FLOAT_OIDS, NUMERIC_OID, TEXT_OID, VARCHAR_OID = (700, 701), 1700, 25, 1043
 
 Rows = collections.namedtuple("Rows", "names types rows")
 Failure = collections.namedtuple("Failure", "sqlstate message")
 
 
-def postgres_binaries(given):
-    installed = sorted(pathlib.Path("/usr/lib/postgresql").glob("*/bin/initdb"))
-    initdb = shutil.which("initdb", path=given) or (installed and not given and installed[-1])
-    if not initdb:
-        sys.exit("PostgreSQL's initdb was not found. Install PostgreSQL, or pass --postgres DIRECTORY.")
-    return pathlib.Path(initdb).resolve().parent
+def generated_tables(table_names, topic_suffix=""):
+    """Returns the generator's tables. Thalweg reads those in `table_names` as tables, and the others as streams."""
+    tables = []
+    for name, columns in sql_queries.COLUMNS.items():
+        kind = "TABLE" if name in table_names else "STREAM"
+        tables.append(Table(name, columns, (sql_queries.KEYS[name],), kind, name + topic_suffix))
+    return tables
 
 
-@contextlib.contextmanager
-def server(command, log, stop_signal, **options):
-    with open(log, "w") as output:
-        process = subprocess.Popen(command, stdout=output, stderr=output, **options)
-    try:
-        yield process
-    finally:
-        process.send_signal(stop_signal)
-        try:
-            process.wait(STARTUP_SECONDS)
-        except subprocess.TimeoutExpired:
-            process.kill()
-            process.wait()
-
-
-def when_ready(process, log, attempt):
-    deadline = time.monotonic() + STARTUP_SECONDS
-    while True:
-        try:
-            return attempt()
-        except (OSError, pg8000.native.Error) as error:
-            if process.poll() is not None or time.monotonic() > deadline:
-                sys.exit(f"{process.args[0]} did not start: {error}\n{log.read_text()}")
-            time.sleep(0.1)
-
-
-def connect(**address):
-    connection = pg8000.native.Connection(timeout=QUERY_SECONDS, ssl_context=False, **address)
-    # Keep every value in its text form.
-    connection.pg_types = collections.defaultdict(lambda: str)
-    return connection
-
-
-def start_postgres(stack, binaries, records):
-    home = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
-    options = {"cwd": home}
-    if os.geteuid() == 0:
-        # PostgreSQL refuses to run as root.
-        shutil.chown(home, "nobody")
-        options["user"] = "nobody"
-    locale = ["--encoding=UTF8", "--locale=C", "--lc-ctype=C.UTF-8"]
-    initdb = [binaries / "initdb", "--no-sync", "--auth=trust", "--username=postgres", *locale, home / "data"]
-    subprocess.run(initdb, check=True, stdout=subprocess.DEVNULL, **options)
-    settings = ["--listen_addresses=", "--fsync=off", "--timezone=UTC", "--jit=off"]
-    command = [binaries / "postgres", "-D", home / "data", "-k", home, "-p", "5432", *settings]
-    process = stack.enter_context(server(command, home / "log", signal.SIGINT, **options))
-    connection = when_ready(process, home / "log", lambda: connect(user="postgres", unix_sock=f"{home}/.s.PGSQL.5432"))
-    for table, columns in sql_queries.COLUMNS.items():
-        declared = ", ".join(f"{name} {POSTGRES_TYPES.get(kind, kind)}" for name, kind in columns.items())
-        latest = [row for row in dict(records[table]).values() if row]
-        values = ", ".join(f"({', '.join(map(sql_queries.literal, row.values()))})" for row in latest)
-        connection.run(f"CREATE TABLE {table} ({declared}); INSERT INTO {table} VALUES {values}; ANALYZE {table}")
-    return connection
-
-
-def free_ports(count):
-    with contextlib.ExitStack() as stack:
-        return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
-
-
-def json_value(value):
-    if isinstance(value, datetime.datetime):
-        return str(round(value.timestamp() * 1000))
-    if isinstance(value, datetime.date):
-        return str((value - datetime.date(1970, 1, 1)).days)
-    return str(value) if isinstance(value, decimal.Decimal) else json.dumps(value)
-
-
-def record_line(table, key, row):
-    fields = [f'"{name}":{json_value(value)}' for name, value in (row or {}).items() if name != sql_queries.KEYS[table]]
-    return json.dumps({"key": str(key), "value": row and "{" + ",".join(fields) + "}"}) + "\n"
-
-
-def start_thalweg(stack, binary, records, ports):
-    """Starts a node with the records, and returns a function that connects to it."""
-    home = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
-    broker, http, postgres = (f"127.0.0.1:{port}" for port in ports)
-    command = [binary, "server", "--data", home / "data", "--listen", broker, "--sql", http, "--postgres", postgres]
-    process = stack.enter_context(server(command, home / "log", signal.SIGTERM))
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-
-    def execute(statement):
-        body, headers = json.dumps({"ksql": statement + ";"}).encode(), {"Content-Type": "application/json"}
-        opener.open(urllib.request.Request(f"http://{http}/ksql", body, headers), timeout=QUERY_SECONDS).close()
-
-    when_ready(process, home / "log", lambda: execute("SHOW STREAMS"))
-    for table, columns in sql_queries.COLUMNS.items():
-        kind, key = ("TABLE", " PRIMARY KEY") if table == "customers" else ("STREAM", " KEY")
-        declared = ", ".join(
-            f"{name} {THALWEG_TYPES.get(ty, ty)}{key if name == sql_queries.KEYS[table] else ''}"
-            for name, ty in columns.items()
-        )
-        execute(f"CREATE {kind} {table} ({declared}) WITH (KAFKA_TOPIC = '{table}', FORMAT = 'JSON', PARTITIONS = 4)")
-        lines = "".join(record_line(table, *record) for record in records[table])
-        subprocess.run([binary, "produce", table, "-b", broker, "-i", "json"], input=lines, text=True, check=True)
-    return lambda: when_ready(process, home / "log", lambda: connect(user="diff", host="127.0.0.1", port=ports[2]))
+def generated_records(rng):
+    """Returns the generator's records by table name."""
+    return {name: [Record((key,), row) for key, row in pairs] for name, pairs in sql_queries.records(rng).items()}
 
 
 def parse_value(text, oid):
@@ -161,6 +54,8 @@ def run(connection, query):
         rows = connection.run(query)
     except pg8000.native.DatabaseError as error:
         return Failure(error.args[0]["C"], error.args[0]["M"])
+    if connection.columns is None:
+        return Rows([], [], [])
     types = [TEXT_OID if column["type_oid"] == VARCHAR_OID else column["type_oid"] for column in connection.columns]
     rows = [tuple(map(parse_value, row, types)) for row in rows]
     return Rows([column["name"] for column in connection.columns], types, rows)
@@ -219,7 +114,7 @@ def compare(postgres, connect_thalweg, generator, count):
             continue
         try:
             outcome, reason = classify(expected, run(thalweg, query), is_ordered)
-        except (OSError, pg8000.native.InterfaceError) as error:
+        except sql_servers.CONNECTION_ERRORS as error:
             outcome, reason, thalweg = "wrong", f"the connection failed: {error}", connect_thalweg()
         totals[outcome] += 1
         if outcome != "right":
@@ -231,20 +126,27 @@ def compare(postgres, connect_thalweg, generator, count):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--thalweg", required=True, help="the thalweg executable, with thalweg-sql next to it")
-    parser.add_argument("--postgres", help="the directory with initdb and postgres (default: the installed ones)")
+    sql_servers.add_arguments(parser)
     parser.add_argument("--queries", type=int, default=5000, help="the number of queries (default: 5000)")
     parser.add_argument("--seed", type=int, default=1, help="the seed of the rows and queries (default: 1)")
-    parser.add_argument("--ports", type=int, nargs=3, help="the node's ports (default: any free ones)")
     options = parser.parse_args()
-    # Stop the servers when this process is terminated.
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
+
     rng = random.Random(options.seed)
-    records = sql_queries.records(rng)
-    with contextlib.ExitStack() as stack:
-        postgres = start_postgres(stack, postgres_binaries(options.postgres), records)
-        connect_thalweg = start_thalweg(stack, options.thalweg, records, options.ports or free_ports(3))
-        passed = compare(postgres, connect_thalweg, sql_queries.Generator(rng), options.queries)
+    records = generated_records(rng)
+
+    with sql_servers.cleanup_stack() as stack:
+        postgres = sql_servers.start_postgres(stack, options)
+        cluster = sql_servers.Cluster(stack, options)
+
+        thalweg = cluster.connect()
+        for table in generated_tables({"customers"}):
+            sql_servers.load_postgres(postgres, table, records[table.name])
+            thalweg.run(table.thalweg_declaration())
+            cluster.send(table, records[table.name])
+        cluster.flush()
+
+        passed = compare(postgres, cluster.connect, sql_queries.Generator(rng), options.queries)
+
     sys.exit(0 if passed else 1)
 
 

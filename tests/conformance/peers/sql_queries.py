@@ -1,4 +1,4 @@
-"""Generates rows and typed queries for sql_diff.py from a seed.
+"""Generates rows and typed queries for sql_diff.py and view_diff.py from a seed.
 
 Every query has one correct result in PostgreSQL:
 - LIMIT and order-dependent functions sort by a unique key.

@@ -225,8 +225,13 @@ fn python_key(manifest: &Path) -> Result<CacheKey, TestError> {
 
 /// Returns the directory with pg8000, a pure-Python Postgres client.
 pub fn pg8000_dir() -> Result<PathBuf, TestError> {
-    let manifest = manifests_dir().join("postgres.txt");
-    cache::download("pg8000", python_key(&manifest)?, |dir| {
+    python_packages_dir("pg8000", "postgres.txt")
+}
+
+/// Returns a directory for `PYTHONPATH` with the packages that the file `manifest_name` pins.
+fn python_packages_dir(name: &str, manifest_name: &str) -> Result<PathBuf, TestError> {
+    let manifest = manifests_dir().join(manifest_name);
+    cache::download(name, python_key(&manifest)?, |dir| {
         let mut command = Command::new(python_with_clients()?);
         command.args([
             "-m",
@@ -241,7 +246,7 @@ pub fn pg8000_dir() -> Result<PathBuf, TestError> {
                 command.arg(&manifest).arg("--target").arg(dir),
                 FETCH_DEADLINE,
             ),
-            "pg8000",
+            name,
         )
     })
 }
@@ -268,13 +273,35 @@ pub fn postgres_server_dir() -> Result<PathBuf, TestError> {
     Ok(dir.join("bin"))
 }
 
-/// Returns a command that compares the results of generated queries on the node `thalweg` and on PostgreSQL.
-pub fn sql_diff_command(thalweg: &Path) -> Result<Command, TestError> {
+/// A script that compares Thalweg's SQL results with PostgreSQL's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SqlComparison {
+    /// Generated bounded queries.
+    Queries,
+    /// Generated queries as materialized views.
+    Views,
+    /// The TPC-H queries as materialized views.
+    TpchViews,
+}
+
+/// Returns a command that runs `comparison` with the executable `thalweg`. The script starts its own servers.
+pub fn sql_diff_command(comparison: SqlComparison, thalweg: &Path) -> Result<Command, TestError> {
+    let script = match comparison {
+        SqlComparison::Queries => "sql_diff.py",
+        SqlComparison::Views => "view_diff.py",
+        SqlComparison::TpchViews => "view_tpch.py",
+    };
+
+    let mut python_path = pg8000_dir()?.into_os_string();
+    if comparison == SqlComparison::TpchViews {
+        python_path.push(":");
+        python_path.push(python_packages_dir("tpch", "tpch.txt")?);
+    }
+
     let mut command = Command::new(python_with_clients()?);
     command
-        .arg(manifests_dir().join("sql_diff.py"))
-        .env("PYTHONPATH", pg8000_dir()?);
-    command
+        .arg(manifests_dir().join(script))
+        .env("PYTHONPATH", python_path)
         .arg("--thalweg")
         .arg(thalweg)
         .arg("--postgres")

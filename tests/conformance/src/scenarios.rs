@@ -320,6 +320,7 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("console_pages_work_in_a_browser", console::pages_work_in_browser),
     ("a_consumer_groups_lag_excludes_unreadable_records", consumer_lag::all_tools_report_correct_lag),
     ("sql_results_equal_those_of_postgres", postgres_comparison::sample_matches),
+    ("sql_views_equal_the_results_of_postgres", postgres_comparison::sample_of_views_matches),
     ("http_services_authenticate_the_clusters_users", http::services_use_cluster_auth),
     (
         "services_restart_after_kill_9_and_exit_with_their_node",

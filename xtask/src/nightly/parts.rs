@@ -59,7 +59,7 @@ const SIMULATIONS: [(&str, u64); 17] = [
     ("--swarm", 24),
 ];
 
-pub(super) static PARTS: [Part; 28] = [
+pub(super) static PARTS: [Part; 30] = [
     Part {
         name: "simulator",
         description: "every kind of simulation",
@@ -189,6 +189,34 @@ pub(super) static PARTS: [Part; 28] = [
         commands: |Round { seed, .. }| {
             vec![format!("cargo xtask sql-diff --queries 1000 --seed {seed}")]
         },
+    },
+    Part {
+        name: "view-diff",
+        description: "2,000 generated materialized views, compared with PostgreSQL, some with kills",
+        build: Build::Shipped,
+        schedule: Schedule::Once,
+        commands: |Round { seed, .. }| {
+            let kinds = [
+                "--views 1600",
+                "--views 200 --kills",
+                "--views 200 --kills --nodes 3",
+            ];
+
+            (0..)
+                .zip(kinds)
+                .map(|(index, kind)| {
+                    let seed = seed.wrapping_add(index);
+                    format!("cargo xtask view-diff {kind} --seed {seed}")
+                })
+                .collect()
+        },
+    },
+    Part {
+        name: "view-tpch",
+        description: "the TPC-H queries as materialized views, compared with PostgreSQL",
+        build: Build::Shipped,
+        schedule: Schedule::Once,
+        commands: |Round { seed, .. }| vec![format!("cargo xtask view-tpch --seed {seed}")],
     },
     Part {
         name: "mirroring",

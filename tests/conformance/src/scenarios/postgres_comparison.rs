@@ -1,8 +1,9 @@
-//! Compares the results of bounded queries with PostgreSQL's. `cargo xtask sql-diff` runs many more queries.
+//! Compares the results of bounded queries and materialized views with PostgreSQL's. `cargo xtask sql-diff` and
+//! `cargo xtask view-diff` run many more.
 
 use super::cli_commands::thalweg_binary;
 use conformance::error::{TestError, ensure};
-use conformance::external_tools;
+use conformance::external_tools::{self, SqlComparison};
 use conformance::harness::ScenarioContext;
 use conformance::process::run_unchecked;
 use std::time::Duration;
@@ -11,12 +12,25 @@ use std::time::Duration;
 const DEADLINE: Duration = Duration::from_secs(900);
 
 pub(super) fn sample_matches(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let mut command = external_tools::sql_diff_command(&thalweg_binary(context)?)?;
-    let ports = [(); 3].map(|()| context.reserve_port().to_string());
-    let output = run_unchecked(
-        command.args(["--queries", "200", "--ports"]).args(ports),
-        DEADLINE,
-    )?;
+    compare(context, SqlComparison::Queries, &["--queries", "100"])
+}
+
+/// Runs one round of views over streams and one over tables.
+pub(super) fn sample_of_views_matches(context: &ScenarioContext<'_>) -> Result<(), TestError> {
+    let size = ["--views", "16", "--round-size", "8"];
+    compare(context, SqlComparison::Views, &size)
+}
+
+fn compare(
+    context: &ScenarioContext<'_>,
+    comparison: SqlComparison,
+    args: &[&str],
+) -> Result<(), TestError> {
+    let mut command = external_tools::sql_diff_command(comparison, &thalweg_binary(context)?)?;
+    let ports = [(); 4].map(|()| context.reserve_port().to_string());
+
+    let output = run_unchecked(command.args(args).arg("--ports").args(ports), DEADLINE)?;
+
     ensure(output.status.success(), || {
         format!(
             "the comparison failed:\n{}{}",
