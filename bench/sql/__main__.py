@@ -9,18 +9,22 @@ from pathlib import Path
 import cluster
 import duckdb
 from bounded import run_join, run_scans, run_spill
+from idle import run_idle
 from markdown import paragraph
 from measurements import BASELINE, THALWEG, Measurements
 from nexmark import QUERIES, run_nexmark
 from results import ROOT
 
-CASES = {"scans": run_scans, "join": run_join, "spill": run_spill, "nexmark": run_nexmark}
+CASES = {"scans": run_scans, "join": run_join, "spill": run_spill, "nexmark": run_nexmark, "idle": run_idle}
 # Each size option has a description, a default, and a default for --quick.
 SIZES = {
     "rounds": ("rounds per system", 3, 1),
     "records": ("records of the scans", 2_000_000, 20_000),
     "memory_limit": ("statement memory limit of the spill case in MiB, a tenth of its topic", 32, 8),
-    "events": ("Nexmark events", 40_000, 3_000),
+    "events": ("Nexmark events", 1_000_000, 3_000),
+    "time_limit": ("seconds after which the baseline's run of a Nexmark query is stopped", 30, 30),
+    "views": ("idle views; three times as many are created", 100, 8),
+    "idle_seconds": ("seconds for which the idle views are measured", 30, 1),
 }
 
 
@@ -28,9 +32,7 @@ def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="cargo xtask bench sql", description=__doc__, allow_abbrev=False)
     parser.add_argument("cases", nargs="*", help=f"any of {', '.join(CASES)}, or q0 to q22 (default: all)")
     parser.add_argument("--binary", required=True, help="a `thalweg` with `thalweg-sql` next to it (default: build it)")
-    parser.add_argument("--baseline", help="an older `thalweg` to compare with in the join and in Nexmark")
-    script_help = "the baseline's Nexmark queries: nexmark_baseline.sql (default), or nexmark.sql for a recent build"
-    parser.add_argument("--baseline-script", default="nexmark_baseline.sql", metavar="FILE", help=script_help)
+    parser.add_argument("--baseline", help="an older `thalweg` to compare with in the cases join, nexmark and idle")
     parser.add_argument("--quick", action="store_true", help="use small sizes, to check only the results")
     for name, (description, default, quick) in SIZES.items():
         text = f"{description} (default: {default:,}; with --quick: {quick:,})"

@@ -1,13 +1,11 @@
-"""Runs the Nexmark queries as persistent queries, one at a time, over topics that already hold all events."""
+"""Runs the Nexmark queries as materialized views, one at a time, over topics that already hold all events."""
 
 import json
 import re
 import statistics
 import time
 from argparse import Namespace
-from collections.abc import Callable
-from contextlib import ExitStack
-from datetime import datetime, timezone
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -16,13 +14,12 @@ import duckdb
 import wire
 from cluster import BenchError, wait_until
 from markdown import number, paragraph, table
-from measurements import BASELINE, THALWEG, Measurements, Row, WrongResult, check_rows
+from measurements import BASELINE, THALWEG, Measurements, WrongResult
 from nexmark_events import START_MS, TOPICS, write_events
 from sql_node import IDLE_CORES, TIMEOUT_SECONDS, SqlNode, start_node
+from view_results import ExpectedResult
 
 QUERIES = [f"q{index}" for index in range(23)]
-# COUNT_DISTINCT takes quadratic time in the baseline, so both builds run these queries on fewer events.
-BASELINE_MAX_EVENTS = {"q15": 10_000, "q16": 10_000}
 POLL_SECONDS = 0.1
 # Lag does not show records that wait in a state store, so the offsets must also stay unchanged for several commits.
 SETTLE_SECONDS = 0.4
@@ -36,33 +33,8 @@ def read_script(name: str) -> dict[str, str]:
     return {key: re.sub(r"^--.*\n", "", text, flags=re.M).strip() for key, text in zip(parts[::2], parts[1::2])}
 
 
-def epoch_ms(value: datetime | str | int) -> int:
-    if isinstance(value, str):
-        value = datetime.fromisoformat(value.removesuffix("Z"))
-    return round(value.replace(tzinfo=timezone.utc).timestamp() * 1000) if isinstance(value, datetime) else value
-
-
-class ExpectedResult:
-    """DuckDB's result of a query. Columns are matched by name, and those that only Thalweg has are ignored."""
-
-    def __init__(self, relation: duckdb.DuckDBPyRelation) -> None:
-        self.names = [name.lower() for name in relation.columns]
-        converters = {"timestamp": epoch_ms, "decimal": float, "double": float}
-        self.converters: list[Callable[[Any], Any] | None] = [converters.get(kind.id) for kind in relation.types]
-        self.rows = self.normalize(self.names, relation.fetchall())
-
-    def normalize(self, names: list[str], rows: list[Any]) -> list[Row]:
-        columns = []
-        for name, convert in zip(self.names, self.converters):
-            if name not in names:
-                raise BenchError(f"the result has no column {name}, only {names}")
-            index = names.index(name)
-            values = [row[index] for row in rows]
-            columns.append([value if value is None else convert(value) for value in values] if convert else values)
-        return list(zip(*columns))
-
-    def check(self, node: SqlNode, source: str) -> None:
-        check_rows(self.normalize(*node.select_over_http(f"SELECT * FROM {source};")), self.rows)
+class TimeLimitReached(Exception):
+    """A view did not catch up within the time limit."""
 
 
 class Offsets(NamedTuple):
@@ -71,9 +43,12 @@ class Offsets(NamedTuple):
 
 
 class Progress:
-    """Follows the offsets of the node's persistent queries, and notes the node's CPU time when they last changed."""
+    """Follows the offsets of the node's persistent queries, and notes the node's CPU time when they last changed.
 
-    def __init__(self, node: SqlNode) -> None:
+    This is for builds without REFRESH MATERIALIZED VIEW.
+    """
+
+    def __init__(self, node: SqlNode, time_limit: int) -> None:
         self.node = node
         queries, streams, tables = node.execute("SHOW QUERIES; SHOW STREAMS; SHOW TABLES;")
         topics = {source["name"]: source["topic"] for source in streams["streams"] + tables["tables"]}
@@ -82,7 +57,7 @@ class Progress:
         self.topics = set().union(*self.sources.values(), *(query["sinkKafkaTopics"] for query in queries["queries"]))
         self.offsets: Offsets | None = None
         self.cpu_seconds = node.cpu_seconds()
-        self.deadline = time.monotonic() + TIMEOUT_SECONDS
+        self.deadline = time.monotonic() + time_limit
 
     def describe(self) -> list[dict[str, Any]]:
         return [self.node.execute(f"EXPLAIN {query};")[0]["queryDescription"] for query in self.ids]
@@ -123,71 +98,136 @@ class Progress:
                 if errors := [error["errorMessage"] for one in self.describe() for error in one["queryErrors"]]:
                     raise BenchError(f"the query failed: {errors[0]}")
                 return
-        raise BenchError(f"the query did not finish in {TIMEOUT_SECONDS} s")
+        raise TimeLimitReached
 
 
-def measure(node: SqlNode, query: str, statements: str, expected: ExpectedResult) -> float:
-    """Returns the node's CPU seconds from the first statement to the last commit."""
-    node.wait_until_idle()
-    before = node.cpu_seconds()
-    try:
-        node.execute(statements)
-        progress = Progress(node)
-        progress.wait(SETTLE_SECONDS)
+def finish_by_refresh(node: SqlNode, query: str, expected: ExpectedResult, time_limit: int) -> float:
+    """Checks a view when it has caught up, and returns the node's CPU time at that moment."""
+    with node.connect_postgres(time_limit) as connection:
         try:
-            expected.check(node, query)
-        except WrongResult:
-            # The query may not have finished. In that case, its CPU time includes that of the first check.
-            progress.wait(STALL_SECONDS)
-            expected.check(node, query)
-        return progress.cpu_seconds - before
-    finally:
-        node.execute("TERMINATE ALL;")
+            connection.query(f"REFRESH MATERIALIZED VIEW {query}")
+        except TimeoutError:
+            raise TimeLimitReached from None
+    cpu_seconds = node.cpu_seconds()
+
+    expected.check(node, query)
+    return cpu_seconds
+
+
+def finish_by_offsets(node: SqlNode, query: str, expected: ExpectedResult, time_limit: int) -> float:
+    """Does the same as `finish_by_refresh` on a build without REFRESH."""
+    progress = Progress(node, time_limit)
+    progress.wait(SETTLE_SECONDS)
+
+    before_check = node.cpu_seconds()
+    with suppress(WrongResult):
+        expected.check(node, query)
+        return progress.cpu_seconds
+
+    # The query may not have finished. The first check is not part of its cost.
+    check_seconds = node.cpu_seconds() - before_check
+    progress.deadline = time.monotonic() + TIMEOUT_SECONDS
+    progress.wait(STALL_SECONDS)
+
+    expected.check(node, query)
+    return max(progress.cpu_seconds - check_seconds, before_check)
+
+
+class Runner:
+    """Runs the queries on one build."""
+
+    def __init__(self, node: SqlNode, system: str, options: Namespace, stopped: set[str]) -> None:
+        self.node = node
+        self.is_baseline = system == BASELINE
+        self.time_limit = options.time_limit if self.is_baseline else TIMEOUT_SECONDS
+        self.finish = finish_by_refresh if node.has_refresh() else finish_by_offsets
+        # The queries that the baseline did not finish within its time limit.
+        self.stopped = stopped
+
+    def measure(self, query: str, statement: str, expected: ExpectedResult) -> float:
+        """Returns the node's CPU seconds from CREATE until the view has caught up, or until the baseline is stopped."""
+        self.node.wait_until_idle()
+        before = self.node.cpu_seconds()
+        self.node.execute(statement)
+
+        try:
+            return self.finish(self.node, query, expected, self.time_limit) - before
+        except TimeLimitReached:
+            if not self.is_baseline:
+                raise BenchError(f"the query did not finish in {self.time_limit} s") from None
+            self.stopped.add(query)
+            return self.node.cpu_seconds() - before
+        finally:
+            self.node.execute(f"DROP MATERIALIZED VIEW {query};")
+
+
+def generate_events(directory: Path, count: int, seed: int) -> duckdb.DuckDBPyConnection:
+    """Writes the events to `directory`, and returns a database with a table for each topic."""
+    write_events(directory, count, seed)
+
+    database = duckdb.connect()
+    database.execute(f"SET file_search_path = '{directory}'; {read_script('nexmark_duckdb.sql')['declarations']}")
+    return database
 
 
 def load_events(node: SqlNode, directory: Path) -> None:
+    """Fills the topics, and declares their streams and table."""
     for topic in ("person", "auction", "bid"):
         node.load(topic, directory / f"{topic}.json")
-    # The side input is a table, whose rows need keys and must be older than the bids.
+
+    # The side input is a table, whose rows need keys.
     lines = (directory / "side_input.json").read_text().splitlines()
     records = ({"key": str(json.loads(line)["key"]), "value": line, "timestamp": START_MS} for line in lines)
     node.create_topic("side_input")
     node.command("produce", "side_input", "--input", "json", stdin="\n".join(map(json.dumps, records)).encode())
 
-
-def run_queries(options: Namespace, queries: list[str], events: int, directory: Path, results: Measurements) -> None:
-    """Runs all rounds of `queries`. Each round has new nodes."""
-    write_events(directory, events, options.seed)
-    database, batch = duckdb.connect(), read_script("nexmark_duckdb.sql")
-    database.execute(f"SET file_search_path = '{directory}'; {batch['declarations']}")
-    expected = {query: ExpectedResult(database.sql(batch[query])) for query in queries}
-    scripts = {THALWEG: read_script("nexmark.sql"), BASELINE: read_script(options.baseline_script)}
-    for index in range(options.rounds):
-        with ExitStack() as stack:
-            nodes = {}
-            for system, binary in options.builds.items():
-                nodes[system] = stack.enter_context(start_node(binary, options.data_dir))
-                load_events(nodes[system], directory)
-                nodes[system].execute(scripts[system]["declarations"])
-            for query in queries:
-                systems = {
-                    system: partial(measure, node, query, scripts[system][query], expected[query])
-                    for system, node in nodes.items()
-                    if system == THALWEG or query in scripts[system]
-                }
-                results.run_round(index, query, systems)
+    node.execute(read_script("nexmark.sql")["declarations"])
 
 
 def run_nexmark(options: Namespace, directory: Path, results: Measurements) -> str:
-    limits = BASELINE_MAX_EVENTS if options.baseline else {}
-    sizes = {query: min(options.events, limits.get(query, options.events)) for query in options.queries}
-    for events in sorted(set(sizes.values())):
-        run_queries(options, [query for query in sizes if sizes[query] == events], events, directory, results)
-    header = ["Nexmark query", "events", "Thalweg, CPU µs per event", "baseline, CPU µs per event", "ratio"]
-    rows = [[query, f"{size:,}", *results.comparison(query, BASELINE, 1e6 / size)] for query, size in sizes.items()]
-    right = sum((query, THALWEG) not in results.failures for query in sizes)
-    summary = f"{right} of {len(sizes)} Nexmark results equal DuckDB's."
-    if ratios := [ratio for query in sizes if (ratio := results.ratio(query, BASELINE))]:
-        summary += f""" Over the {len(ratios)} queries that both builds answer correctly, the geometric mean of the
-            ratios is {number(statistics.geometric_mean(ratios))}."""
+    database = generate_events(directory, options.events, options.seed)
+    views = read_script("nexmark.sql")
+    batch_queries = read_script("nexmark_duckdb.sql")
+    stopped: set[str] = set()
+
+    with ExitStack() as stack:
+        runners = {}
+        for system, binary in options.builds.items():
+            node = stack.enter_context(start_node(binary, options.data_dir))
+            load_events(node, directory)
+            runners[system] = Runner(node, system, options, stopped)
+
+        for query in options.queries:
+            expected = ExpectedResult(database, batch_queries[query], directory)
+            systems = {name: partial(runner.measure, query, views[query], expected) for name, runner in runners.items()}
+            for index in range(options.rounds):
+                results.run_round(index, query, systems)
+
+    return report(options, results, stopped)
+
+
+def report(options: Namespace, results: Measurements, stopped: set[str]) -> str:
+    rows = []
+    for query in options.queries:
+        ours, theirs, ratio = results.comparison(query, BASELINE, 1e6 / options.events)
+        if query in stopped and ratio:
+            theirs = f"at least {theirs}"
+            ratio = f"at most {ratio}"
+        rows.append([query, ours, theirs, ratio])
+
+    right = sum((query, THALWEG) not in results.failures for query in options.queries)
+    summary = f"{right} of {len(options.queries)} Nexmark results equal DuckDB's."
+
+    ratios = {query: ratio for query in options.queries if (ratio := results.ratio(query, BASELINE))}
+    unfinished = [query for query in ratios if query in stopped]
+    if ratios:
+        mean = number(statistics.geometric_mean(ratios.values()))
+        summary += f""" Over the {len(ratios)} queries that both builds accept and neither gets wrong, the geometric
+            mean of the ratios is {"at most" if unfinished else ""} {mean}."""
+    if unfinished:
+        summary += f""" The baseline was stopped after {options.time_limit} s in {", ".join(unfinished)}. Its CPU time
+            until then is a lower bound, and its result was not checked."""
+
+    title = f"Nexmark query, {options.events:,} events"
+    header = [title, "Thalweg, CPU µs per event", "baseline, CPU µs per event", "ratio"]
     return f"{table(header, rows)}\n\n{paragraph(summary)}"

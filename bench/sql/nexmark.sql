@@ -1,4 +1,4 @@
--- The Nexmark queries q0 to q22 as continuous queries. Each query creates a stream or table with its own name.
+-- The Nexmark queries q0 to q22 as materialized views. Each view has the name of its query.
 --
 -- The queries follow the formulation for Flink SQL. These differences apply throughout:
 --
@@ -7,8 +7,7 @@
 --   `WINDOWEND` are in milliseconds, so `FROM_UNIXTIME` converts them.
 -- * `FORMAT_TIMESTAMP` takes the place of `DATE_FORMAT`.
 --
--- A table whose key is not selected has an extra column ROWKEY (q5, q7, q8 and others). Ignore it when you compare
--- results. Timestamps in JSON are milliseconds since the Unix epoch.
+-- Timestamps in JSON are milliseconds since the Unix epoch.
 
 CREATE STREAM person (
   id BIGINT, name STRING, emailAddress STRING, creditCard STRING, city STRING, state STRING, dateTime TIMESTAMP,
@@ -24,7 +23,7 @@ CREATE STREAM bid (
   auction BIGINT, bidder BIGINT, price BIGINT, channel STRING, url STRING, dateTime TIMESTAMP, extra STRING
 ) WITH (KAFKA_TOPIC = 'bid', VALUE_FORMAT = 'JSON', TIMESTAMP = 'dateTime');
 
--- Only q13 reads this table. It has one record for each key from 0 to 9999, which is older than all bids.
+-- Only q13 reads this table. It has one record for each key from 0 to 9999.
 CREATE TABLE side_input (key BIGINT PRIMARY KEY, value STRING) WITH (KAFKA_TOPIC = 'side_input', FORMAT = 'JSON');
 
 -- q0
@@ -150,11 +149,11 @@ FROM bid B WINDOW TUMBLING (SIZE 10 SECONDS)
 GROUP BY B.bidder;
 
 -- q13
--- The side input is a topic. The lookup is as of event time instead of processing time, which gives the same result
--- because the side input does not change.
+-- The side input is a topic. A plain join takes the place of the lookup as of processing time, which gives the same
+-- result because the side input does not change.
 CREATE MATERIALIZED VIEW q13 AS
 SELECT B.auction, B.bidder, B.price, B.dateTime, S.value
-FROM bid B JOIN side_input FOR SYSTEM_TIME AS OF B.dateTime AS S ON MOD(B.auction, 10000) = S.key;
+FROM bid B JOIN side_input AS S ON MOD(B.auction, 10000) = S.key;
 
 -- q14
 -- EXTRACT takes the place of HOUR(..), and LENGTH with REPLACE takes the place of the user-defined count_char.

@@ -101,6 +101,7 @@ def write_events(directory: Path, count: int, seed: int) -> None:
     """Writes a file of JSON lines for each of TOPICS. Times are in milliseconds since the Unix epoch."""
     generator = Generator(seed)
     cycle = [("person", generator.person)] + [("auction", generator.auction)] * 3 + [("bid", generator.bid)] * 46
+    encode = json.JSONEncoder(separators=(",", ":")).encode
     with ExitStack() as stack:
         files = {topic: stack.enter_context((directory / f"{topic}.json").open("w")) for topic in TOPICS}
         for index in range(count):
@@ -108,6 +109,6 @@ def write_events(directory: Path, count: int, seed: int) -> None:
             skipped_hours = (0, 0, 7, 8)[4 * index // count]
             topic, create = cycle[index % len(cycle)]
             event = create(START_MS + index * EVENT_INTERVAL_MS + skipped_hours * HOUR_MS)
-            print(json.dumps(event, separators=(",", ":")), file=files[topic])
+            files[topic].write(encode(event) + "\n")
         for key in range(SIDE_INPUT_KEYS):
             print(json.dumps({"key": key, "value": f"value-{key}"}), file=files["side_input"])

@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import shutil
 import socket
 import struct
 import subprocess
@@ -15,6 +16,7 @@ from cluster import BenchError, Cluster, free_port, wait_until
 
 PARTITIONS = 4
 TIMEOUT_SECONDS = 300
+LAST_LINE_BYTES_MAX = 65_536
 # The node counts as idle while it uses less than this fraction of a core.
 IDLE_CORES = 0.1
 SETTINGS = {
@@ -79,35 +81,54 @@ class SqlNode:
         if done.returncode:
             raise BenchError(f"`thalweg {' '.join(arguments)}` failed: {done.stderr.decode()}")
 
-    def post(self, path: str, body: dict[str, str]) -> bytes:
+    @contextmanager
+    def post(self, path: str, body: dict[str, str]) -> Iterator[http.client.HTTPResponse]:
         with closing(http.client.HTTPConnection("127.0.0.1", self.http_port, timeout=TIMEOUT_SECONDS)) as connection:
             connection.request("POST", path, json.dumps(body), {"Content-Type": "application/json"})
             response = connection.getresponse()
-            content = response.read()
-        if response.status != 200:
-            raise BenchError(f"the statement was rejected: {json.loads(content)['message']}")
-        return content
+            if response.status != 200:
+                raise BenchError(f"the statement was rejected: {json.load(response)['message']}")
+            yield response
 
     def execute(self, statements: str) -> list[dict[str, Any]]:
         """Runs statements that return no rows, and returns the response to each."""
-        return json.loads(self.post("/ksql", {"ksql": statements}))
+        with self.post("/ksql", {"ksql": statements}) as response:
+            return json.load(response)
 
-    def select_over_http(self, query: str) -> tuple[list[str], list[list[Any]]]:
-        """Returns the column names, in lowercase, and the rows of a bounded query. A warning counts as an error."""
-        header, *rows = json.loads(b"[" + b",".join(self.post("/query-stream", {"sql": query}).splitlines()) + b"]")
-        if rows and isinstance(rows[-1], dict):
-            raise BenchError(f"the query ended with {rows[-1]}")
-        return [name.lower() for name in header["columnNames"]], rows
+    def has_refresh(self) -> bool:
+        """Returns whether the build can parse REFRESH MATERIALIZED VIEW."""
+        try:
+            self.execute("REFRESH MATERIALIZED VIEW no_such_view;")
+        except BenchError as error:
+            return "unknown statement REFRESH" not in str(error)
+        raise BenchError("REFRESH of a view that does not exist succeeded")
 
-    def connect_postgres(self) -> "closing[PostgresConnection]":
-        return closing(PostgresConnection(self.postgres_port))
+    def download(self, query: str, path: Path) -> list[str]:
+        """Writes the rows of a bounded query as lines of JSON arrays, and returns the column names in lowercase.
+
+        A warning counts as an error.
+        """
+        with self.post("/query-stream", {"sql": query}) as response, path.open("w+b") as file:
+            header = json.loads(response.readline())
+            shutil.copyfileobj(response, file)
+
+            # An error or a warning is a JSON object in the last line.
+            file.seek(max(file.tell() - LAST_LINE_BYTES_MAX, 0))
+            last_line = file.read().rstrip().rpartition(b"\n")[2]
+            if last_line.startswith(b"{"):
+                raise BenchError(f"the query ended with {last_line.decode()}")
+
+        return [name.lower() for name in header["columnNames"]]
+
+    def connect_postgres(self, timeout: int = TIMEOUT_SECONDS) -> "closing[PostgresConnection]":
+        return closing(PostgresConnection(self.postgres_port, timeout))
 
 
 class PostgresConnection:
     """A minimal client for PostgreSQL's simple query protocol, without authentication."""
 
-    def __init__(self, port: int) -> None:
-        self.socket = socket.create_connection(("127.0.0.1", port), TIMEOUT_SECONDS)
+    def __init__(self, port: int, timeout: int) -> None:
+        self.socket = socket.create_connection(("127.0.0.1", port), timeout)
         self.responses = self.socket.makefile("rb")
         startup = struct.pack(">hh", 3, 0) + b"user\0bench\0\0"
         self.socket.sendall(struct.pack(">i", len(startup) + 4) + startup)

@@ -5,6 +5,7 @@ import contextlib
 import dataclasses
 import datetime
 import decimal
+import functools
 import itertools
 import json
 import os
@@ -269,7 +270,7 @@ class Cluster:
                 connection.run("SHOW STREAMS")
 
         for index, node in enumerate(self.nodes):
-            node.when_ready(lambda: list_streams(index))
+            node.when_ready(functools.partial(list_streams, index))
 
     def send(self, table, records):
         for key, row in records:
