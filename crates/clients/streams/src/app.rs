@@ -5,6 +5,7 @@ use crate::error::Error;
 use crate::options::{GroupProtocol, StateStorage, StreamsOptions};
 use crate::pattern_subscriptions::PatternResolver;
 use crate::resolved_topology::ResolvedTopology;
+use crate::source_topics::SourceTopicIds;
 use crate::state_dir::StateDir;
 use crate::stores::StoreManager;
 use crate::threads::{run_on_dedicated_threads, run_on_this_thread};
@@ -245,15 +246,28 @@ impl App {
             replication_factor,
             ..self.options.clone()
         };
+
+        let source_topic_ids = SourceTopicIds::new(&topology, &resolved_topology, &known);
+        source_topic_ids
+            .check_original(
+                &options.original_topic_ids,
+                &known,
+                client,
+                &self.application,
+            )
+            .await?;
+
+        let admin = Admin::new(client.clone());
+        let internal =
+            topics::ensure_topics(&admin, &known, &resolved_topology.internal, &options).await?;
+        if options.shared_state_dir.is_none() {
+            source_topic_ids.check_and_save(state.state_dir.path(), &internal)?;
+        }
+
         Ok(SharedAppState {
             application: self.application.clone(),
-            internal: topics::ensure_topics(
-                &Admin::new(client.clone()),
-                &known,
-                &resolved_topology.internal,
-                &options,
-            )
-            .await?,
+            internal,
+            source_topic_ids,
             global_tables: GlobalTables::open(
                 client,
                 &topology,

@@ -1,6 +1,7 @@
 //! Errors of a streams application. Each error message is a single sentence that gives the cause and the fix.
 
 use crate::task_id::TaskId;
+use client::Discontinuity;
 use streams_dsl::{Invalid, QueryError, TaskError};
 use types::ErrorCode;
 
@@ -61,6 +62,21 @@ pub enum Error {
         /// The fix for an application that uses this library directly.
         remedy: &'static str,
     },
+    /// A source topic was deleted and created again after the application had started to read it.
+    #[error(
+        "source topic {topic} was deleted and created again, and the application's state and results come from the old \
+         topic; reset the application or use a different application ID"
+    )]
+    SourceRecreated {
+        /// The topic.
+        topic: String,
+    },
+    /// An input partition no longer has the records at the application's position, for example because of retention.
+    #[error(
+        "records were deleted before the application read them ({0}); to continue without them, set auto.offset.reset \
+         or reset the group's offsets"
+    )]
+    RecordsLost(client::Error),
     /// The cluster's topics do not match the topology, or the configuration is invalid.
     #[error("{0}")]
     Invalid(String),
@@ -72,6 +88,25 @@ impl Error {
         Error::Partitioning {
             problem,
             remedy: "reset the application or use a different application ID",
+        }
+    }
+
+    pub(crate) fn source_recreated(topic: &str) -> Error {
+        Error::SourceRecreated {
+            topic: topic.to_owned(),
+        }
+    }
+
+    /// Converts an error of a consumer that reads input topics.
+    pub(crate) fn from_poll(error: client::Error) -> Error {
+        match error {
+            client::Error::PositionLost {
+                topic,
+                cause: Discontinuity::TopicRecreated { .. },
+                ..
+            } => Error::SourceRecreated { topic },
+            error if error.code() == Some(ErrorCode::OffsetOutOfRange) => Error::RecordsLost(error),
+            error => Error::Client(error),
         }
     }
 

@@ -48,6 +48,7 @@ mod options;
 mod pattern_subscriptions;
 mod resolved_topology;
 mod shared_state_dir;
+mod source_topics;
 mod state_dir;
 mod stores;
 mod table_replica;

@@ -89,6 +89,10 @@ pub struct StreamsOptions {
     /// read them. If `None`, the application starts at the earliest record, and fails if records are deleted before it
     /// reads them.
     pub start: Option<Start>,
+    /// The IDs that the application's source and sink topics had when it was created, for a caller that stores them.
+    /// The application does not start if a source topic has been created again since. Otherwise it relies on the IDs
+    /// in its state directory, and records none in a [`SharedStateDir`].
+    pub original_topic_ids: BTreeMap<String, client::Uuid>,
     /// `metadata.max.age.ms`: how often an application with a source pattern checks for matching topics, and how long
     /// a sink's partitioner can be given an old partition count.
     pub metadata_max_age: Duration,
@@ -149,6 +153,7 @@ impl Default for StreamsOptions {
             topic_configs: BTreeMap::new(),
             enforced_topic_configs: BTreeMap::new(),
             start: None,
+            original_topic_ids: BTreeMap::new(),
             metadata_max_age: Duration::from_secs(10),
             session_timeout: SESSION_TIMEOUT,
             cache_entries_max: 10_000,

@@ -7,28 +7,30 @@
 use crate::error::Error;
 use crate::shared_state_dir::SharedStateDir;
 use crate::task_id::TaskId;
-use client::{
-    Client, Consumer, ConsumerOptions, Isolation, OffsetResetPolicy, PartitionRecords, Start,
-};
+use client::{Client, Consumer, ConsumerOptions, Isolation, PartitionRecords, Start};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ops::{Bound, ControlFlow};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 use streams_dsl::{StateStore, StoreChanges};
 use tokio::sync::watch;
-use types::{Offset, SeededRng, Uuid};
+use types::{ErrorCode, Offset, SeededRng, Uuid};
 
 /// The maximum number of changes applied at a time. It is limited because readers are blocked while changes are
 /// applied.
 const MAX_APPLY_BATCH: usize = 256;
-/// The size of the header stored before each value, which holds the timestamp, offset and key length. The record's
-/// original key follows the header only if it differs from the lookup key. Otherwise the key length is 0.
-const HEADER_BYTES: usize = 20;
+/// The size of the header stored before each value, which holds the timestamp, the offset, the key length and whether
+/// the record has headers. The record's original key follows the header only if it differs from the lookup key.
+/// Otherwise the key length is 0.
+const HEADER_BYTES: usize = 21;
 /// The size of a stored deletion, which consists of only a timestamp.
 const DELETION_BYTES: usize = 8;
-/// How often a replica checks whether partitions were added to its topic.
-const PARTITION_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a replica compares itself with its topic's metadata and log start offsets.
+const TOPIC_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The ListOffsets timestamp for the start of a log.
+const EARLIEST_TIMESTAMP: i64 = -2;
 
 /// Converts a record key to its lookup key. Returning `None` skips the record.
 type LookupKeyFn = Box<dyn Fn(&[u8]) -> Option<Vec<u8>> + Send + Sync>;
@@ -46,13 +48,18 @@ pub struct TableRow {
     pub key: Vec<u8>,
     /// The value.
     pub value: Vec<u8>,
+    /// Whether the source record has headers. The replica does not store them.
+    pub has_headers: bool,
 }
 
 /// A local replica of a table topic.
 pub struct TableReplica {
     topic: String,
+    topic_id: Uuid,
     lookup_key: LookupKeyFn,
     partitions: Vec<Mutex<Box<dyn StateStore>>>,
+    /// The last known log start offset of each partition. The topic no longer has the rows below it.
+    log_start_offsets: Vec<AtomicI64>,
     is_read: watch::Sender<bool>,
 }
 
@@ -87,6 +94,12 @@ impl TableReplica {
             (0..i32::try_from(described.partitions.len()).unwrap_or(i32::MAX)).map(open);
         Ok(TableReplica {
             topic: topic.to_owned(),
+            topic_id: described.id,
+            log_start_offsets: described
+                .partitions
+                .iter()
+                .map(|_| AtomicI64::new(0))
+                .collect(),
             lookup_key: Box::new(form),
             partitions: partitions.collect::<Result<_, _>>()?,
             is_read: watch::Sender::new(false),
@@ -97,12 +110,16 @@ impl TableReplica {
     ///
     /// # Errors
     ///
-    /// Fails if the topic can no longer be read.
+    /// Fails if the topic can no longer be read. After [`Error::SourceRecreated`] or [`Error::RecordsLost`], the
+    /// replica must be replaced. After any other error, you can call this function again.
     pub async fn replicate(&self, client: &Client) -> Result<Infallible, Error> {
+        if client.refresh_topic(&self.topic, false).await?.id != self.topic_id {
+            return Err(Error::source_recreated(&self.topic));
+        }
+
         let isolation = Isolation::ReadCommitted;
         let options = ConsumerOptions {
             isolation,
-            offset_reset: OffsetResetPolicy::Earliest,
             ..ConsumerOptions::default()
         };
         let mut consumer = Consumer::new(client.clone(), options);
@@ -126,7 +143,7 @@ impl TableReplica {
             if behind.is_empty() {
                 self.is_read.send_replace(true);
             }
-            for records in consumer.poll().await? {
+            for records in consumer.poll().await.map_err(Error::from_poll)? {
                 self.apply_records(&records)?;
             }
             behind.retain(|(partition, end)| {
@@ -145,18 +162,46 @@ impl TableReplica {
         let _ = is_read.wait_for(|is_read| *is_read).await;
     }
 
-    /// Waits until the topic has partitions that this replica does not read. The replica must then be replaced.
-    pub async fn wait_for_added_partitions(&self, client: &Client) {
+    /// Waits until the topic has been deleted, or has partitions that this replica does not read. The replica must then
+    /// be replaced. Until then, hides the rows that retention or DeleteRecords removes from the topic.
+    pub async fn wait_until_outdated(&self, client: &Client) {
         loop {
-            tokio::time::sleep(PARTITION_CHECK_INTERVAL).await;
-            match client.refresh_topic(&self.topic, false).await {
+            tokio::time::sleep(TOPIC_CHECK_INTERVAL).await;
+
+            let checked = match client.refresh_topic(&self.topic, false).await {
+                Ok(topic) if topic.id != self.topic_id => return,
                 Ok(topic) if topic.partitions.len() > self.partitions.len() => return,
-                Ok(_) => {}
-                Err(error) => {
-                    tracing::debug!(topic = %self.topic, %error, "failed to check for added partitions")
-                }
+                Ok(_) => self.update_log_start_offsets(client).await,
+                Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => return,
+                Err(error) => Err(error),
+            };
+
+            if let Err(error) = checked {
+                tracing::debug!(topic = %self.topic, %error, "failed to check the topic of a table replica");
             }
         }
+    }
+
+    async fn update_log_start_offsets(&self, client: &Client) -> Result<(), client::Error> {
+        let partitions: Vec<(&str, i32)> = (0..)
+            .take(self.partitions.len())
+            .map(|partition| (self.topic.as_str(), partition))
+            .collect();
+        let offsets = client
+            .list_offsets(&partitions, EARLIEST_TIMESTAMP, Isolation::ReadUncommitted)
+            .await?;
+
+        for (partition, known) in partitions.iter().zip(&self.log_start_offsets) {
+            known.store(offsets[partition], Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the topic has deleted the record of a stored row.
+    fn is_below_log_start(&self, (partition, _, row): &StoredRow) -> bool {
+        let log_start_offset = &self.log_start_offsets[partition.unsigned_abs() as usize];
+
+        decode_offset(row).is_some_and(|offset| offset < log_start_offset.load(Ordering::Relaxed))
     }
 
     /// Returns whether a deletion of `key` in `partition` must be stored, because it may hide a row in another one.
@@ -187,6 +232,7 @@ impl TableReplica {
                     row.extend_from_slice(&record.timestamp.0.to_be_bytes());
                     row.extend_from_slice(&record.offset.0.to_be_bytes());
                     row.extend_from_slice(&(record_key.len() as u32).to_be_bytes());
+                    row.push(u8::from(record.headers().next().is_some()));
                     row.extend_from_slice(record_key);
                     row.extend_from_slice(value);
                     row
@@ -233,6 +279,8 @@ impl TableReplica {
             let rows = rows.filter(|(found, _)| found.len() == key.len() + more);
             found.extend(rows.map(|(key, row)| (partition, key.into_owned(), row.into_owned())));
         }
+
+        found.retain(|row| !self.is_below_log_start(row));
         newest_rows(found)
     }
 }
@@ -259,11 +307,18 @@ fn newest_rows(mut found: Vec<StoredRow>) -> Vec<TableRow> {
         .collect()
 }
 
+/// Returns the offset of a stored row, or `None` for a deletion.
+fn decode_offset(row: &[u8]) -> Option<i64> {
+    Some(i64::from_be_bytes(*row.get(8..)?.first_chunk()?))
+}
+
 fn decode_row(partition: i32, key: &[u8], row: &[u8]) -> Option<TableRow> {
     let (head, rest) = row.split_at_checked(HEADER_BYTES)?;
-    let number = |bytes: &[u8]| Some(i64::from_be_bytes(bytes.try_into().ok()?));
-    let (timestamp, offset) = (number(&head[..8])?, number(&head[8..16])?);
-    let length = u32::from_be_bytes(head[16..].try_into().ok()?);
+    let timestamp = i64::from_be_bytes(*head.first_chunk()?);
+    let offset = decode_offset(head)?;
+    let length = u32::from_be_bytes(*head[16..].first_chunk()?);
+    let has_headers = head[20] != 0;
+
     let (record_key, value) = rest.split_at_checked(usize::try_from(length).ok()?)?;
     let key = if record_key.is_empty() {
         key
@@ -276,6 +331,7 @@ fn decode_row(partition: i32, key: &[u8], row: &[u8]) -> Option<TableRow> {
         timestamp,
         key: key.to_vec(),
         value: value.to_vec(),
+        has_headers,
     })
 }
 

@@ -26,6 +26,7 @@ use crate::error::Error;
 use crate::metrics::MetricCounters;
 use crate::options::StreamsOptions;
 use crate::resolved_topology::ResolvedTopology;
+use crate::source_topics::SourceTopicIds;
 use crate::state_dir::StateDir;
 use crate::stores::StoreManager;
 use crate::task_id::TaskId;
@@ -79,6 +80,7 @@ pub(crate) struct SharedAppState {
     pub(crate) global_tables: GlobalTables,
     /// The IDs of the application's internal topics, by name.
     pub(crate) internal: BTreeMap<Arc<str>, Uuid>,
+    pub(crate) source_topic_ids: SourceTopicIds,
     /// The tasks whose state is up to date in this process.
     pub(crate) running_tasks: Mutex<BTreeSet<TaskId>>,
     /// `None` unless [`StreamsOptions::serve_remote_queries`] is set.
@@ -358,7 +360,9 @@ impl Worker {
             tokio::select! {
                 biased;
                 () = wait_for_stop(stop) => return Ok(ExitReason::Stopped),
-                polled = self.consumer.poll(), if !has_work && !self.consumer.is_idle() => self.enqueue_polled_records(polled?)?,
+                polled = self.consumer.poll(), if !has_work && !self.consumer.is_idle() => {
+                    self.enqueue_polled_records(polled.map_err(Error::from_poll)?)?;
+                }
                 polled = self.standbys.poll(), if !self.standbys.is_idle() => {
                     self.standbys.apply_records(&self.shared, polled?)?;
                 }
@@ -402,6 +406,8 @@ impl Worker {
         // The fetch size limits only compressed bytes.
         let mut budget_bytes = self.shared.options.memory_budget().decompressed_bytes();
         for records in polled {
+            self.shared.source_topic_ids.check_records(&records)?;
+
             let topic = layout.topic_indexes[&records.topic];
             let id = TaskId {
                 subtopology: layout.subtopology_by_source[&topic],

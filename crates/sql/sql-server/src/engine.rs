@@ -387,6 +387,7 @@ async fn start_query(shared: &SharedEngineState, queries: &mut QueryRunner, quer
         permissions: shared.permissions(user),
         is_paused: query.is_paused,
         copies_dead_letters,
+        original_topic_ids: query.original_topic_ids(),
     };
     queries.start_as_user(identity, plan, settings).await;
 }

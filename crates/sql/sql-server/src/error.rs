@@ -74,6 +74,16 @@ impl From<streams::Error> for Error {
                 "{problem}; create the query again under another name, so that it repartitions its input. You can then \
                  DROP this one's stream or table (or TERMINATE an INSERT INTO query), which discards its state"
             )),
+            streams::Error::SourceRecreated { topic } => Error::Other(format!(
+                "source topic {topic} was deleted and created again, and the query's results come from the old topic; \
+                 DROP its view, or DROP its stream or table with DELETE TOPIC (or TERMINATE an INSERT INTO query), and \
+                 create it again"
+            )),
+            streams::Error::RecordsLost(cause) => Error::Other(format!(
+                "source records were deleted before the query read them ({cause}); drop the query's result and create \
+                 it again, or continue without those records by moving the offset of that partition with `thalweg \
+                 group reset-offsets`"
+            )),
             streams::Error::Client(error) => error.into(),
             error => Error::Streams(error),
         }

@@ -167,7 +167,7 @@ struct CopyTask {
 }
 
 impl CopyTask {
-    /// Loads the table, and keeps the copy up to date until nothing references it, partitions are added to its topic,
+    /// Loads the table, and keeps the copy up to date until nothing references it, it no longer matches its topic,
     /// or the user may no longer read it.
     async fn run(self, clients: Rc<UserClients>) {
         let (client, copy) = match self.open(&clients).await {
@@ -181,9 +181,9 @@ impl CopyTask {
 
         let mut stopped = self.stopped.clone();
         tokio::select! {
-            () = self.replicate_while_allowed(&copy, &client) => {}
+            () = self.replicate_while_possible(&copy, &client) => {}
             () = self.ready.closed() => {}
-            () = copy.wait_for_added_partitions(&client) => {}
+            () = copy.wait_until_outdated(&client) => {}
             _ = stopped.wait_for(|stopped| *stopped) => return,
         }
 
@@ -211,9 +211,21 @@ impl CopyTask {
         Ok((client, Arc::new(copy)))
     }
 
-    async fn replicate_while_allowed(&self, copy: &TableReplica, client: &UserClient) {
+    async fn replicate_while_possible(&self, copy: &TableReplica, client: &UserClient) {
         loop {
             let Err(error) = copy.replicate(client).await;
+
+            let is_outdated = matches!(
+                error,
+                streams::Error::SourceRecreated { .. } | streams::Error::RecordsLost(_)
+            );
+            if is_outdated {
+                tracing::info!(
+                    "discarding the local copy of table {}, which no longer matches its topic",
+                    self.table.name
+                );
+                return;
+            }
 
             let error = Error::from(error);
             if matches!(error, Error::Forbidden(_)) {

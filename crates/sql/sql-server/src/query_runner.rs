@@ -21,7 +21,7 @@ use streams::{App, DeadLetterOptions, Handle, StreamsOptions};
 use streams_dsl::{SkipCounters, SkipCounts};
 use tokio::sync::watch;
 use tokio::time::Instant;
-use types::ErrorCode;
+use types::{ErrorCode, Uuid};
 
 /// Initial backoff before a failed query is restarted. The backoff grows up to `MAX_BACKOFF`.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
@@ -121,6 +121,8 @@ pub(crate) struct QuerySettings {
     pub(crate) is_paused: bool,
     /// Whether dead-letter records contain the original records, or only their positions.
     pub(crate) copies_dead_letters: bool,
+    /// The IDs that the query's topics had when it was created, if they were stored.
+    pub(crate) original_topic_ids: BTreeMap<String, Uuid>,
 }
 
 struct RunningQuery {
@@ -220,6 +222,7 @@ impl QueryRunner {
             permissions: None,
             is_paused,
             copies_dead_letters,
+            original_topic_ids: BTreeMap::new(),
         };
         self.start_as_user(identity, query, settings).await;
     }
@@ -235,11 +238,13 @@ impl QueryRunner {
             permissions,
             is_paused,
             copies_dead_letters,
+            original_topic_ids,
         } = settings;
 
         let skipped = Arc::new(SkipCounters::default());
         let mut options = self.options_for(&query, &skipped);
         options.dead_letters.copies_records = copies_dead_letters;
+        options.original_topic_ids = original_topic_ids;
         if permissions.is_some() {
             options
                 .enforced_topic_configs

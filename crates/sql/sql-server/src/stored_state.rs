@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use sql_planner::{Catalog, Partitioning, PersistentQuery, SchemaLookup, StatementOutcome};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use types::Uuid;
 
 /// Name of the command topic, which stores the cluster's SQL statements.
 pub const COMMAND_TOPIC: &str = "_thalweg_sql";
@@ -60,6 +61,9 @@ pub struct StoredQuery {
     /// Whether the query repartitions its sources. Absent if it was created by a version that did not track event time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     repartitions: Option<bool>,
+    /// The IDs that the source topics and the result topic had when the query was created, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) topic_ids: BTreeMap<String, String>,
 }
 
 /// The ID, application ID and author of a new query.
@@ -118,6 +122,7 @@ impl StoredQuery {
                 Partitioning::SinglePartition => Some(false),
                 Partitioning::Repartitioned => Some(true),
             },
+            topic_ids: BTreeMap::new(),
         })
     }
 
@@ -177,6 +182,14 @@ impl StoredQuery {
     /// Returns whether dead-letter records contain the original records, or `None` if the author did not specify it.
     pub(crate) fn copies_dead_letters(&self) -> Option<bool> {
         self.settings.get(COPY_DEAD_LETTERS)?.parse().ok()
+    }
+
+    /// Returns the IDs that the query's topics had when it was created. An invalid ID matches no topic.
+    pub(crate) fn original_topic_ids(&self) -> BTreeMap<String, Uuid> {
+        let parse = |id: &str| id.parse().unwrap_or(Uuid(u128::MAX));
+
+        let ids = self.topic_ids.iter();
+        ids.map(|(name, id)| (name.clone(), parse(id))).collect()
     }
 
     /// Returns the partitioning that the query was created with.

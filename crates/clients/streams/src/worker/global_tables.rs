@@ -4,6 +4,7 @@
 use crate::active_task::copy_headers;
 use crate::error::Error;
 use crate::resolved_topology::ResolvedTopology;
+use crate::source_topics::is_from_new_topic;
 use crate::stores::{GlobalStore, StoreManager};
 use crate::worker::SharedAppState;
 use client::{
@@ -142,6 +143,13 @@ pub(crate) async fn update_global_tables(
             shared.global_tables.is_read.send_replace(true);
         }
         for records in poll_with_retries(&mut consumer).await? {
+            if is_from_new_topic(&records) {
+                return Err(Error::State(format!(
+                    "topic {} was deleted and created again; restart the application to load its global table again",
+                    records.topic
+                )));
+            }
+
             let open = || {
                 shared.global_tables.stores_for_partition(
                     &shared.topology,

@@ -56,6 +56,13 @@ impl Worker {
             if self.shared.options.cache_entries_max > 0 {
                 task.task.enable_record_cache();
             }
+
+            // Without a committed offset, a restart could not tell that records were deleted before they were read.
+            task.is_dirty = task.inputs.iter().any(|input| {
+                let is_source = !self.shared.topology.is_internal(input.topic);
+                is_source && !committed.contains_key(&(input.name.to_string(), id.partition))
+            });
+
             self.tasks.insert(id, Box::new(task));
         }
         for id in standbys {
@@ -156,6 +163,8 @@ impl Worker {
         for &topic in &self.shared.resolved_topology.subtopologies[id.subtopology].sources {
             let name = self.shared.topology.topics()[topic].clone();
             let described = self.client.refresh_topic(&name, false).await?;
+            self.shared.source_topic_ids.check_id(&name, described.id)?;
+
             if usize::try_from(id.partition)
                 .is_ok_and(|partition| partition >= described.partitions.len())
             {

@@ -197,6 +197,8 @@ impl Session {
         };
         let rows = match &copy.rows(&key, 0)[..] {
             [] => Vec::new(),
+            // A header holds the exact values of a view's row, and only the scan reads it.
+            [row] if lookup.table.is_view && row.has_headers => return Ok(None),
             [row] => match lookup.decode(&mut self.catalog, row)? {
                 Some(row) => vec![row],
                 // The scan reports the unreadable record.

@@ -154,7 +154,46 @@ impl ChangePlanner<'_> {
         }
 
         self.prepare_topics(&outcome).await?;
+        if let StatementOutcome::StartPersistentQuery(query) = &outcome {
+            self.record_topic_ids(query, &next, &mut change).await?;
+        }
         Ok(change)
+    }
+
+    /// Adds the IDs of a new query's topics, which must exist, to its record in `change`. `next` is the state after the
+    /// change. A replacement keeps the IDs of its predecessor, because it keeps its state.
+    async fn record_topic_ids(
+        &self,
+        query: &PersistentQuery,
+        next: &StoredState,
+        change: &mut PlannedChange,
+    ) -> Result<(), Error> {
+        let id = change
+            .result
+            .query
+            .as_ref()
+            .expect("the change should start a query");
+        let mut stored = StoredQuery::clone(&next.queries[id]);
+
+        if let Some(old) = self.replaced_by(query) {
+            stored.topic_ids.clone_from(&old.topic_ids);
+        } else {
+            let mut topics = query.topics();
+            topics.push(query.into.topic.clone());
+
+            for name in topics {
+                // Only the result topic may be so new that the broker does not know it yet.
+                let waits_for_topic = name == query.into.topic;
+                let topic = self.client.refresh_topic(&name, waits_for_topic).await?;
+
+                stored.topic_ids.insert(name, topic.id.to_string());
+            }
+        }
+
+        let (key, value) = stored.to_record();
+        let record = change.records.iter_mut().find(|(known, _)| *known == key);
+        record.expect("the change should store its query").1 = value;
+        Ok(())
     }
 
     /// Removes what the user may not refer to in `statement`. Returns the record keys of the removed declarations.

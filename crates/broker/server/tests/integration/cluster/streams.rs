@@ -1,6 +1,7 @@
 //! Tests of streams applications against a running node. They check that each record is processed exactly once despite
 //! failures.
 
+mod lost_input;
 mod queries;
 mod sinks;
 
