@@ -19,6 +19,9 @@ pub enum TaskError {
     /// the record must not be skipped.
     #[error("a record is temporarily unreadable: {0}")]
     Unavailable(String),
+    /// The input record is valid, but the topology was built for other types. The record must not be skipped.
+    #[error("{0}")]
+    TypeMismatch(String),
     /// An output record cannot be written. No state was changed.
     #[error("cannot write an output record: {0}")]
     Result(String),

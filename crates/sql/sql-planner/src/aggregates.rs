@@ -4,12 +4,15 @@
 //! row, meaning that they can undo its contribution to the state. Those aggregates also work on tables, where an update
 //! replaces an earlier row.
 
+mod moments;
+
 use crate::decimal::Decimal;
 use crate::error::{Result, error_at};
 use crate::expr::{Expr, ExprKind as Node};
 use crate::functions::overloads;
 use crate::types::Type;
 use crate::value::Value;
+use moments::Moments;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AggregateKind {
@@ -197,17 +200,19 @@ pub(crate) fn find_aggregate(name: &str) -> Option<&'static Aggregate> {
         .find(|aggregate| aggregate.name == name)
 }
 
-/// Default maximum length of a collected array.
-const ITEMS_MAX: usize = 1000;
+/// Marks an aggregate whose state is [`Moments`] in a state layout.
+pub(crate) const EXACT_SUMS_LAYOUT: &str = " with exact sums";
 
 /// A call of an aggregate function.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct AggregateCall {
     kind: AggregateKind,
     pub(crate) arguments: Vec<Expr>,
-    /// Maximum length of the result array; `None` if the result is a single value.
+    /// Maximum length of the result array; `None` if the result is a single value or has no limit.
     limit: Option<usize>,
     ignores_null: bool,
+    /// Whether the state is [`Moments`].
+    is_exact: bool,
     pub(crate) input_type: Type,
 }
 
@@ -248,7 +253,20 @@ impl AggregateCall {
             .limit
             .map(|limit| format!(" of {limit}"))
             .unwrap_or_default();
-        format!("{name}({}){limit}", arguments.join(", "))
+        let exact = if self.is_exact { EXACT_SUMS_LAYOUT } else { "" };
+        format!("{name}({}){limit}{exact}", arguments.join(", "))
+    }
+
+    /// Returns the call for an input whose rows can be retracted. A running sum of floats would keep the rounding error
+    /// of a retracted value, and could never recover from an infinity.
+    pub(crate) fn for_table(mut self) -> AggregateCall {
+        let is_sum = matches!(
+            self.kind,
+            AggregateKind::Sum | AggregateKind::SumList | AggregateKind::Average
+        );
+
+        self.is_exact |= is_sum && self.input_type == Type::Double;
+        self
     }
 
     fn name(&self) -> &'static str {
@@ -348,7 +366,7 @@ impl AggregateCall {
             }
         }
         if let AggregateKind::Collect { .. } = aggregate.kind {
-            limit = Some(limits(aggregate.name).unwrap_or(ITEMS_MAX));
+            limit = limits(aggregate.name);
         }
         let types: Vec<Type> = arguments
             .iter()
@@ -415,6 +433,11 @@ impl AggregateCall {
             arguments,
             limit,
             ignores_null,
+            // These subtract sums that can be almost equal, which would leave only their rounding errors.
+            is_exact: matches!(
+                aggregate.kind,
+                AggregateKind::Variance { .. } | AggregateKind::Correlation
+            ),
             input_type: ty,
         })
     }
@@ -422,6 +445,7 @@ impl AggregateCall {
     /// Returns the initial state.
     pub(crate) fn initial_state(&self) -> Value {
         match self.kind {
+            _ if self.is_exact => Moments::default().into_state(),
             AggregateKind::Count => Value::BigInt(0),
             AggregateKind::Sum | AggregateKind::SumList => match &self.input_type {
                 Type::Int => Value::Int(0),
@@ -432,9 +456,10 @@ impl AggregateCall {
                 }),
                 _ => Value::Double(0.0),
             },
-            AggregateKind::Average => to_double_array(&[0.0; 2]),
-            AggregateKind::Variance { .. } => to_double_array(&[0.0; 3]),
-            AggregateKind::Correlation => to_double_array(&[0.0; 6]),
+            AggregateKind::Average => average_state(0.0, 0.0),
+            AggregateKind::Variance { .. } | AggregateKind::Correlation => {
+                unreachable!("{} should use exact sums", self.name())
+            }
             AggregateKind::Min | AggregateKind::Max => Value::Null,
             AggregateKind::CommonValue
             | AggregateKind::Histogram
@@ -463,7 +488,13 @@ impl AggregateCall {
             }
             return;
         };
+
         let value = first.eval_or_null(row);
+        if self.is_exact {
+            *state = self.update_moments(state, &value, row, sign).into_state();
+            return;
+        }
+
         match (self.kind, &mut *state) {
             (AggregateKind::Count, Value::BigInt(count)) => {
                 *count += if value.is_null() { 0 } else { sign }
@@ -474,16 +505,13 @@ impl AggregateCall {
                     items.iter().for_each(|item| update_sum(state, item, sign));
                 }
             }
-            (AggregateKind::Average, _) => {
-                update_power_sums(state, value.as_f64(), sign, |x| [1.0, x])
-            }
-            (AggregateKind::Variance { .. }, _) => {
-                update_power_sums(state, value.as_f64(), sign, |x| [1.0, x, x * x])
-            }
-            (AggregateKind::Correlation, _) => {
-                let other = self.arguments[1].eval_or_null(row).as_f64();
-                let pair = value.as_f64().zip(other);
-                update_power_sums(state, pair, sign, |(x, y)| [1.0, x, y, x * x, y * y, x * y]);
+            (AggregateKind::Average, state) => {
+                if let Some(number) = value.as_f64() {
+                    assert_eq!(sign, 1, "an average that retracts should use exact sums");
+
+                    let [count, sum] = read_average_state(state);
+                    *state = average_state(count + 1.0, sum + number);
+                }
             }
             (AggregateKind::Min, state)
                 if !value.is_null() && (state.is_null() || value < *state) =>
@@ -504,17 +532,17 @@ impl AggregateCall {
                 | AggregateKind::Histogram,
                 _,
             ) => adjust_value_count(state, value, sign),
+            (AggregateKind::Collect { .. }, Value::Array(items)) if sign < 0 => {
+                if let Some(at) = items.iter().rposition(|item| *item == value) {
+                    *state = [&items[..at], &items[at + 1..]].concat().into();
+                }
+            }
             (AggregateKind::Collect { is_set }, Value::Array(items)) => {
-                let known = items.iter().rposition(|item| *item == value);
-                match (sign, known) {
-                    (-1, Some(at)) => *state = [&items[..at], &items[at + 1..]].concat().into(),
-                    (1, known)
-                        if items.len() < self.limit.unwrap_or(ITEMS_MAX)
-                            && !(is_set && known.is_some()) =>
-                    {
-                        *state = [&items[..], &[value]].concat().into();
-                    }
-                    _ => {}
+                let is_full = self.limit.is_some_and(|limit| items.len() >= limit);
+                let is_duplicate = is_set && items.contains(&value);
+
+                if !is_full && !is_duplicate {
+                    *state = [&items[..], &[value]].concat().into();
                 }
             }
             (AggregateKind::Earliest | AggregateKind::Latest, Value::Array(items))
@@ -545,6 +573,29 @@ impl AggregateCall {
         }
     }
 
+    /// Returns `state` with `row` added `sign` times. `first` is the row's value of the first argument.
+    fn update_moments(&self, state: &Value, first: &Value, row: &[Value], sign: i64) -> Moments {
+        let mut moments = Moments::from_state(state);
+
+        match (self.kind, first, first.as_f64()) {
+            (AggregateKind::SumList, Value::Array(items), _) => {
+                for x in items.iter().filter_map(Value::as_f64) {
+                    moments.add(x, sign);
+                }
+            }
+            (_, _, None) => {}
+            (AggregateKind::Variance { .. }, _, Some(x)) => moments.add_with_square(x, sign),
+            (AggregateKind::Correlation, _, Some(x)) => {
+                if let Some(y) = self.arguments[1].eval_or_null(row).as_f64() {
+                    moments.add_pair(x, y, sign);
+                }
+            }
+            (_, _, Some(x)) => moments.add(x, sign),
+        }
+
+        moments
+    }
+
     /// Inserts `item` into the current top-K `items` and returns the new list. Returns `None` if `item` is not among
     /// the top K.
     fn insert_top_k(&self, items: &[Value], item: Value) -> Option<Vec<Value>> {
@@ -567,23 +618,24 @@ impl AggregateCall {
 
     /// Merges two states, as when two session windows merge. `a` is the earlier one.
     pub(crate) fn merge(&self, a: Value, b: Value) -> Value {
+        if self.is_exact {
+            let mut moments = Moments::from_state(&a);
+            moments.merge(&Moments::from_state(&b));
+            return moments.into_state();
+        }
+
         match (self.kind, a, b) {
+            // The later sum has overflowed.
+            (AggregateKind::Sum | AggregateKind::SumList, _, Value::Null) => Value::Null,
             (AggregateKind::Count, Value::BigInt(a), Value::BigInt(b)) => Value::BigInt(a + b),
             (AggregateKind::Sum | AggregateKind::SumList, mut a, b) => {
                 update_sum(&mut a, &b, 1);
                 a
             }
-            (
-                AggregateKind::Average
-                | AggregateKind::Variance { .. }
-                | AggregateKind::Correlation,
-                Value::Array(a),
-                Value::Array(b),
-            ) => {
-                let sum = |(a, b): (&Value, &Value)| {
-                    Value::Double(a.as_f64().unwrap_or(0.0) + b.as_f64().unwrap_or(0.0))
-                };
-                a.iter().zip(b.iter()).map(sum).collect::<Vec<_>>().into()
+            (AggregateKind::Average, a, b) => {
+                let [a_count, a_sum] = read_average_state(&a);
+                let [b_count, b_sum] = read_average_state(&b);
+                average_state(a_count + b_count, a_sum + b_sum)
             }
             (AggregateKind::Min, a, b) if !a.is_null() && !b.is_null() => a.min(b),
             (AggregateKind::Min | AggregateKind::Max, a, b) => a.max(b),
@@ -617,7 +669,10 @@ impl AggregateCall {
                         .filter(|item| !is_set || !a.contains(item))
                         .cloned(),
                 );
-                let limit = self.limit.unwrap_or(1);
+                let limit = match kind {
+                    AggregateKind::Collect { .. } => self.limit.unwrap_or(usize::MAX),
+                    _ => self.limit.unwrap_or(1),
+                };
                 if kind == AggregateKind::Latest && all.len() > limit {
                     all.drain(..all.len() - limit);
                 }
@@ -630,27 +685,22 @@ impl AggregateCall {
 
     /// Computes the result from a state.
     pub(crate) fn result(&self, state: &Value) -> Value {
-        let parts: Vec<f64> = match state {
-            Value::Array(items) => items.iter().map_while(Value::as_f64).collect(),
-            _ => Vec::new(),
-        };
+        if self.is_exact {
+            let moments = Moments::from_state(state);
+
+            return Value::Double(match self.kind {
+                AggregateKind::Average => moments.mean(),
+                AggregateKind::Variance { is_root: false } => moments.variance(),
+                AggregateKind::Variance { is_root: true } => moments.variance().sqrt(),
+                AggregateKind::Correlation => moments.correlation(),
+                _ => moments.sum(),
+            });
+        }
+
         match (self.kind, state) {
-            (AggregateKind::Average, _) => match parts[..] {
+            (AggregateKind::Average, _) => match read_average_state(state) {
                 [count, sum] if count > 0.0 => Value::Double(sum / count),
                 _ => Value::Double(0.0),
-            },
-            (AggregateKind::Variance { is_root }, _) => match parts[..] {
-                [count, sum, squares] if count > 1.0 => {
-                    let variance = ((squares - sum * sum / count) / (count - 1.0)).max(0.0);
-                    Value::Double(if is_root { variance.sqrt() } else { variance })
-                }
-                _ => Value::Double(0.0),
-            },
-            (AggregateKind::Correlation, _) => match parts[..] {
-                [n, x, y, xx, yy, xy] => Value::Double(
-                    (n * xy - x * y) / ((n * xx - x * x).sqrt() * (n * yy - y * y).sqrt()),
-                ),
-                _ => Value::Double(f64::NAN),
             },
             (AggregateKind::CommonValue, Value::Map(pairs)) => match &pairs[..] {
                 [(value, _)] => value.clone(),
@@ -671,14 +721,24 @@ impl AggregateCall {
     }
 }
 
-fn to_double_array(parts: &[f64]) -> Value {
-    parts
-        .iter()
-        .map(|part| Value::Double(*part))
-        .collect::<Vec<_>>()
-        .into()
+fn average_state(count: f64, sum: f64) -> Value {
+    vec![Value::Double(count), Value::Double(sum)].into()
 }
 
+/// Returns the count and the sum of an [`average_state`].
+fn read_average_state(state: &Value) -> [f64; 2] {
+    let Value::Array(parts) = state else {
+        unreachable!("the state of an average should be an array")
+    };
+
+    [0, 1].map(|index| {
+        parts[index]
+            .as_f64()
+            .expect("an average should store numbers")
+    })
+}
+
+/// Adds `value` to a sum `sign` times. A sum of decimals that exceeds 128 bits becomes `NULL` and stays so.
 fn update_sum(state: &mut Value, value: &Value, sign: i64) {
     match (&mut *state, value) {
         (Value::Int(sum), Value::Int(number)) => {
@@ -694,28 +754,17 @@ fn update_sum(state: &mut Value, value: &Value, sign: i64) {
             } else {
                 sum.subtract(number)
             };
-            **sum = changed.unwrap_or(**sum);
+
+            match changed {
+                Some(changed) => **sum = changed,
+                None => {
+                    crate::skipped::report_failed_expression();
+                    *state = Value::Null;
+                }
+            }
         }
         _ => {}
     }
-}
-
-/// Updates the running sums that statistical aggregates keep in `state`. `powers` computes what `value` contributes to
-/// each sum, such as its square. The contributions are added if `sign` is 1 and subtracted if it is -1.
-fn update_power_sums<T, const N: usize>(
-    state: &mut Value,
-    value: Option<T>,
-    sign: i64,
-    powers: impl Fn(T) -> [f64; N],
-) {
-    let (Value::Array(parts), Some(value)) = (&*state, value) else {
-        return;
-    };
-    let changed = parts
-        .iter()
-        .zip(powers(value))
-        .map(|(part, more)| part.as_f64().unwrap_or(0.0) + more * sign as f64);
-    *state = to_double_array(&changed.collect::<Vec<_>>());
 }
 
 /// Adds `times` to the count of `value` in `state`, a map from values to counts. Removes the entry if its count reaches

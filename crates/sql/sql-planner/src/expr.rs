@@ -199,6 +199,21 @@ impl Expr {
         }
     }
 
+    /// Returns the value for a row, or `NULL` if it cannot be computed or could not be read back from a record.
+    pub(crate) fn eval_storable(&self, row: &[Value]) -> Value {
+        self.storable_or_null(self.eval_or_null(row))
+    }
+
+    /// Returns this expression's `value` if it is in the range of its type. Otherwise counts a failed expression.
+    pub(crate) fn storable_or_null(&self, value: Value) -> Value {
+        if value.is_in_range_of(&self.ty) {
+            return value;
+        }
+
+        crate::skipped::report_failed_expression();
+        Value::Null
+    }
+
     /// Evaluates an expression that does not refer to any column. `at` is the position in the statement to report if
     /// evaluation fails.
     pub(crate) fn eval_constant(&self, at: usize) -> Result<Value> {

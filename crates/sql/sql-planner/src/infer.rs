@@ -31,6 +31,8 @@ pub(crate) fn infer_source(
         .retain(|(name, _)| !PSEUDO_COLUMNS.contains(&name.as_str()));
     // Records outside the sample may have a fraction in a column that is inferred as an integer.
     value.rejects_fractions = value.format != Format::Kafka;
+    // The types are only a guess, so a record that has others is not at fault.
+    value.fails_on_type_mismatch = true;
     let key = infer_key_layout(registered_key, &keys, &value);
     value
         .columns

@@ -11,6 +11,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 mod assertion;
+mod mismatch_options;
 mod schema_inference;
 
 pub(crate) use schema_inference::SchemaSubject;
@@ -214,6 +215,10 @@ impl Source {
                 self.value.rejects_fractions.then(|| "false".to_owned()),
             ),
             (
+                "ON_TYPE_MISMATCH",
+                self.value.fails_on_type_mismatch.then(|| "FAIL".to_owned()),
+            ),
+            (
                 "PARTITIONS",
                 self.topic_settings
                     .partitions
@@ -356,7 +361,7 @@ pub(crate) struct WithClauseOptions {
     pub(crate) pos: usize,
 }
 
-const KNOWN_OPTIONS: [&str; 21] = [
+const KNOWN_OPTIONS: [&str; 22] = [
     "KAFKA_TOPIC",
     "FORMAT",
     "KEY_FORMAT",
@@ -367,6 +372,7 @@ const KNOWN_OPTIONS: [&str; 21] = [
     "TIMESTAMP_FORMAT",
     "WRAP_SINGLE_VALUE",
     "TRUNCATE_FRACTIONS",
+    "ON_TYPE_MISMATCH",
     "KEY_DELIMITER",
     "VALUE_DELIMITER",
     "WINDOW_TYPE",
@@ -505,26 +511,6 @@ impl WithClauseOptions {
                 format!("{option} must be a single character, 'TAB' or 'SPACE'"),
             ),
         }
-    }
-
-    /// Parses the `TRUNCATE_FRACTIONS` option, which is true by default.
-    fn truncates_fractions(&self, format: Format) -> Result<bool> {
-        let Some((at, value)) = self.entries.get("TRUNCATE_FRACTIONS") else {
-            return Ok(true);
-        };
-        if !matches!(format, Format::Json | Format::SchemaBased(_)) {
-            return error_at(
-                *at,
-                format!(
-                    "TRUNCATE_FRACTIONS does not apply to format {}; remove it",
-                    format.name()
-                ),
-            );
-        }
-        value
-            .to_lowercase()
-            .parse()
-            .or_else(|_| error_at(*at, "TRUNCATE_FRACTIONS must be true or false"))
     }
 
     /// Parses the `WRAP_SINGLE_VALUE` option. Fails if the option is not valid for the format or the number of value
@@ -700,6 +686,7 @@ impl FormatDefaults {
         )?;
         let mut value = SerdeLayout::new(value_format, values, wraps_one);
         value.rejects_fractions = !options.truncates_fractions(value_format)?;
+        value.fails_on_type_mismatch = options.fails_on_type_mismatch()?;
         Ok((key, with_schemas(value, KeyOrValue::Value)?))
     }
 

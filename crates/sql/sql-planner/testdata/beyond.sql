@@ -168,3 +168,47 @@ SELECT v FROM s;
 ! add EMIT CHANGES
 SELECT v FROM s ORDER BY v EMIT CHANGES;
 ! cannot be sorted
+
+# sums of floats recover when an outlier is corrected
+CREATE TABLE t (id INT PRIMARY KEY, g INT, x DOUBLE, y DOUBLE) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON');
+SELECT g, SUM(x), SUM_LIST(ARRAY[x, y]), AVG(x / y), STDDEV_SAMP(x), ROUND(CORRELATION(x, y), 6) FROM t GROUP BY g
+    EMIT CHANGES;
+< t 1 {"g": 1, "x": 3.4e38, "y": 0}
+< t 2 {"g": 1, "x": 20, "y": 1}
+< t 1 {"g": 1, "x": 22, "y": 2}
+? 1 42.0 45.0 15.5 2.0 1.0
+
+# sums of floats recover behind a value index
+CREATE TABLE t (id INT PRIMARY KEY, g INT, x DOUBLE) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON');
+SELECT g, SUM(x), AVG(x), MAX(x) FROM t GROUP BY g EMIT CHANGES;
+< t 1 {"g": 1, "x": 3.4e38}
+< t 2 {"g": 1, "x": 20}
+< t 1 null
+? 1 20.0 20.0 20.0
+
+# variance does not depend on an offset, also when sessions merge
+CREATE STREAM s (g INT KEY, x DOUBLE) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
+CREATE TABLE spread AS SELECT g, STDDEV_SAMP(x) AS v, ARRAY_LENGTH(COLLECT_LIST(x)) AS n FROM s
+    WINDOW SESSION (10 SECONDS) GROUP BY g HAVING COUNT(*) = 3;
+< s 1 {"x": 1798000000} @0
+< s 1 {"x": 1798000002} @15000
+< s 1 {"x": 1798000001} @8000
+> SPREAD 1 {"V":1.0,"N":3} @15000
+
+# a computed value that its column could not read is NULL
+CREATE STREAM s (d DECIMAL(2, 1), n BIGINT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
+CREATE STREAM o AS SELECT CEIL(d) AS up, CAST(CEIL(d) AS INT) AS whole, ARRAY[FROM_UNIXTIME(n)] AS times FROM s;
+CREATE TABLE counts WITH (KEY_FORMAT = 'JSON') AS SELECT CEIL(d) AS up, COUNT(*) AS n FROM s GROUP BY CEIL(d);
+< s null {"d": 9.9, "n": 9223372036854775807}
+< s null {"d": 8.9, "n": 1}
+> O null {"UP":null,"WHOLE":10,"TIMES":null}
+> O null {"UP":9.0,"WHOLE":9,"TIMES":[1]}
+> COUNTS 9.0 {"N":1}
+
+# a sum of decimals that exceeds 128 bits is not the previous total
+CREATE STREAM s (g INT KEY, d DECIMAL(38, 0)) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
+SELECT g, SUM(d) FROM s GROUP BY g EMIT CHANGES;
+< s 1 {"d": 90000000000000000000000000000000000000}
+< s 1 {"d": 90000000000000000000000000000000000000}
+< s 1 {"d": 1}
+? 1 null

@@ -226,12 +226,15 @@ CREATE TABLE stock (s INT PRIMARY KEY, i INT PRIMARY KEY, n INT) WITH (KAFKA_TOP
 CREATE STREAM stream_table AS SELECT s, i, price FROM sales JOIN prices ON s = shop AND i = item;
 CREATE TABLE foreign_key AS SELECT id, price FROM carts JOIN prices ON s = shop AND i = item;
 CREATE TABLE table_table AS SELECT s, i, n, price FROM stock JOIN prices ON s = shop AND i = item;
+CREATE STREAM temporal AS SELECT id, price FROM sales
+    JOIN prices FOR SYSTEM_TIME AS OF sales.ROWTIME ON s = shop AND i = item;
 < prices {"SHOP":1,"ITEM":2} {"price":50}
 < sales 7 {"s":1,"i":2}
 < carts 8 {"s":1,"i":2}
 < stock {"S":1,"I":2} {"n":3}
 > STREAM_TABLE {"S":1,"I":2} {"PRICE":50}
 > FOREIGN_KEY 8 {"PRICE":50}
+> TEMPORAL null {"ID":7,"PRICE":50}
 > TABLE_TABLE {"S":1,"I":2} {"N":3,"PRICE":50}
 
 # join of windowed tables whose key columns have different names

@@ -15,10 +15,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use streams_dsl::{TestDriver, TestRecord};
+use streams_dsl::{TaskError, TestDriver, TestRecord};
 use thalweg_sql_planner::{
-    Catalog, KeyWindowType, PersistentQuery, SchemaToRegister, StatementOutcome, TestRegistry,
-    TransientQuery,
+    Catalog, DecodeError, KeyWindowType, PersistentQuery, RecordDecoder, SchemaToRegister,
+    StatementOutcome, TestRegistry, TransientQuery,
 };
 
 /// A record in a test case: topic, key, value and timestamp.
@@ -305,6 +305,116 @@ fn testdata_cases_produce_expected_output() {
     }
     assert!(failed.is_empty(), "failed cases: {failed:#?}");
     assert!(count > 20, "only {count} cases were found");
+}
+
+/// Runs a persistent query over the JSON values of the topic `s`, and returns its last result.
+fn last_result(
+    catalog: &mut Catalog,
+    statement: &str,
+    values: &[String],
+) -> Result<String, TaskError> {
+    let Ok(StatementOutcome::StartPersistentQuery(query)) = catalog.execute(statement) else {
+        panic!("{statement} should start a query")
+    };
+    let mut driver = TestDriver::new(&query.topology("case").expect("the topology should build"));
+
+    for value in values {
+        let record = TestRecord {
+            value: Some(value.clone().into_bytes()),
+            ..TestRecord::default()
+        };
+        driver.pipe_record("s", record)?;
+    }
+
+    let last = driver.read_records(&query.into.topic).pop();
+    let value = last.and_then(|record| query.into.value_to_json(&record.value?));
+    Ok(json_or_null(value))
+}
+
+fn catalog_with_stream(columns: &str) -> Catalog {
+    let mut catalog = Catalog::new(|| 0);
+    let create =
+        format!("CREATE STREAM s ({columns}) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON')");
+
+    catalog
+        .execute(&create)
+        .expect("the stream should be declared");
+    catalog
+}
+
+#[test]
+fn decimal_sum_that_outgrows_its_type_stops_the_query() {
+    let mut catalog = catalog_with_stream("g INT, price DECIMAL(8, 2)");
+    let values = vec![r#"{"g": 1, "price": 600000}"#.to_owned(); 2];
+
+    let narrow = "CREATE TABLE a AS SELECT g, SUM(price) AS total FROM s GROUP BY g";
+    let error = last_result(&mut catalog, narrow, &values).unwrap_err();
+    assert!(
+        error
+            .to_string()
+            .contains("TOTAL is out of range for DECIMAL(8, 2)"),
+        "{error}"
+    );
+
+    let wide =
+        "CREATE TABLE b AS SELECT g, SUM(CAST(price AS DECIMAL(38, 2))) AS total FROM s GROUP BY g";
+    let total = last_result(&mut catalog, wide, &values).unwrap();
+    assert_eq!(total, r#"{"TOTAL":1200000.00}"#);
+}
+
+#[test]
+fn collected_values_are_limited_only_by_a_setting() {
+    let mut catalog = catalog_with_stream("g INT, n INT");
+    catalog.set_property("ksql.functions.collect_set.limit", "3");
+    let values: Vec<String> = (0..1001)
+        .map(|n| format!(r#"{{"g": 1, "n": {n}}}"#))
+        .collect();
+
+    let statement = "CREATE TABLE o AS SELECT g, ARRAY_LENGTH(COLLECT_LIST(n)) AS a, ARRAY_LENGTH(COLLECT_SET(n)) AS b \
+                     FROM s GROUP BY g";
+    let lengths = last_result(&mut catalog, statement, &values).unwrap();
+
+    assert_eq!(lengths, r#"{"A":1001,"B":3}"#);
+}
+
+#[test]
+fn record_that_does_not_fit_an_inferred_type_fails_the_queries_that_use_the_column() {
+    let mut session = Catalog::new(|| 0);
+    let sample = br#"{"g": 1, "n": 1}"#;
+    session
+        .infer_stream("S", "s", &[(None, Some(sample))])
+        .unwrap();
+
+    // A persistent query is planned from the stored declaration.
+    let mut catalog = Catalog::new(|| 0);
+    let declaration = session.source("S").unwrap().to_create_statement();
+    catalog.restore(&declaration).unwrap();
+    let values = ["garbage", r#"{"g": 1, "n": 99.5}"#].map(str::to_owned);
+
+    let count = "CREATE TABLE a AS SELECT g, COUNT(*) AS n FROM s GROUP BY g";
+    assert_eq!(
+        last_result(&mut catalog, count, &values).unwrap(),
+        r#"{"N":1}"#
+    );
+
+    let sum = "CREATE TABLE b AS SELECT g, SUM(n) AS n FROM s GROUP BY g";
+    let error = last_result(&mut catalog, sum, &values)
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.starts_with("column N in the JSON value is not a valid BIGINT"),
+        "{error}"
+    );
+
+    let mut decoder = RecordDecoder::new(Arc::clone(catalog.source("S").unwrap()), |_| true);
+    let decoded = values.map(|value| decoder.read_value(Some(value.as_bytes()), 0));
+    assert_eq!(
+        decoded,
+        [
+            Err(DecodeError::Unreadable),
+            Err(DecodeError::TypeMismatch(error))
+        ]
+    );
 }
 
 /// Without a nesting limit, any user who may run queries could crash the node by overflowing a thread's small stack.

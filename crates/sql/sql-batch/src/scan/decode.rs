@@ -217,7 +217,7 @@ impl ScanTask {
                     self.error_message(partition, offset, &error),
                 ));
             }
-            Err(error @ DecodeError::RegistryUnavailable(_)) => {
+            Err(error @ (DecodeError::TypeMismatch(_) | DecodeError::RegistryUnavailable(_))) => {
                 return Err(self.error(partition, offset, &error));
             }
         }

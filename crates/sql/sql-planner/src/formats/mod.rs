@@ -93,6 +93,9 @@ pub(crate) struct SerdeLayout {
     pub(crate) wraps_single_value: bool,
     /// Whether a number with a fraction is unreadable as an integer. If false, it is truncated, as in ksqlDB.
     pub(crate) rejects_fractions: bool,
+    /// Whether a well-formed record fails a query if a column that the query uses does not fit its type. If false, the
+    /// record is unreadable. Set only in the layout of values, and applies to their keys too.
+    pub(crate) fails_on_type_mismatch: bool,
     /// Schemas of the topic's keys or values. Set only for schema-based formats.
     pub(crate) schemas: Option<Arc<TopicSchemas>>,
 }
@@ -174,6 +177,7 @@ impl SerdeLayout {
             columns,
             wraps_single_value,
             rejects_fractions: false,
+            fails_on_type_mismatch: false,
             schemas: None,
         }
     }
@@ -225,6 +229,7 @@ impl SerdeLayout {
     pub(crate) fn with_columns(&self, columns: Vec<(String, Type)>) -> SerdeLayout {
         let mut layout = SerdeLayout::new(self.format, columns, self.wraps_single_value);
         layout.rejects_fractions = self.rejects_fractions;
+        layout.fails_on_type_mismatch = self.fails_on_type_mismatch;
         match self.schemas.as_deref() {
             Some(old) => layout.with_schemas(
                 old.registry.as_ref(),
@@ -434,11 +439,20 @@ impl SerdeLayout {
     ///
     /// # Errors
     ///
-    /// Fails if the schema cannot be found or the values do not match it.
+    /// Fails if a value is out of the range of its column, the schema cannot be found, or the values do not match it.
     pub(crate) fn encode_for_topic(
         &self,
         values: &[Value],
     ) -> std::result::Result<Option<Vec<u8>>, FormatError> {
+        for ((name, ty), value) in self.columns.iter().zip(values) {
+            if !value.is_in_range_of(ty) {
+                return Err(FormatError::from(format!(
+                    "a value of column {name} is out of range for {ty}; use a wider type, as in \
+                     SUM(CAST(price AS DECIMAL(38, 2)))"
+                )));
+            }
+        }
+
         let Some(schemas) = self.schemas.as_ref().filter(|_| !self.columns.is_empty()) else {
             return Ok(self.encode_without_schema(values));
         };

@@ -26,6 +26,33 @@ pub(super) fn from_integer(number: i64, ty: &Type) -> Option<Value> {
     }
 }
 
+impl Value {
+    /// Returns whether a column of type `ty` can read this value. A computed value can exceed its type: `CEIL(9.9)` and
+    /// a sum have the precision of their argument, and any number can be converted to a time.
+    pub(crate) fn is_in_range_of(&self, ty: &Type) -> bool {
+        match (self, ty) {
+            (Value::Decimal(number), Type::Decimal(precision, scale)) => {
+                number.round_to_type(*precision, *scale).is_some()
+            }
+            (Value::Time(millis), Type::Time) => from_integer(i64::from(*millis), ty).is_some(),
+            (Value::Timestamp(millis), Type::Timestamp) => from_integer(*millis, ty).is_some(),
+            (Value::Array(items), Type::Array(ty)) => {
+                items.iter().all(|item| item.is_in_range_of(ty))
+            }
+            (Value::Map(pairs), Type::Map(key_type, value_type)) => {
+                pairs.iter().all(|(key, value)| {
+                    key.is_in_range_of(key_type) && value.is_in_range_of(value_type)
+                })
+            }
+            (Value::Struct(values), Type::Struct(fields)) => values
+                .iter()
+                .zip(fields.iter())
+                .all(|(value, (_, ty))| value.is_in_range_of(ty)),
+            _ => true,
+        }
+    }
+}
+
 /// Parses the text of a number, or the contents of a string, as an integer, date or time.
 pub(super) fn from_text(text: &str, ty: &Type) -> Option<Value> {
     if let Ok(number) = text.parse() {

@@ -207,7 +207,7 @@ fn check_record_size(raw: &streams_dsl::RawEvent<'_>) -> Result<(), TaskError> {
 
 /// Evaluates and serializes a key. Returns `None` if any part is `NULL`.
 fn eval_key(key: &SerdeLayout, by: &[Expr], row: &[Value]) -> Option<SerializedKey> {
-    let parts: Vec<Value> = by.iter().map(|one| one.eval_or_null(row)).collect();
+    let parts: Vec<Value> = by.iter().map(|one| one.eval_storable(row)).collect();
     if parts.iter().any(Value::is_null) {
         None
     } else {
@@ -306,10 +306,15 @@ impl PlanTopologyBuilder<'_> {
             reader
                 .fetch_schemas(raw)
                 .map_err(|error| TaskError::Unavailable(error.into()))?;
-            reader
-                .read(raw)
-                .map(Some)
-                .ok_or_else(|| unreadable(reader.unreadable_reason(raw.key, raw.value)))
+
+            if let Some(decoded) = reader.read(raw) {
+                return Ok(Some(decoded));
+            }
+
+            Err(match reader.type_mismatch(raw.key, raw.value) {
+                Some(message) => TaskError::TypeMismatch(message),
+                None => unreadable(reader.unreadable_reason(raw.key, raw.value)),
+            })
         })
     }
 
@@ -525,7 +530,7 @@ impl PlanTopologyBuilder<'_> {
             () if by.is_empty() => Some(SerializedKey::new()),
             () if keeps_nulls => key.encode_without_schema(
                 &by.iter()
-                    .map(|one| one.eval_or_null(&row.0))
+                    .map(|one| one.eval_storable(&row.0))
                     .collect::<Vec<_>>(),
             ),
             () => eval_key(&key, &by, &row.0),

@@ -1,6 +1,7 @@
 //! Executable queries: persistent queries, which write to a topic, and transient queries, which return results to a
 //! client.
 
+use crate::aggregates::EXACT_SUMS_LAYOUT;
 use crate::expr::Expr;
 use crate::formats::SerdeLayout;
 use crate::planner::build::{
@@ -43,10 +44,10 @@ impl PersistentQuery {
         into: Arc<Source>,
         writer: ResultWriter,
     ) -> PersistentQuery {
-        // Earlier versions ran the same statement without a value index or sets, and that state must not be reused.
+        // Earlier versions ran the same statement with other state, which must not be reused.
         let mut layout = String::new();
         plan.describe_state(&mut layout);
-        let index: String = [VALUE_INDEX_LAYOUT, VALUE_SETS_LAYOUT]
+        let index: String = [VALUE_INDEX_LAYOUT, VALUE_SETS_LAYOUT, EXACT_SUMS_LAYOUT]
             .into_iter()
             .filter(|line| layout.contains(line))
             .collect();
@@ -200,6 +201,16 @@ pub(crate) struct ResultWriter {
 }
 
 impl ResultWriter {
+    /// Replaces the computed values that do not fit their columns with `NULL`. A plain column, such as the result of an
+    /// aggregate, is kept, so that it stops the query when it is encoded.
+    fn discard_failed_expressions(&self, values: &mut [Value]) {
+        for (column, value) in self.values.iter().zip(values) {
+            if column.as_column().is_none() {
+                *value = column.storable_or_null(std::mem::take(value));
+            }
+        }
+    }
+
     fn encode_key(
         &self,
         key: &SerializedKey,
@@ -298,7 +309,7 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
                 // such as the default of a `COALESCE`, and in a compacted topic that would delete the key's record.
                 let part =
                     |one: &Expr| match record.value.is_some() || writer.keys.can_evaluate(one) {
-                        true => one.eval_or_null(&row),
+                        true => one.eval_storable(&row),
                         false => Value::Null,
                     };
                 let parts: Vec<Value> = by.iter().map(part).collect();
@@ -330,6 +341,7 @@ impl<K: MaybeWindowedKey> Processor<K, Option<Row>> for WriteRows {
                 }
                 self.values.clear();
                 crate::expr::eval_result_row(&writer.values, row, &mut self.values)?;
+                writer.discard_failed_expressions(&mut self.values);
                 writer
                     .value
                     .encode_for_topic(&self.values)

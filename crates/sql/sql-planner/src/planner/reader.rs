@@ -2,6 +2,9 @@
 //!
 //! A record is unreadable if its key or value is malformed, or if the value of any declared column does not fit the
 //! column's type. Columns that a query does not use are validated but not materialized.
+//!
+//! A source with `ON_TYPE_MISMATCH = 'FAIL'`, such as an undeclared topic, has only its used columns validated. If one
+//! of them does not fit, the query fails.
 
 pub(crate) mod bounded;
 mod layout;
@@ -111,10 +114,18 @@ impl SourceReader {
                 .position(|column| column.name == name)
                 .filter(|at| used[*at])
         };
+
+        let mut key = LayoutDecoder::new(&source.key, target);
+        let mut value = LayoutDecoder::new(&source.value, target);
+        if source.value.fails_on_type_mismatch {
+            key.ignore_unused_columns();
+            value.ignore_unused_columns();
+        }
+
         SourceReader {
             column_count: used.len(),
-            key: LayoutDecoder::new(&source.key, target),
-            value: LayoutDecoder::new(&source.value, target),
+            key,
+            value,
             header_columns: (0..source.columns.len())
                 .filter(|at| used[*at] && source.is_header_column(*at))
                 .collect(),
@@ -220,6 +231,30 @@ impl SourceReader {
             }
             (None, None) => "the record does not match the declared formats".to_owned(),
         }
+    }
+
+    /// Returns the message with which the query must fail for a rejected record, or `None` if it is to be skipped. The
+    /// message does not quote the record.
+    pub(crate) fn type_mismatch(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> Option<String> {
+        let source = &*self.source;
+        if !source.value.fails_on_type_mismatch {
+            return None;
+        }
+
+        let diagnose = |decoder: &LayoutDecoder, bytes: Option<&[u8]>, part: &str| {
+            let bytes = bytes.filter(|bytes| decoder.is_well_formed(bytes))?;
+            decoder.diagnose(bytes, part)
+        };
+        let bare_key = key.and_then(|key| Some(split_window_suffix(key, source.window)?.0));
+        let reason = diagnose(&self.key, bare_key, "key")
+            .or_else(|| diagnose(&self.value, value, "value"))?;
+
+        Some(format!(
+            "{reason}; the types of an undeclared topic are inferred from its newest records, so declare a stream with \
+             types that fit all records: CREATE STREAM name (columns) WITH (KAFKA_TOPIC = '{}', VALUE_FORMAT = '{}')",
+            source.topic,
+            source.value.format.name()
+        ))
     }
 
     fn read_headers(&self, headers: &Headers, row: &mut impl ColumnSink) {

@@ -38,6 +38,9 @@ impl Source {
             "TRUNCATE_FRACTIONS" => {
                 expected.truncates_fractions(self.value.format)? != self.value.rejects_fractions
             }
+            "ON_TYPE_MISMATCH" => {
+                expected.fails_on_type_mismatch()? == self.value.fails_on_type_mismatch
+            }
             "WINDOW_TYPE" | "WINDOW_SIZE" => expected.parse_windowing()? == self.window,
             "TIMESTAMP" => self
                 .time

@@ -222,6 +222,12 @@ impl GroupCompiler<'_> {
     /// Adds an aggregate call to the row that represents a group, and returns a reference to its column. Identical
     /// calls share one column.
     fn add_aggregate_column(&mut self, call: AggregateCall) -> Expr {
+        let call = if self.is_table {
+            call.for_table()
+        } else {
+            call
+        };
+
         let known = self.aggregates.iter().position(|known| *known == call);
         let (at, ty) = (
             known.unwrap_or(self.aggregates.len()),

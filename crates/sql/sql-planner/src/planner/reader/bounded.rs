@@ -40,6 +40,10 @@ pub enum DecodeError {
     /// The record does not match the source's declaration. [`RecordDecoder::unreadable_reason`] explains why.
     #[error("the record is unreadable")]
     Unreadable,
+    /// The record is valid, but a selected column does not fit the type that was inferred for it, or that was declared
+    /// with `ON_TYPE_MISMATCH = 'FAIL'`. The query or view must fail with this message, and must not skip the record.
+    #[error("{0}")]
+    TypeMismatch(String),
     /// The selected columns of the record have too many nested values.
     #[error(
         "the record has too many nested values (the limit is {}); select fewer columns",
@@ -49,6 +53,16 @@ pub enum DecodeError {
     /// The schema registry cannot be queried, so it is unknown whether the record is readable.
     #[error("{0}")]
     RegistryUnavailable(FormatError),
+}
+
+impl DecodeError {
+    /// Turns an unreadable record into a type mismatch if `mismatch` returns a message.
+    fn or_type_mismatch(self, mismatch: impl FnOnce() -> Option<String>) -> DecodeError {
+        match self {
+            DecodeError::Unreadable => mismatch().map_or(self, DecodeError::TypeMismatch),
+            other => other,
+        }
+    }
 }
 
 /// Decodes the records of one stream or table, one at a time, with the same rules as a continuous query.
@@ -175,6 +189,7 @@ impl RecordDecoder {
         decode_or_classify(&reader.source.key, bare, nested_values_left, |left| {
             reader.key.decode(bare, row, left)
         })
+        .map_err(|error| error.or_type_mismatch(|| reader.type_mismatch(Some(key), None)))
     }
 
     /// Decodes the value of the current record, and returns its `ROWTIME` in milliseconds since the Unix epoch.
@@ -199,7 +214,8 @@ impl RecordDecoder {
         if let Some(value) = value {
             decode_or_classify(&source.value, value, nested_values_left, |left| {
                 reader.value.decode(value, row, left)
-            })?;
+            })
+            .map_err(|error| error.or_type_mismatch(|| reader.type_mismatch(None, Some(value))))?;
         }
         match (reader.time, &source.time) {
             (Some(at), Some(column)) if value.is_some() || at < source.key_column_count() => {

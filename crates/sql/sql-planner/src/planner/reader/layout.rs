@@ -43,6 +43,23 @@ impl LayoutDecoder {
         }
     }
 
+    /// Makes the decoder accept any value in the columns that it does not materialize.
+    pub(super) fn ignore_unused_columns(&mut self) {
+        let is_used = self.targets.iter().any(Option::is_some);
+
+        match self.layout.format {
+            Format::Kafka if !is_used => self.layout.columns.clear(),
+            Format::Json | Format::SchemaBased(_) => {
+                for ((_, ty), target) in self.layout.columns.iter_mut().zip(&self.targets) {
+                    if target.is_none() {
+                        *ty = Type::Null;
+                    }
+                }
+            }
+            Format::Kafka | Format::Delimited(_) | Format::None => {}
+        }
+    }
+
     /// Validates all columns and passes those with a target to `sink`. Returns `None` if the bytes are unreadable, or
     /// if the nested values of a JSON record use up `nested_values_left`.
     pub(super) fn decode(
@@ -119,15 +136,28 @@ impl LayoutDecoder {
         ))
     }
 
+    /// Returns whether the bytes are valid in their format, whatever the types of the columns are.
+    pub(super) fn is_well_formed(&self, bytes: &[u8]) -> bool {
+        match self.layout.format {
+            Format::Kafka | Format::None => true,
+            Format::SchemaBased(_) => self.layout.bytes_to_json(bytes).is_some(),
+            Format::Json if !self.layout.wraps_single_value => {
+                std::str::from_utf8(bytes).is_ok_and(|text| Reader::new(text).skip().is_ok())
+            }
+            Format::Json | Format::Delimited(_) => self.validate_first(bytes, 0).is_some(),
+        }
+    }
+
     /// Validates the structure of the bytes and the first `count` columns.
     fn validate_first(&self, bytes: &[u8], count: usize) -> Option<()> {
         if self.layout.format != Format::Json {
             return self.layout.decode(bytes, |at| at < count, |_, _| ());
         }
-        let (mut reader, mut no_row) = (
-            Reader::new(std::str::from_utf8(bytes).ok()?),
-            Vec::<Value>::new(),
-        );
+
+        let mut reader = Reader::new(std::str::from_utf8(bytes).ok()?);
+        reader.rejects_fractions = self.layout.rejects_fractions;
+
+        let mut no_row = Vec::<Value>::new();
         match &self.layout.columns[..] {
             [(_, ty)] if !self.layout.wraps_single_value => {
                 reader.read_column(ty, None, &mut no_row).ok()
