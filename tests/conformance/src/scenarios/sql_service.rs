@@ -546,5 +546,19 @@ pub(super) fn skipped_records_are_reported(context: &ScenarioContext<'_>) -> Res
         &log,
         &["the record in t-0 at offset 3", "not valid JSON"],
     )?;
+
+    // The broker deletes a group's offsets with their topic, so the lookup's copy and the query need the topic's ID.
+    let lookup = "SELECT * FROM totals WHERE k = 'a'";
+    await_response(lookup, "[\"a\",2]")?;
+    for topic in ["t", "TOTALS"] {
+        for action in ["delete", "create"] {
+            let mut command = Command::new(thalweg_binary(context)?);
+            command.args(["topic", action, topic, "-b", &bootstrap]);
+            run(&mut command, CLIENT_DEADLINE)?;
+        }
+    }
+    await_response(lookup, "\"rowCount\":0")?;
+    await_response("SHOW QUERIES", "topic t was deleted and created again")?;
+
     node.terminate(CLIENT_DEADLINE).map(drop)
 }
