@@ -25,6 +25,9 @@ pub enum TaskError {
     /// An output record cannot be written. No state was changed.
     #[error("cannot write an output record: {0}")]
     Result(String),
+    /// A processor cannot continue, whichever record comes next. The caller must abort the task.
+    #[error("{0}")]
+    Processor(String),
     /// A serde's service is unavailable. The caller must abort the task, and process the record again later.
     #[error("a serde is temporarily unavailable: {0}")]
     SerdeUnavailable(String),

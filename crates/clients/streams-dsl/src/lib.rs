@@ -65,7 +65,7 @@ pub use operators::stream_table_join::Joined;
 pub use operators::suppress::Suppressed;
 pub use operators::windowed::index::{WindowIndex, WindowIndexContext, WindowSegments};
 pub use operators::windowed::{SessionWindowedKStream, TimeWindowedKStream, Windows};
-pub use output::{Output, OutputRecord, SinkTopic};
+pub use output::{Output, OutputRecord, RejectedRow, SinkTopic};
 pub use partition_group::PartitionGroup;
 pub use progress::{
     IDLE_TIMEOUT_MS, IdlePartitions, InputPartitionId, PartitionProgress, PartitionTime,

@@ -9,7 +9,7 @@ use crate::skipped::{SkipReason, Skipped};
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
-use types::{PartitionId, Timestamp};
+use types::{Offset, PartitionId, Timestamp};
 
 /// The entry of [`crate::Topology::topics`] that stands for all topics of dynamic sinks. No topic has this name.
 pub(crate) const DYNAMIC_TOPIC: &str = "<dynamic>";
@@ -21,6 +21,7 @@ pub struct Output {
     entries: Vec<OutputEntry>,
     pending_routes: Vec<PendingRoute>,
     skipped: Option<Skipped>,
+    rejected_rows: Vec<RejectedRow>,
     size_max_bytes: Option<usize>,
 }
 
@@ -61,6 +62,19 @@ pub struct SinkTopic {
     pub name: Arc<str>,
     /// Whether a record chose the topic.
     pub is_dynamic: bool,
+}
+
+/// A row that a processor leaves out of its results. See [`crate::ProcessorContext::reject`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RejectedRow {
+    /// The input topic of the task from which the row was computed.
+    pub topic: String,
+    /// The offset of the row's record in that topic, or of the last record of its batch.
+    pub offset: Offset,
+    /// The value of the dead-letter record.
+    pub value: Vec<u8>,
+    /// The reason, which is logged and must therefore not quote the row.
+    pub reason: String,
 }
 
 /// A record to write.
@@ -111,6 +125,12 @@ impl Output {
         self.bytes.clear();
         self.entries.clear();
         self.pending_routes.clear();
+        self.rejected_rows.clear();
+    }
+
+    /// Returns the rows that processors have rejected since the last call.
+    pub fn take_rejected_rows(&mut self) -> Vec<RejectedRow> {
+        std::mem::take(&mut self.rejected_rows)
     }
 
     /// Returns the skips that operators have reported since the last call, or `None` if there were none.
@@ -141,6 +161,10 @@ impl Output {
 
     pub(crate) fn report_skip(&mut self, reason: SkipReason) {
         self.skipped.get_or_insert_default().counts.add(reason, 1);
+    }
+
+    pub(crate) fn reject(&mut self, row: RejectedRow) {
+        self.rejected_rows.push(row);
     }
 
     pub(crate) fn report_unreadable(&mut self, error: String) {

@@ -14,7 +14,7 @@ pub enum SkipReason {
     NullKey,
     /// The timestamp that was computed for a result is null or negative.
     InvalidTimestamp,
-    /// An expression failed, and null was used in place of its value.
+    /// An expression failed, and null was used in place of its value, or its row was rejected.
     FailedExpression,
 }
 

@@ -94,6 +94,8 @@ pub struct Task {
     subtopology: usize,
     partition: PartitionId,
     operator_slots: Vec<Option<TypeErasedOperator>>,
+    /// The nodes that work in batches, with each one before its children.
+    batch_nodes: Vec<usize>,
     /// Source operators by topic index.
     sources: Vec<Option<Box<dyn SourceOperator>>>,
     stores: Vec<Option<TransactionalStore>>,
@@ -133,6 +135,10 @@ impl Task {
             subtopology,
             partition,
             operator_slots: topology.nodes.iter().map(|_| None).collect(),
+            batch_nodes: topology
+                .nodes_of(subtopology)
+                .filter(|node| topology.nodes[*node].works_in_batches)
+                .collect(),
             sources: topology.topics.iter().map(|_| None).collect(),
             stores: topology.stores.iter().map(|_| None).collect(),
             committed_clocks: operator_clocks.clone(),
@@ -236,6 +242,26 @@ impl Task {
             Timestamp(self.operator_clocks[STREAM_TIME]),
             now,
         )
+    }
+
+    /// Lets the processors that [work in batches](crate::Processor::end_batch) process the records that they have
+    /// collected. [`Task::flush`] also does this.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a processor fails, in which case the caller must abort the task.
+    pub fn end_batch(&mut self, globals: &GlobalStores, now: Timestamp) -> Result<(), TaskError> {
+        let origin = RecordOrigin {
+            topic: None,
+            offset: Offset::NONE,
+        };
+
+        for index in 0..self.batch_nodes.len() {
+            let node = self.batch_nodes[index];
+            self.processing_context(globals, origin, now)
+                .end_batch(node)?;
+        }
+        Ok(())
     }
 
     /// Runs the wall-clock punctuations that are due at `now`.
@@ -419,6 +445,8 @@ impl Task {
     ///
     /// Fails if a required row cannot be decoded.
     pub fn flush(&mut self, globals: &GlobalStores, now: Timestamp) -> Result<(), TaskError> {
+        self.end_batch(globals, now)?;
+
         let origin = RecordOrigin {
             topic: None,
             offset: Offset::NONE,

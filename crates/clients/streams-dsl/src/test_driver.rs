@@ -68,6 +68,7 @@ pub struct TestDriver {
     unread_output: BTreeMap<Arc<str>, Vec<(PartitionId, TestRecord)>>,
     /// All records written to the changelogs.
     changelogs: BTreeMap<TopicIndexAndPartition, Vec<TestRecord>>,
+    rejected_rows: Vec<crate::RejectedRow>,
     now: Timestamp,
     should_abort_first_attempt: bool,
     cache_enabled: bool,
@@ -96,7 +97,13 @@ impl TestDriver {
         let (mut tasks, mut subtopology_by_topic) = (BTreeMap::new(), BTreeMap::new());
         for (id, subtopology) in topology.subtopologies().iter().enumerate() {
             subtopology_by_topic.extend(subtopology.sources.iter().map(|&topic| (topic, id)));
-            for partition in (0..partitions)
+            let is_gathered = |topic: &usize| topology.has_single_partition(*topic);
+            let task_count = if subtopology.sources.iter().all(is_gathered) {
+                1
+            } else {
+                partitions
+            };
+            for partition in (0..task_count)
                 .map(PartitionId)
                 .filter(|_| !subtopology.is_global)
             {
@@ -116,6 +123,7 @@ impl TestDriver {
             end_offsets: BTreeMap::new(),
             unread_output: BTreeMap::new(),
             changelogs: BTreeMap::new(),
+            rejected_rows: Vec::new(),
             now: Timestamp(0),
             should_abort_first_attempt: false,
             cache_enabled: false,
@@ -258,6 +266,11 @@ impl TestDriver {
         self.process_pending()
     }
 
+    /// Returns the rows that processors have rejected since the last call.
+    pub fn read_rejected_rows(&mut self) -> Vec<crate::RejectedRow> {
+        std::mem::take(&mut self.rejected_rows)
+    }
+
     /// Returns the keys and values written to a topic since it was last read.
     ///
     /// # Panics
@@ -390,6 +403,12 @@ impl TestDriver {
         partition: PartitionId,
         record: TestRecord,
     ) -> Result<(), TaskError> {
+        let partition = if self.topology.has_single_partition(topic) {
+            PartitionId(0)
+        } else {
+            partition
+        };
+
         let end = self.end_offsets.entry((topic, partition)).or_default();
         let offset = *end;
         *end = offset.plus(1);
@@ -491,7 +510,9 @@ impl TestDriver {
             return routed;
         }
 
-        let output = std::mem::take(task.output());
+        let mut output = std::mem::take(task.output());
+        self.rejected_rows.extend(output.take_rejected_rows());
+
         for written in output.records() {
             let topic = match written.dynamic_topic {
                 Some(name) => Arc::from(name),

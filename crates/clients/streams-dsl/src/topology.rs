@@ -37,6 +37,7 @@ pub struct Topology {
     timestamp_extractors: BTreeMap<usize, TimestampExtractor>,
     pub(crate) clock_count: usize,
     copartition_groups: Vec<BTreeSet<String>>,
+    single_partition_topics: BTreeSet<usize>,
     /// `None` unless the topology tracks event time.
     pub(crate) event_time_clocks: Option<EventTimeClocks>,
     /// The source topics that do not drive event time.
@@ -111,6 +112,7 @@ impl Topology {
             pattern_by_topic: BTreeMap::new(),
             clock_count: graph.clock_count,
             copartition_groups: graph.copartition_groups.clone(),
+            single_partition_topics: graph.single_partition_topics.clone(),
             event_time_clocks,
             lookup_topics: graph.lookup_topics.clone().unwrap_or_default(),
             reorder_buffers: graph.reorder_buffers.clone(),
@@ -242,6 +244,12 @@ impl Topology {
     #[must_use]
     pub fn is_internal(&self, topic: usize) -> bool {
         self.unprefixed_topics[topic].internal
+    }
+
+    /// Returns whether the topic at this index was added by [`KStream::gather`](crate::KStream::gather).
+    #[must_use]
+    pub fn has_single_partition(&self, topic: usize) -> bool {
+        self.single_partition_topics.contains(&topic)
     }
 
     /// Returns how many values (mostly timestamps) each task tracks outside its stores. The first value is the stream

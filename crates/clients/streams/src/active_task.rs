@@ -364,6 +364,11 @@ impl ActiveTask {
             input.buffered_bytes -= bytes;
             count += 1;
         }
+
+        self.task
+            .end_batch(globals, now)
+            .map_err(|error| self.task_error(error))?;
+
         self.is_dirty |= count > 0;
         Ok(count)
     }
@@ -420,6 +425,25 @@ impl ActiveTask {
     pub(crate) fn count_deferred_skips(&mut self) {
         if let Some(skipped) = self.task.output().take_skipped() {
             self.skipped.merge(&skipped.counts);
+        }
+    }
+
+    /// Counts the rows that processors have rejected, and adds them to the dead letters.
+    pub(crate) fn collect_rejected_rows(&mut self, now: Timestamp) {
+        for row in self.task.output().take_rejected_rows() {
+            self.skipped.add(SkipReason::FailedExpression, 1);
+
+            self.dead_letters.push(DeadLetter {
+                kind: FailureKind::Rejected,
+                topic: row.topic,
+                partition: self.id.partition,
+                offset: row.offset.0,
+                timestamp_ms: now.0,
+                key: None,
+                value: Some(row.value),
+                headers: Headers::default(),
+                reason: row.reason,
+            });
         }
     }
 

@@ -77,6 +77,8 @@ impl ErrorPolicy {
 pub(crate) enum FailureKind {
     Decoding,
     Processing,
+    /// A processor has left a row out of its results.
+    Rejected,
     Late,
 }
 

@@ -194,7 +194,9 @@ impl PartitionCounts {
             let name = &topology.topics()[topic];
             // With watermarks, any number of tasks can feed a repartition topic. An existing one therefore keeps its
             // partitions, and the state behind it stays valid when partitions are added to a source topic.
-            if topology.is_internal(topic)
+            if topology.has_single_partition(topic) {
+                counts.0.insert(topic, 1);
+            } else if topology.is_internal(topic)
                 && !(topology.tracks_event_time() && count(name).is_some())
             {
                 unknown.insert(topic);

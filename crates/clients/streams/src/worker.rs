@@ -332,6 +332,11 @@ impl Worker {
         &mut self,
         stop: &mut watch::Receiver<bool>,
     ) -> Result<ExitReason, Error> {
+        // A processor that works in batches can have results before its first record.
+        if !*self.paused_rx.borrow() {
+            Box::pin(self.process_ready()).await?;
+        }
+
         loop {
             if Instant::now() >= self.membership.next_heartbeat_at()
                 && !Box::pin(self.membership.heartbeat()).await?

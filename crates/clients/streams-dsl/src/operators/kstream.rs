@@ -496,6 +496,21 @@ impl<K: Key, V: Value> KStream<K, V> {
         )
     }
 
+    /// Sends all events to one task, through the internal topic `{name}-repartition`, which has one partition.
+    /// Partitions can therefore be added upstream without affecting the state downstream.
+    ///
+    /// Events with a null key are treated as in [`KStream::repartition`].
+    #[must_use]
+    pub fn gather(&self, name: &str) -> KStream<K, V> {
+        let gathered = self.named(name).repartition();
+
+        let mut graph = self.graph.borrow_mut();
+        let topic = graph.register_topic(&format!("{name}-repartition"), true);
+        graph.single_partition_topics.insert(topic);
+
+        gathered
+    }
+
     /// Prepares this stream for a join by repartitioning it if its key was changed.
     pub(crate) fn repartitioned_if_needed(&self, topic: Option<&str>) -> KStream<K, V> {
         if !self.repartition_required {

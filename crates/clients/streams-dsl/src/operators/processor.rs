@@ -3,6 +3,7 @@
 use crate::datum::{Datum, Value, default_key_codec};
 use crate::error::TaskError;
 use crate::operators::kstream::KStream;
+use crate::output::RejectedRow;
 use crate::record::{Headers, Record};
 use crate::runtime::context::{
     ProcessResult, Punctuation, RecordForwarder, RecordOperator, STREAM_TIME, Schedule,
@@ -10,8 +11,9 @@ use crate::runtime::context::{
 };
 use crate::runtime::graph::OperatorProperties;
 use crate::runtime::state::{KeyValueState, decode_error, decode_timestamped};
+use std::borrow::Cow;
 use std::ops::Bound;
-use types::Timestamp;
+use types::{Offset, PartitionId, Timestamp};
 
 /// A user-defined operator. Keep its state in stores: struct fields are lost when the task closes.
 pub trait Processor<K, V>: Send + 'static {
@@ -30,6 +32,24 @@ pub trait Processor<K, V>: Send + 'static {
         context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
         record: Record<'_, K, V>,
     ) -> Result<(), TaskError>;
+
+    /// Whether the task calls [`Processor::end_batch`].
+    const WORKS_IN_BATCHES: bool = false;
+
+    /// Called when the task starts, when it has passed on the records that it has at hand, and before every commit.
+    ///
+    /// A processor can therefore collect records in its own fields, and process them together here. It must not keep
+    /// any of them afterward. Kafka Streams has no equivalent.
+    ///
+    /// # Errors
+    ///
+    /// Implementations must propagate errors from the context's methods.
+    fn end_batch(
+        &mut self,
+        _context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
+    ) -> Result<(), TaskError> {
+        Ok(())
+    }
 
     /// Returns the punctuation schedules. Called once, when the topology is built.
     fn schedules(&self) -> Vec<Schedule> {
@@ -127,6 +147,89 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
     /// Reports that the processor leaves the current record out of its results.
     pub fn report_skip(&mut self, reason: crate::SkipReason) {
         self.context.report_skip(reason);
+    }
+
+    /// Reports that the processor cannot decode the current record. The application's error policy applies to it.
+    pub fn report_unreadable(&mut self, reason: String) {
+        self.context.output.report_unreadable(reason);
+    }
+
+    /// Reports a row of a batch for which an expression has failed. The application counts it, and applies its policy
+    /// for records that cannot be decoded.
+    pub fn reject(&mut self, row: RejectedRow) {
+        self.context.output.reject(row);
+    }
+
+    /// Returns the topic of the current record, or an empty string if there is no current record.
+    #[must_use]
+    pub fn topic(&self) -> &str {
+        self.context.topic()
+    }
+
+    /// Returns the task's partition.
+    #[must_use]
+    pub fn partition(&self) -> PartitionId {
+        self.context.partition
+    }
+
+    /// Returns the offset of the current record, or [`Offset::NONE`] if there is none.
+    #[must_use]
+    pub fn offset(&self) -> Offset {
+        self.context.origin.offset
+    }
+
+    /// Returns the serialized value of a serialized key.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the store was not listed when the processor was added.
+    #[must_use]
+    pub fn get_serialized<SK, SV>(
+        &self,
+        store: &KeyValueStore<SK, SV>,
+        key: &[u8],
+    ) -> Option<Cow<'_, [u8]>> {
+        self.context
+            .store_at(store.0.store)
+            .get(key)
+            .map(without_timestamp)
+    }
+
+    /// Sets the serialized value of a serialized key, or deletes the key if `value` is `None`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the store was not listed when the processor was added.
+    pub fn put_serialized<SK, SV>(
+        &mut self,
+        store: &KeyValueStore<SK, SV>,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) {
+        let changelog = self.context.store_specs[store.0.store].changelog;
+        self.context
+            .write_changelog(changelog, key, value, self.now, Headers::NONE);
+
+        let rows = self.context.store_at_mut(store.0.store);
+        match value {
+            Some(value) => rows.put(key, Some(&[&self.now.0.to_be_bytes(), value])),
+            None => rows.put(key, None),
+        }
+    }
+
+    /// Iterates over the serialized keys and values in key order, starting at `from`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the store was not listed when the processor was added.
+    pub fn scan_serialized<SK, SV>(
+        &self,
+        store: &KeyValueStore<SK, SV>,
+        from: Bound<&[u8]>,
+    ) -> impl Iterator<Item = (Cow<'_, [u8]>, Cow<'_, [u8]>)> {
+        let rows = self.context.store_at(store.0.store).scan(from);
+
+        rows.map(|(key, row)| (key, without_timestamp(row)))
     }
 
     /// Returns the value of a key.
@@ -245,6 +348,17 @@ impl<K: Value, V: 'static> ProcessorContext<'_, '_, K, V> {
     }
 }
 
+/// Removes the timestamp with which a stored value starts.
+fn without_timestamp(row: Cow<'_, [u8]>) -> Cow<'_, [u8]> {
+    match row {
+        Cow::Borrowed(row) => Cow::Borrowed(&row[size_of::<i64>()..]),
+        Cow::Owned(mut row) => {
+            row.drain(..size_of::<i64>());
+            Cow::Owned(row)
+        }
+    }
+}
+
 impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
     /// Declares that all events with the same key are already in the same task, so that later stateful operators do
     /// not repartition the stream (KIP-759). A join also requires that the task is the one that the key hashes to.
@@ -293,6 +407,9 @@ impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
                             next: RecordForwarder::new(next),
                         })
                     });
+                    if P::WORKS_IN_BATCHES {
+                        writer.work_in_batches();
+                    }
                     schedules
                         .into_iter()
                         .for_each(|(schedule, next)| writer.schedule_punctuation(schedule, next));
@@ -351,5 +468,16 @@ impl<K: 'static, V: 'static, P: Processor<K, V>> RecordOperator<K, V>
             },
             punctuation,
         )
+    }
+
+    fn end_batch(&mut self, context: &mut TaskContext<'_>) -> ProcessResult {
+        let now = context.wall_clock;
+
+        self.processor.end_batch(&mut ProcessorContext {
+            context,
+            next: &self.next,
+            now,
+            headers: Headers::NONE,
+        })
     }
 }

@@ -201,6 +201,11 @@ pub(crate) trait RecordOperator<K, V>: Send {
     ) -> ProcessResult {
         Ok(())
     }
+
+    /// See [`crate::Processor::end_batch`].
+    fn end_batch(&mut self, _context: &mut TaskContext<'_>) -> ProcessResult {
+        Ok(())
+    }
 }
 
 /// An operator that processes table changes.
@@ -213,6 +218,7 @@ pub(crate) trait ChangeOperator<K, V>: Send {
 pub(crate) struct TypeErasedOperator {
     operator: Box<dyn Any + Send>,
     punctuate: fn(&mut dyn Any, &mut TaskContext<'_>, Punctuation) -> ProcessResult,
+    end_batch: fn(&mut dyn Any, &mut TaskContext<'_>) -> ProcessResult,
 }
 
 type BoxedRecordOperator<K, V> = Box<dyn RecordOperator<K, V>>;
@@ -234,9 +240,16 @@ impl TypeErasedOperator {
                 .expect(MATCHING_TYPES_EXPECT_MESSAGE)
                 .punctuate(context, punctuation)
         };
+        let end_batch = |operator: &mut dyn Any, context: &mut TaskContext<'_>| {
+            operator
+                .downcast_mut::<BoxedRecordOperator<K, V>>()
+                .expect(MATCHING_TYPES_EXPECT_MESSAGE)
+                .end_batch(context)
+        };
         TypeErasedOperator {
             operator: Box::new(typed),
             punctuate,
+            end_batch,
         }
     }
 
@@ -247,6 +260,7 @@ impl TypeErasedOperator {
         TypeErasedOperator {
             operator: Box::new(typed),
             punctuate: |_, _, _| Ok(()),
+            end_batch: |_, _| Ok(()),
         }
     }
 }
@@ -265,6 +279,12 @@ impl TaskContext<'_> {
         let outcome = work(&mut op, self);
         self.operator_slots[slot] = Some(op);
         outcome
+    }
+
+    pub(crate) fn end_batch(&mut self, slot: usize) -> ProcessResult {
+        self.with_operator(slot, |op, context| {
+            (op.end_batch)(op.operator.as_mut(), context)
+        })
     }
 
     pub(crate) fn punctuate(&mut self, slot: usize, punctuation: Punctuation) -> ProcessResult {

@@ -106,6 +106,8 @@ pub(crate) struct OperatorGraph {
     pub(crate) clock_count: usize,
     /// Sets of source nodes whose topics must be co-partitioned.
     pub(crate) copartition_groups: Vec<BTreeSet<String>>,
+    /// The indexes of the repartition topics that have one partition, however many their input has.
+    pub(crate) single_partition_topics: BTreeSet<usize>,
     /// The topics that do not drive event time, or `None` if the topology does not track event time.
     pub(crate) lookup_topics: Option<Vec<String>>,
     pub(crate) reorder_buffers: Vec<ReorderBuffer>,
@@ -139,6 +141,7 @@ impl OperatorGraph {
             unapplied_retentions_ms: BTreeMap::new(),
             clock_count: crate::runtime::context::STREAM_TIME + 1,
             copartition_groups: Vec::new(),
+            single_partition_topics: BTreeSet::new(),
             lookup_topics: None,
             reorder_buffers: Vec::new(),
             invalid: None,
@@ -364,6 +367,8 @@ pub(crate) struct ProcessorNode {
     /// Set if the node is punctuated when the watermark advances. Holds the time in milliseconds by which the
     /// timestamps of its results can trail the watermark.
     pub(crate) watermark_delay_ms: Option<i64>,
+    /// See [`crate::Processor::WORKS_IN_BATCHES`].
+    pub(crate) works_in_batches: bool,
 }
 
 pub(crate) enum NodeRole {
@@ -495,6 +500,15 @@ impl NodeWriter<'_> {
             .watermark_delay_ms = Some(delay_ms);
     }
 
+    /// Makes the task tell the most recently added node when a batch of records ends.
+    pub(crate) fn work_in_batches(&mut self) {
+        let node = self
+            .nodes
+            .last_mut()
+            .expect("a node should have been added");
+        node.works_in_batches = true;
+    }
+
     pub(crate) fn add_sink(
         &mut self,
         name: &str,
@@ -536,6 +550,7 @@ impl NodeWriter<'_> {
             children: Vec::new(),
             stores,
             watermark_delay_ms: None,
+            works_in_batches: false,
         });
     }
 

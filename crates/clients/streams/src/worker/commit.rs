@@ -50,7 +50,8 @@ impl SharedAppState {
 
     /// Applies `DeadLetterOptions::format_internal_value` if the record was read from an internal topic.
     fn with_readable_value(&self, mut dead_letter: DeadLetter) -> DeadLetter {
-        if self.internal.contains_key(dead_letter.topic.as_str())
+        if dead_letter.kind != FailureKind::Rejected
+            && self.internal.contains_key(dead_letter.topic.as_str())
             && let Some(format) = self.options.dead_letters.format_internal_value
             && let Some(readable) = dead_letter.value.as_deref().and_then(format)
         {
@@ -67,6 +68,7 @@ impl Worker {
             return Ok(());
         };
         task.count_deferred_skips();
+        task.collect_rejected_rows(time::now());
         if task.task.output().records().len() == 0 && task.dead_letters.is_empty() {
             return Ok(());
         }
@@ -179,6 +181,7 @@ impl Worker {
                     counters.failed.add(1);
                     &options.failed
                 }
+                FailureKind::Rejected => &options.on_decode_error,
                 FailureKind::Late => options
                     .on_late_record
                     .as_ref()

@@ -228,7 +228,8 @@ impl TopologyDescriber<'_> {
             .resolved_topology
             .subtopology_by_source
             .contains_key(&topic);
-        let is_fixed = is_repartition_topic && self.topology.tracks_event_time();
+        let is_fixed = self.topology.has_single_partition(topic)
+            || is_repartition_topic && self.topology.tracks_event_time();
         let config = |(key, value): (String, String)| wire::KeyValue {
             key: Cow::Owned(key),
             value: Cow::Owned(value),
