@@ -35,7 +35,12 @@ const NONDETERMINISTIC_CRATES: &[&str] = &[
 /// The libraries of bounded SQL queries. They take longer to compile than the rest of the workspace.
 const QUERY_ENGINE_LIBRARIES: &[&str] = &["arrow", "datafusion", "parquet"];
 /// The only crates that may depend on [`QUERY_ENGINE_LIBRARIES`] or on each other, even in tests.
-const QUERY_ENGINE_USERS: &[&str] = &["thalweg-sql", "thalweg-sql-batch", "thalweg-sql-server"];
+const QUERY_ENGINE_USERS: &[&str] = &[
+    "thalweg-sql",
+    "thalweg-sql-batch",
+    "thalweg-sql-server",
+    "thalweg-sql-views",
+];
 
 /// The valid `kind` values in `[package.metadata.thalweg]`.
 const CRATE_KINDS: &[&str] = &["pure", "disk", "edge", "bin", DEV_CRATE_KIND];

@@ -20,6 +20,7 @@ mod spill_quota;
 mod windows;
 
 pub(crate) use attempt::{Attempt, PlanOptions, await_release};
+pub use calls::{limit_values, without_limit};
 pub(crate) use checkpoint::{add_checkpoints, is_checkpoint_line};
 pub(crate) use interrupt::{Interrupt, InterruptOnDrop};
 pub use memory::shared_memory_message;

@@ -30,8 +30,9 @@ pub(crate) fn quoted(name: &str) -> Ident {
     Ident::with_quote('"', name)
 }
 
-/// Returns the name that a column had before it was made unique with [`DUPLICATE_SEPARATOR`].
-pub(crate) fn original_name(name: &str) -> &str {
+/// Returns the name that a column had before it was made unique among the columns of its result.
+#[must_use]
+pub fn original_name(name: &str) -> &str {
     name.split_once(DUPLICATE_SEPARATOR)
         .map_or(name, |(original, _)| original)
 }
@@ -429,7 +430,7 @@ fn to_structs(
 }
 
 /// Casts an array. A value that does not fit is an error rather than `NULL`.
-fn cast(array: &dyn Array, ty: &DataType) -> Result<ArrayRef, ArrowError> {
+pub(crate) fn cast(array: &dyn Array, ty: &DataType) -> Result<ArrayRef, ArrowError> {
     cast_with_options(
         array,
         ty,

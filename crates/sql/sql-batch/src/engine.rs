@@ -2,6 +2,7 @@
 
 use crate::budget::{self, Budgets, Interrupt, InterruptOnDrop, MIN_PARTITION_BYTES};
 use crate::error::{BatchError, Result};
+use crate::logical::LogicalQuery;
 use crate::query::{BoundedQuery, PlannedQuery};
 use crate::resolve::{self, DATABASE, Names, SCHEMA};
 use crate::scan::{ScanWarnings, TopicReader, TopicTable};
@@ -14,7 +15,7 @@ use datafusion::catalog::{
 use datafusion::execution::config::SessionConfig;
 use datafusion::execution::{SessionState, SessionStateBuilder};
 use datafusion::sql::parser::Statement;
-use fair_share::{Account, Budget, UserThreads};
+use fair_share::{Account, Budget, ThreadLease, UserThreads};
 use sql_planner::Source;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -94,12 +95,7 @@ impl BatchEngine {
     ///
     /// Returns [`BatchError`] if the statement is invalid or unsupported, or if the timeout expires.
     pub async fn plan(&self, text: &str, context: StatementContext) -> Result<BoundedQuery> {
-        let threads = self.threads.lease(&context.account).map_err(|error| {
-            BatchError::new(
-                "53000",
-                format!("failed to start the threads for queries: {error}"),
-            )
-        })?;
+        let threads = self.lease_threads(&context.account)?;
 
         let deadline = context
             .timeout
@@ -124,6 +120,53 @@ impl BatchEngine {
             .handle()
             .spawn(until(deadline, async move { planning.await? }));
         Ok(BoundedQuery::new(waiting.await??, threads, statement))
+    }
+
+    /// Plans a query as far as its logical plan, and calls `inspect` with that on a thread whose stack suffices for it.
+    /// Blocks the calling thread.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`BatchError`] if the statement is invalid or unsupported, if the timeout expires, or if `inspect` fails.
+    pub fn with_logical_query<T: Send + 'static>(
+        &self,
+        text: &str,
+        context: StatementContext,
+        inspect: impl FnOnce(&LogicalQuery) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let threads = self.lease_threads(&context.account)?;
+        let deadline = context
+            .timeout
+            .and_then(|timeout| Instant::now().checked_add(timeout));
+
+        let planner = Arc::clone(&self.planner);
+        let options = self.options.clone();
+        let text = text.to_owned();
+        let handle = threads.handle().clone();
+        let plan = move || {
+            let planner = planner.get_or_init(|| Planner::new(&options));
+            let planner = planner.as_ref().map_err(BatchError::clone)?;
+
+            let interrupt = Interrupt::new(deadline);
+            inspect(&planner.plan_logical(&text, &context, &interrupt, &handle)?)
+        };
+
+        let (sender, receiver) = std::sync::mpsc::sync_channel(1);
+        threads.handle().spawn_blocking(move || sender.send(plan()));
+
+        let panicked = |_| BatchError::new("XX000", "the statement failed with an internal error");
+        receiver.recv().map_err(panicked)?
+    }
+
+    fn lease_threads(&self, account: &Account) -> Result<ThreadLease> {
+        let failed = |error| {
+            BatchError::new(
+                "53000",
+                format!("failed to start the threads for queries: {error}"),
+            )
+        };
+
+        self.threads.lease(account).map_err(failed)
     }
 }
 
@@ -162,13 +205,30 @@ impl Planner {
         interrupt: &Interrupt,
         handle: &Handle,
     ) -> Result<PlannedQuery> {
+        let mut query = self.plan_logical(text, context, interrupt, handle)?;
+        query.state.mark_start_execution();
+
+        PlannedQuery::new(
+            query.state,
+            query.plan,
+            &query.names,
+            query.warnings,
+            query.memory_limit_bytes,
+        )
+    }
+
+    fn plan_logical(
+        &self,
+        text: &str,
+        context: &StatementContext,
+        interrupt: &Interrupt,
+        handle: &Handle,
+    ) -> Result<LogicalQuery> {
         let warnings = Arc::new(ScanWarnings::default());
-        let open_table = |source: Arc<Source>| -> Arc<dyn TableProvider> {
-            Arc::new(TopicTable::new(
-                source,
-                Arc::clone(&context.reader),
-                Arc::clone(&warnings),
-            ))
+        let open_table = |source: Arc<Source>| -> Result<Arc<dyn TableProvider>> {
+            let table =
+                TopicTable::new(source, Arc::clone(&context.reader), Arc::clone(&warnings))?;
+            Ok(Arc::new(table))
         };
         let mut statement = syntax::parse(text)?;
         let names = resolve::resolve(&mut statement, &context.sources, &open_table, &context.user)?;
@@ -182,10 +242,19 @@ impl Planner {
             self.statement_state(&names, interrupt, &context.account, memory_limit_bytes)?;
         let plan =
             handle.block_on(state.statement_to_plan(Statement::Statement(Box::new(statement))))?;
-        PlannedQuery::new(state, plan, &names, warnings, memory_limit_bytes)
+
+        Ok(LogicalQuery {
+            state,
+            plan,
+            names,
+            warnings,
+            memory_limit_bytes,
+            interrupt: interrupt.clone(),
+            handle: handle.clone(),
+        })
     }
 
-    /// Returns a session that has only the tables of one statement, its own memory limit, and its own `now()`.
+    /// Returns a session that has only the tables of one statement, and its own memory limit.
     fn statement_state(
         &self,
         names: &Names,
@@ -213,12 +282,11 @@ impl Planner {
             .with_batch_size((partition_bytes >> 14).clamp(128, 8192))
             .with_sort_spill_reservation_bytes((partition_bytes / 16).min(10 << 20))
             .with_sort_in_place_threshold_bytes((partition_bytes / 32).min(1 << 20));
-        let mut state = budget::limit_planning(&self.template, interrupt)
+        let state = budget::limit_planning(&self.template, interrupt)
             .with_config(config)
             .with_catalog_list(Arc::new(catalogs))
             .with_runtime_env(self.budgets.runtime_env(account, memory_limit_bytes)?)
             .build();
-        state.mark_start_execution();
         Ok(state)
     }
 }

@@ -21,7 +21,8 @@ pub struct BatchError {
 }
 
 impl BatchError {
-    pub(crate) fn new(sqlstate: &'static str, message: impl Into<String>) -> BatchError {
+    /// Creates an error with PostgreSQL's five-character code.
+    pub fn new(sqlstate: &'static str, message: impl Into<String>) -> BatchError {
         BatchError {
             sqlstate,
             message: message.into(),

@@ -16,22 +16,30 @@ mod columns;
 mod encoder;
 mod engine;
 mod error;
+mod exact_rows;
 mod functions;
+mod logical;
 mod postgres;
 mod query;
 mod resolve;
+pub mod rows;
 mod scan;
 mod syntax;
 mod threads;
 
-pub use budget::shared_memory_message;
-pub use columns::{array_to_values, arrow_type, batch_name, sql_type, values_to_array};
+pub use budget::{limit_values, shared_memory_message, without_limit};
+pub use columns::{
+    array_to_values, arrow_type, batch_name, original_name, sql_type, values_to_array,
+};
 pub use datafusion::arrow;
 pub use encoder::{FileEncoder, FileFormat};
 pub use engine::{BatchEngine, EngineOptions, StatementContext};
 pub use error::BatchError;
+pub use exact_rows::{EXACT_ROW_HEADER, ExactRowWriter, view_column_type};
+pub use logical::LogicalQuery;
 pub use query::{BoundedQuery, ResultColumn, RunningQuery};
 pub use resolve::{DATABASE, VERSION};
 pub use scan::{
-    FetchedBatches, KafkaTopicReader, MemoryTopicReader, PartitionRange, ScanWarnings, TopicReader,
+    AppendError, FetchedBatches, KafkaTopicReader, MemoryTopicReader, PartitionRange, RecordFacts,
+    ScanWarnings, SourceBatchBuilder, TopicReader, visible_fields,
 };

@@ -1,6 +1,6 @@
 //! A planned query and its execution.
 
-use crate::budget::{self, Attempt, InterruptOnDrop, PlanOptions};
+use crate::budget::{self, Attempt, Interrupt, InterruptOnDrop, PlanOptions};
 use crate::error::{BatchError, Result};
 use crate::resolve::Names;
 use crate::scan::ScanWarnings;
@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 /// The highest parameter number, as in PostgreSQL's protocol.
 const MAX_PARAMETERS: usize = 65_535;
@@ -148,6 +149,36 @@ impl PlannedQuery {
             budget::await_release(&self.state).await;
             self.warnings.clear();
         }
+    }
+
+    /// Runs the query and returns its rows, or `None` if there are more than `max_rows`.
+    pub(crate) async fn collect(
+        self,
+        deadline: Option<Instant>,
+        max_rows: usize,
+    ) -> Result<Option<Vec<RecordBatch>>> {
+        let (sender, mut receiver) = mpsc::channel::<RecordBatch>(READ_AHEAD_BATCHES);
+        let run = until(
+            deadline,
+            self.run(sender, InterruptOnDrop(Interrupt::new(deadline))),
+        );
+
+        let receive = async move {
+            let mut batches = Vec::new();
+            let mut row_count = 0;
+
+            while let Some(batch) = receiver.recv().await {
+                row_count += batch.num_rows();
+                if row_count > max_rows {
+                    return None;
+                }
+                batches.push(batch);
+            }
+            Some(batches)
+        };
+
+        let (outcome, batches) = futures_util::future::join(run, receive).await;
+        outcome.map(|()| batches)
     }
 
     async fn run_attempt(

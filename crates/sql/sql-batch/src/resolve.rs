@@ -9,7 +9,7 @@ mod scope;
 mod template;
 mod windows;
 
-use crate::columns::{PSEUDOCOLUMNS, batch_name, original_name, quoted};
+use crate::columns::{batch_name, original_name, quoted};
 use crate::error::{BatchError, Result};
 use crate::syntax::{self, MAX_RELATIONS, flow, item_name, simple_name};
 use datafusion::catalog::TableProvider;
@@ -40,18 +40,15 @@ pub(crate) struct Table {
 
 impl Table {
     /// Returns the columns that `*` selects.
-    fn visible_columns(&self) -> Vec<String> {
-        let schema = self.provider.schema();
-        let names = schema.fields().iter().map(|field| field.name());
-        names
-            .filter(|name| !PSEUDOCOLUMNS.contains(&name.as_str()))
-            .cloned()
-            .collect()
+    fn visible_columns(&self) -> Result<Vec<String>> {
+        let fields = crate::scan::visible_fields(&self.source)?;
+
+        Ok(fields.iter().map(|field| field.name().clone()).collect())
     }
 }
 
 /// Creates the provider of a stream or table.
-pub(crate) type OpenTable<'a> = &'a dyn Fn(Arc<Source>) -> Arc<dyn TableProvider>;
+pub(crate) type OpenTable<'a> = &'a dyn Fn(Arc<Source>) -> Result<Arc<dyn TableProvider>>;
 
 /// The names that a statement uses.
 #[derive(Default)]
@@ -312,7 +309,10 @@ impl Resolver<'_> {
             }
             None => {
                 let table = self.find_table(name)?;
-                (Some(table.visible_columns()), Some(table.provider.schema()))
+                (
+                    Some(table.visible_columns()?),
+                    Some(table.provider.schema()),
+                )
             }
         };
         let Some(alias) = alias else {
@@ -394,17 +394,15 @@ impl Resolver<'_> {
                 missing_table: Some(stored),
             });
         };
-        let open_table = self.open_table;
-        let open = || Table {
-            source: Arc::clone(source),
-            provider: open_table(Arc::clone(source)),
-        };
-        let known = self
-            .names
-            .tables
-            .entry(table.value.clone())
-            .or_insert_with(open)
-            .clone();
+        if !self.names.tables.contains_key(&table.value) {
+            let opened = Table {
+                source: Arc::clone(source),
+                provider: (self.open_table)(Arc::clone(source))?,
+            };
+            self.names.tables.insert(table.value.clone(), opened);
+        }
+
+        let known = self.names.tables[&table.value].clone();
         if known.source.name != source.name {
             let feature = format!(
                 "reading both {} and {}, whose names differ only in case,",
@@ -416,6 +414,13 @@ impl Resolver<'_> {
             self.names
                 .spellings
                 .insert(batch_name(column), (batch_name(column), column.to_owned()));
+        }
+        for column in source.view_columns().unwrap_or_default() {
+            let name = batch_name(&column.name);
+            let (_, stored) = self.names.spell(&name);
+            self.names
+                .spellings
+                .insert(name, (column.name.clone(), stored));
         }
         Ok(known)
     }

@@ -7,6 +7,7 @@
 //! 3. `decode` decompresses and decodes them on DataFusion's threads, with one task per output partition of `exec`.
 //! 4. For a table, `latest` keeps the latest row of each key.
 
+mod batch;
 mod builder;
 mod decode;
 mod exec;
@@ -17,14 +18,16 @@ mod memory;
 mod reader;
 mod warnings;
 
+pub use batch::{AppendError, RecordFacts, SourceBatchBuilder};
 pub use kafka::KafkaTopicReader;
 pub use memory::MemoryTopicReader;
 pub use reader::{FetchedBatches, PartitionRange, TopicReader};
 pub use warnings::ScanWarnings;
 
-use crate::columns::{PSEUDOCOLUMNS, arrow_type, batch_name};
+use crate::columns::{DUPLICATE_SEPARATOR, PSEUDOCOLUMNS, arrow_type, batch_name};
 use async_trait::async_trait;
-use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
+use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use datafusion::arrow::error::ArrowError;
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::error::Result;
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
@@ -51,8 +54,20 @@ pub(crate) struct TopicTable {
 #[derive(Clone, Debug)]
 struct ScanColumn {
     name: String,
+    /// The type in a record.
     ty: Type,
+    /// The type in a batch. For a column of a view, it can be more exact than `ty`.
+    data_type: DataType,
     origin: Origin,
+    /// The position among the columns of a view, if it is one of them.
+    view_position: Option<usize>,
+}
+
+/// All columns of a stream or table.
+struct SourceColumns {
+    /// The columns that `*` selects, followed by the pseudocolumns.
+    columns: Vec<ScanColumn>,
+    visible_count: usize,
 }
 
 /// The part of a record from which a column is taken.
@@ -92,43 +107,17 @@ impl TopicTable {
         source: Arc<Source>,
         reader: Arc<dyn TopicReader>,
         warnings: Arc<ScanWarnings>,
-    ) -> TopicTable {
-        let declared = source.fields().enumerate().map(|(at, (name, ty, is_key))| {
-            let origin = if is_key {
-                Origin::Key(at)
-            } else {
-                Origin::Declared(at)
-            };
-            ScanColumn::new(&batch_name(name), ty.clone(), origin)
-        });
-        let mut columns: Vec<ScanColumn> = declared.collect();
-        // `*` lists the key, the window, the value and then the headers.
-        let key_count = source.fields().filter(|(_, _, is_key)| *is_key).count();
-        columns.sort_by_key(
-            |column| matches!(column.origin, Origin::Declared(at) if source.is_header_column(at)),
-        );
-        if source.is_windowed() {
-            columns.insert(
-                key_count,
-                ScanColumn::new("windowstart", Type::BigInt, Origin::WindowStart),
-            );
-            columns.insert(
-                key_count + 1,
-                ScanColumn::new("windowend", Type::BigInt, Origin::WindowEnd),
-            );
-        }
-        let [time, partition, offset] = PSEUDOCOLUMNS;
-        columns.push(ScanColumn::new(time, Type::BigInt, Origin::RowTime));
-        columns.push(ScanColumn::new(partition, Type::Int, Origin::Partition));
-        columns.push(ScanColumn::new(offset, Type::BigInt, Origin::Offset));
-        TopicTable {
+    ) -> Result<TopicTable> {
+        let columns = SourceColumns::of(&source)?.columns;
+
+        Ok(TopicTable {
             schema: schema_of(&columns),
             source,
             reader,
             warnings,
             columns,
             snapshot: OnceCell::new(),
-        }
+        })
     }
 
     /// Returns the offsets that can contain records that pass `filter`. Omits partitions that have none.
@@ -220,16 +209,137 @@ impl ScanColumn {
     fn new(name: &str, ty: Type, origin: Origin) -> ScanColumn {
         ScanColumn {
             name: name.to_owned(),
+            data_type: arrow_type(&ty),
             ty,
             origin,
+            view_position: None,
         }
     }
 }
 
-fn schema_of(columns: &[ScanColumn]) -> SchemaRef {
-    let fields: Vec<Field> = columns
+impl SourceColumns {
+    fn of(source: &Source) -> Result<SourceColumns, ArrowError> {
+        let mut columns = match source.view_columns() {
+            Some(_) => columns_of_view(source)?,
+            None => declared_columns(source),
+        };
+        let visible_count = columns.len();
+
+        let [time, partition, offset] = PSEUDOCOLUMNS;
+        for pseudocolumn in [
+            ScanColumn::new(time, Type::BigInt, Origin::RowTime),
+            ScanColumn::new(partition, Type::Int, Origin::Partition),
+            ScanColumn::new(offset, Type::BigInt, Origin::Offset),
+        ] {
+            // A view can select a pseudocolumn of its source, which then hides its own.
+            if !columns
+                .iter()
+                .any(|column| column.name == pseudocolumn.name)
+            {
+                columns.push(pseudocolumn);
+            }
+        }
+
+        Ok(SourceColumns {
+            columns,
+            visible_count,
+        })
+    }
+}
+
+/// Returns the names and types of the columns that `*` selects from a stream or table.
+///
+/// # Errors
+///
+/// Fails if a view has a type that this version does not know.
+pub fn visible_fields(source: &Source) -> Result<Vec<Field>, ArrowError> {
+    let all = SourceColumns::of(source)?;
+
+    Ok(all.columns[..all.visible_count]
         .iter()
-        .map(|column| Field::new(column.name.as_str(), arrow_type(&column.ty), true))
+        .map(field_of)
+        .collect())
+}
+
+fn fields_in_order(source: &Source) -> Vec<ScanColumn> {
+    let mut columns = Vec::new();
+
+    for (at, (name, ty, is_key)) in source.fields().enumerate() {
+        let origin = if is_key {
+            Origin::Key(at)
+        } else {
+            Origin::Declared(at)
+        };
+        columns.push(ScanColumn::new(&batch_name(name), ty.clone(), origin));
+    }
+    columns
+}
+
+/// Returns the key, the window, the value and then the headers.
+fn declared_columns(source: &Source) -> Vec<ScanColumn> {
+    let mut columns = fields_in_order(source);
+    columns.sort_by_key(
+        |column| matches!(column.origin, Origin::Declared(at) if source.is_header_column(at)),
+    );
+
+    if source.is_windowed() {
+        let bounds = [
+            ScanColumn::new("windowstart", Type::BigInt, Origin::WindowStart),
+            ScanColumn::new("windowend", Type::BigInt, Origin::WindowEnd),
+        ];
+        let key_count = source.key_column_count();
+        columns.splice(key_count..key_count, bounds);
+    }
+    columns
+}
+
+fn columns_of_view(view: &Source) -> Result<Vec<ScanColumn>, ArrowError> {
+    let fields = fields_in_order(view);
+    let view_columns = view.view_columns().unwrap_or_default();
+    let names: Vec<String> = view_columns
+        .iter()
+        .map(|column| batch_name(&column.name))
         .collect();
-    Arc::new(Schema::new(fields))
+
+    let mut columns = Vec::new();
+    for (position, data_type) in view_types(view)?.into_iter().enumerate() {
+        let name = &names[position];
+
+        // `*` selects the columns that share a name, but the name itself is ambiguous.
+        let name = if names[..position].contains(name) {
+            format!("{name}{DUPLICATE_SEPARATOR}view {position}")
+        } else if names[position + 1..].contains(name) {
+            format!("{name}{DUPLICATE_SEPARATOR}")
+        } else {
+            name.clone()
+        };
+
+        columns.push(ScanColumn {
+            name,
+            data_type,
+            view_position: Some(position),
+            ..fields[view_columns[position].field].clone()
+        });
+    }
+    Ok(columns)
+}
+
+/// Returns the types of the columns of a view, or nothing for any other stream or table.
+fn view_types(source: &Source) -> Result<Vec<DataType>, ArrowError> {
+    let columns = source.view_columns().unwrap_or_default();
+
+    columns
+        .iter()
+        .map(|column| column.exact_type.parse())
+        .collect()
+}
+
+fn field_of(column: &ScanColumn) -> Field {
+    Field::new(column.name.as_str(), column.data_type.clone(), true)
+}
+
+fn schema_of(columns: &[ScanColumn]) -> SchemaRef {
+    Arc::new(Schema::new(
+        columns.iter().map(field_of).collect::<Vec<_>>(),
+    ))
 }

@@ -15,6 +15,8 @@ pub struct SqlError {
     /// If the error is about an unknown stream or table, the name that was not found. A topic with that name may still
     /// exist.
     pub missing_source_name: Option<String>,
+    /// PostgreSQL's error code, if the query of a view caused the error.
+    pub sqlstate: Option<&'static str>,
 }
 
 /// The result of an operation that can fail with a statement error.
@@ -34,6 +36,7 @@ impl SqlError {
             pos,
             is_unsupported: false,
             missing_source_name: None,
+            sqlstate: None,
         }
     }
 
@@ -44,6 +47,7 @@ impl SqlError {
             pos,
             is_unsupported: true,
             missing_source_name: None,
+            sqlstate: None,
         }
     }
 

@@ -55,6 +55,7 @@ pub(crate) fn infer_source(
         topic_settings: crate::TopicSettings::default(),
         is_read_only: false,
         is_view: false,
+        view_columns: None,
         columns: of_key
             .chain(
                 value

@@ -49,6 +49,7 @@ mod source;
 mod time;
 mod types;
 mod value;
+mod view;
 
 pub use ast::QueryControl;
 pub use error::FormatError;
@@ -72,6 +73,7 @@ pub use streams_dsl::Headers;
 pub use time::MONTH_NAMES;
 pub use types::Type;
 pub use value::{Row, Value};
+pub use view::{QueryColumn, ViewColumn, ViewDataflow, ViewKey, ViewPlanner};
 
 /// Formats a value as JSON. Dates and times are written as numbers, as in topics.
 #[must_use]

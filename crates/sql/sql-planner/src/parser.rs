@@ -10,6 +10,9 @@ use crate::names::{Identifier, TypeName};
 use std::time::Duration;
 
 mod forms;
+mod view_statement;
+
+pub(crate) use view_statement::ViewStatement;
 
 /// Reserved words, which must be quoted to be used as identifiers.
 const RESERVED_WORDS: &[&str] = &[
@@ -454,8 +457,7 @@ impl Parser {
         let read_only = self.eat_word("SOURCE");
         // The catalog stores a view as a declaration: `CREATE MATERIALIZED {STREAM | TABLE} name (columns) WITH (..)`.
         let is_view = self.eat_word("MATERIALIZED");
-        let requires_query = is_view && self.eat_word("VIEW");
-        let is_table = !requires_query && self.parse_is_table()?;
+        let is_table = self.parse_is_table()?;
         let if_not_exists = self.eat_words(&["IF", "NOT", "EXISTS"]);
         let name = self.parse_name("a name")?;
         let has_columns = self.next_is_symbol("(");
@@ -474,14 +476,7 @@ impl Parser {
             is_view,
             settings,
         };
-        if is_view && requires_query != self.next_is_word("AS") {
-            return self.expected_token_error(if requires_query {
-                "AS"
-            } else {
-                "the end of the declaration"
-            });
-        }
-        if self.eat_word("AS") {
+        if !is_view && self.eat_word("AS") {
             if has_columns {
                 return error_at(
                     create.name.position,

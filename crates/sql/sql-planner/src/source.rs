@@ -6,6 +6,7 @@ use crate::error::{Result, error_at};
 use crate::formats::{Format, KeyOrValue, Registry, SerdeLayout};
 use crate::time::DateTimePattern;
 use crate::types::{Type, quote_identifier};
+use crate::view::ViewColumn;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
@@ -77,6 +78,7 @@ pub struct Source {
     pub is_read_only: bool,
     /// Whether this was created with `CREATE MATERIALIZED VIEW`.
     pub is_view: bool,
+    pub(crate) view_columns: Option<Vec<ViewColumn>>,
     pub(crate) columns: Vec<DeclaredColumn>,
     pub(crate) key: SerdeLayout,
     pub(crate) value: SerdeLayout,
@@ -249,6 +251,10 @@ impl Source {
                 window.as_ref().map(|(kind, _)| (*kind).to_owned()),
             ),
             ("WINDOW_SIZE", window.and_then(|(_, size)| size)),
+            (
+                VIEW_COLUMNS_OPTION,
+                self.view_columns().map(ViewColumn::format_all),
+            ),
         ]
         .into_iter()
         .chain(schema_options(KeyOrValue::Key, &self.key))
@@ -360,6 +366,9 @@ pub(crate) struct WithClauseOptions {
     entries: BTreeMap<String, (usize, String)>,
     pub(crate) pos: usize,
 }
+
+/// The option that only the stored declaration of a view has.
+const VIEW_COLUMNS_OPTION: &str = "VIEW_COLUMNS";
 
 const KNOWN_OPTIONS: [&str; 22] = [
     "KAFKA_TOPIC",
@@ -785,7 +794,12 @@ pub(crate) fn build_declared_source(
     defaults: FormatDefaults,
 ) -> Result<Source> {
     let name = &create.name;
-    let options = WithClauseOptions::new(name.position, &create.settings)?;
+    let (view_settings, settings): (Vec<WithOption>, Vec<WithOption>) = create
+        .settings
+        .iter()
+        .cloned()
+        .partition(|option| create.is_view && option.name.text == VIEW_COLUMNS_OPTION);
+    let options = WithClauseOptions::new(name.position, &settings)?;
     let Some(topic) = options.string_option("KAFKA_TOPIC") else {
         return error_at(
             name.position,
@@ -853,6 +867,18 @@ pub(crate) fn build_declared_source(
             "a windowed source requires a KEY column: the window is part of the key",
         );
     }
+
+    let mut view_columns = None;
+    if let Some(option) = view_settings.first() {
+        view_columns = ViewColumn::parse_all(&option.value, columns.len());
+        if view_columns.is_none() {
+            return error_at(
+                option.name.position,
+                format!("{VIEW_COLUMNS_OPTION} is damaged"),
+            );
+        }
+    }
+
     Ok(Source {
         name: name.text.clone(),
         is_table: create.is_table,
@@ -860,6 +886,7 @@ pub(crate) fn build_declared_source(
         topic_settings: options.topic_settings(create.is_table && window.is_none())?,
         is_read_only: create.read_only,
         is_view: create.is_view,
+        view_columns,
         time: options.parse_time_column(&columns)?,
         columns,
         key,

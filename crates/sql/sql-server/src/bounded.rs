@@ -4,7 +4,10 @@ use crate::error::Error;
 use fair_share::{Account, Budget, Exhausted, Limits, Reservation, Turns};
 use remote_storage::ExportStore;
 use sql_batch::{BatchEngine, EngineOptions};
+use sql_planner::ViewPlanner;
+use sql_views::ViewEngine;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// Bounded queries, push queries and catalog queries together use at most the process's memory divided by this number.
 /// The rest is for persistent queries and for buffers that no budget accounts for.
@@ -46,7 +49,7 @@ impl Default for QueryOptions {
 }
 
 pub(crate) struct BoundedResources {
-    pub(crate) engine: BatchEngine,
+    pub(crate) engine: Arc<BatchEngine>,
     /// The highest memory limit that a statement can have, in bytes.
     statement_memory_bytes: usize,
     /// The memory of bounded queries, push queries and catalog queries, in bytes.
@@ -115,7 +118,7 @@ impl BoundedResources {
         });
 
         BoundedResources {
-            engine,
+            engine: Arc::new(engine),
             statement_memory_bytes: options.statement_memory_bytes,
             memory,
             cursor_memory: Budget::new(Limits::half_per_user(
@@ -128,6 +131,15 @@ impl BoundedResources {
             change_turns: Turns::new(1),
             export_store,
         }
+    }
+
+    /// Returns the planner of materialized views for the user with this name, who uses the threads of `account`.
+    pub(crate) fn view_planner(&self, user_name: &str, account: Account) -> Arc<dyn ViewPlanner> {
+        Arc::new(ViewEngine::new(
+            Arc::clone(&self.engine),
+            user_name,
+            account,
+        ))
     }
 
     /// Returns the highest memory limit that a statement of `account` can have, in bytes.

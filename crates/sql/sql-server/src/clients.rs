@@ -352,8 +352,9 @@ impl PostgresClient {
                 let position = text
                     .get(..invalid.pos)
                     .map(|before| before.chars().count() + 1);
-                let code = match invalid.missing_source_name {
-                    Some(_) => "42P01",
+                let code = match invalid.sqlstate {
+                    Some(sqlstate) => sqlstate,
+                    None if invalid.missing_source_name.is_some() => "42P01",
                     None if invalid.is_unsupported => "0A000",
                     None => "42601",
                 };

@@ -374,7 +374,7 @@ async fn start_query(shared: &SharedEngineState, queries: &mut QueryRunner, quer
         application: query.application.clone(),
         user: user.clone(),
     };
-    let plan = match query.plan(&shared.schemas_of(user.clone())) {
+    let plan = match query.plan(&shared.planning_services(&user)) {
         Ok(plan) => plan,
         Err(error) => return queries.record_start_failure(identity, &error),
     };

@@ -136,7 +136,9 @@ impl<'a> Tokens<'a> {
             words.next().unwrap_or_default(),
         );
         match (verb.as_str(), object.as_str()) {
-            ("CREATE" | "DROP" | "ALTER", "MATERIALIZED") => format!("{verb} MATERIALIZED VIEW"),
+            ("CREATE" | "DROP" | "ALTER" | "REFRESH", "MATERIALIZED") => {
+                format!("{verb} MATERIALIZED VIEW")
+            }
             ("CREATE" | "DROP" | "ALTER", _) => format!("{verb} {object}"),
             // `INSERT .. SELECT` starts a query, which has not inserted anything yet.
             ("INSERT", _) => "INSERT 0 0".to_owned(),

@@ -4,6 +4,7 @@
 
 mod lookup;
 mod query;
+mod refresh;
 mod statements;
 
 pub(crate) use query::rows_to_batch;
@@ -85,11 +86,13 @@ impl Session {
 
     fn with_resources(
         client: Client,
-        catalog: Catalog,
+        mut catalog: Catalog,
         timeouts: QueryTimeouts,
         bounded: Arc<BoundedResources>,
     ) -> Session {
         let user_name = "thalweg".to_owned();
+        catalog.set_view_planner(bounded.view_planner(&user_name, Account::Anonymous));
+
         Session {
             catalog,
             client,
@@ -134,12 +137,16 @@ impl Session {
     ) -> Session {
         let bounded = Arc::clone(&engine.shared.bounded);
 
-        Session {
+        let view_planner = bounded.view_planner(engine.user.name(), engine.user.account());
+
+        let mut session = Session {
             permissions: engine.shared.permissions(engine.user.clone()),
             user_name: engine.user.name().to_owned(),
             engine: Some(engine),
             ..Session::with_resources((**client).clone(), catalog, timeouts, bounded)
-        }
+        };
+        session.catalog.set_view_planner(view_planner);
+        session
     }
 
     /// Returns the cluster's persistent queries that the user may see, with their states.

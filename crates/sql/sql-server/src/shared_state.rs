@@ -7,7 +7,7 @@ use crate::permissions::{Authorizer, Permissions, User};
 use crate::query_runner::{LocalQueryStatus, QueryState};
 use crate::query_status::ClusterQueryStatus;
 use crate::registry::BuiltInRegistry;
-use crate::stored_state::{COMMAND_TOPIC, StoredQuery, StoredState};
+use crate::stored_state::{COMMAND_TOPIC, PlanningServices, StoredQuery, StoredState};
 use crate::time::now_millis;
 use fair_share::Turn;
 use parking_lot::Mutex;
@@ -89,6 +89,13 @@ impl SharedEngineState {
         match self.permissions(user) {
             Some(permissions) => permissions.schema_lookup(),
             None => self.schemas(),
+        }
+    }
+
+    pub(crate) fn planning_services(&self, user: &User) -> PlanningServices {
+        PlanningServices {
+            schemas: self.schemas_of(user.clone()),
+            view_planner: self.bounded.view_planner(user.name(), user.account()),
         }
     }
 

@@ -272,7 +272,7 @@ impl CommandTopic {
                 stored: &stored,
                 client: &client,
                 permissions: permissions.as_ref(),
-                schemas: self.shared.schemas_of(request.user.clone()),
+                services: self.shared.planning_services(&request.user),
                 registrar: SchemaRegistrar::built_in(self.log.client()),
                 topic_names: &topic_names,
                 number: end,

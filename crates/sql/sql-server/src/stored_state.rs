@@ -13,7 +13,9 @@ use crate::error::Error;
 use crate::permissions::User;
 use crate::time::now_millis;
 use serde::{Deserialize, Serialize};
-use sql_planner::{Catalog, Partitioning, PersistentQuery, SchemaLookup, StatementOutcome};
+use sql_planner::{
+    Catalog, Partitioning, PersistentQuery, SchemaLookup, StatementOutcome, ViewPlanner,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::Uuid;
@@ -64,6 +66,27 @@ pub struct StoredQuery {
     /// The IDs that the source topics and the result topic had when the query was created, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) topic_ids: BTreeMap<String, String>,
+    /// Present if the query maintains a materialized view.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    view: Option<StoredView>,
+}
+
+/// What a materialized view runs from. Its statement is not planned again, so that an upgrade cannot change its plan.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct StoredView {
+    /// The declaration of the stream or table that holds the rows.
+    declaration: String,
+    /// See [`sql_planner::ViewDataflow::stored_plan`].
+    plan: String,
+    source_topics: Vec<String>,
+    is_stateless: bool,
+}
+
+/// What planning a user's query needs besides the catalog.
+pub(crate) struct PlanningServices {
+    /// The schemas that the user may read.
+    pub(crate) schemas: Arc<dyn SchemaLookup>,
+    pub(crate) view_planner: Arc<dyn ViewPlanner>,
 }
 
 /// The ID, application ID and author of a new query.
@@ -123,6 +146,12 @@ impl StoredQuery {
                 Partitioning::Repartitioned => Some(true),
             },
             topic_ids: BTreeMap::new(),
+            view: query.view_dataflow().map(|dataflow| StoredView {
+                declaration: query.into.to_create_statement(),
+                plan: dataflow.stored_plan(),
+                source_topics: query.topics(),
+                is_stateless: dataflow.is_stateless(),
+            }),
         })
     }
 
@@ -132,17 +161,25 @@ impl StoredQuery {
     ///
     /// Fails if this version of the engine cannot plan the statement, or if the new plan would store its state
     /// differently than the original did.
-    pub(crate) fn plan(
-        &self,
-        schemas: &Arc<dyn SchemaLookup>,
-    ) -> Result<Arc<PersistentQuery>, Error> {
-        let mut catalog = Catalog::new(now_millis).with_schema_lookup(Arc::clone(schemas));
+    pub(crate) fn plan(&self, services: &PlanningServices) -> Result<Arc<PersistentQuery>, Error> {
+        let mut catalog =
+            Catalog::new(now_millis).with_schema_lookup(Arc::clone(&services.schemas));
         for declaration in &self.declarations {
             catalog.restore(declaration)?;
         }
         self.settings
             .iter()
             .for_each(|(name, value)| catalog.set_property(name, value));
+
+        if let Some(view) = &self.view {
+            catalog.set_view_planner(Arc::clone(&services.view_planner));
+            return Ok(Arc::new(catalog.restore_view(
+                &self.statement,
+                &view.declaration,
+                &view.plan,
+            )?));
+        }
+
         catalog.match_distinct_layout(&self.layout);
         let StatementOutcome::StartPersistentQuery(query) = catalog.restore(&self.statement)?
         else {
@@ -177,6 +214,23 @@ impl StoredQuery {
             )));
         };
         Ok(query.with_partitioning(self.partitioning()))
+    }
+
+    /// Returns whether the query maintains a materialized view.
+    pub(crate) fn is_view(&self) -> bool {
+        self.view.is_some()
+    }
+
+    /// Returns the topics that a view reads, or none if the query is not a view.
+    pub(crate) fn source_topics(&self) -> &[String] {
+        self.view.as_ref().map_or(&[], |view| &view.source_topics)
+    }
+
+    /// Returns the internal topic between the two stages of a view, or `None` if the query has no such topic.
+    pub(crate) fn changes_topic(&self) -> Option<String> {
+        let has_state = !self.view.as_ref()?.is_stateless;
+
+        has_state.then(|| sql_views::changes_topic(&self.application))
     }
 
     /// Returns whether dead-letter records contain the original records, or `None` if the author did not specify it.
@@ -410,8 +464,12 @@ pub(crate) fn catalog_diff_records(before: &Catalog, after: &Catalog) -> Vec<Com
 
 #[cfg(test)]
 mod tests {
-    use super::{NewQueryIdentity, StoredQuery, StoredState, catalog_diff_records};
+    use super::{
+        NewQueryIdentity, PlanningServices, StoredQuery, StoredState, catalog_diff_records,
+    };
+    use crate::bounded::BoundedResources;
     use crate::time::now_millis;
+    use fair_share::Account;
     use sql_planner::{Catalog, SchemaLookup, StatementOutcome, TestRegistry};
     use std::sync::Arc;
 
@@ -482,12 +540,16 @@ mod tests {
         records.extend(run(&mut catalog, "ALTER STREAM rides ADD COLUMN more INT").0);
         records.extend(run(&mut catalog, "DROP TYPE p").0);
         let mut state = StoredState::new(Arc::clone(&schemas));
+        let services = PlanningServices {
+            schemas,
+            view_planner: BoundedResources::standalone().view_planner("ann", Account::Anonymous),
+        };
         for (key, value) in records.iter().rev().chain(&records) {
             state.apply(key.as_bytes(), value.as_deref().map(str::as_bytes));
         }
         assert_eq!(state.catalog.sources().count(), 2);
         let again = state.queries["CTAS_BUSY_1"]
-            .plan(&schemas)
+            .plan(&services)
             .expect("the stored query should be planned again");
         assert_eq!(
             again
@@ -516,7 +578,7 @@ mod tests {
             .to_record();
         state.apply(key.as_bytes(), value.as_deref().map(str::as_bytes));
         let again = state.queries["CTAS_BUSY_2"]
-            .plan(&schemas)
+            .plan(&services)
             .expect("the stored query should be planned again");
         assert_eq!(again.partitioning(), moved.partitioning());
         let other = StoredQuery {
@@ -525,7 +587,7 @@ mod tests {
         };
         assert!(
             other
-                .plan(&schemas)
+                .plan(&services)
                 .expect_err("a different state layout should be rejected")
                 .to_string()
                 .contains("is incompatible with this version")

@@ -9,7 +9,7 @@ use client::{
     Isolation, NewTopic, Start, TopicMetadata,
 };
 use sql_planner::{PersistentQuery, Source, TopicSettings};
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use types::ErrorCode;
 
 /// Kafka's default retention. Results often summarize a source that is kept only briefly.
@@ -301,41 +301,53 @@ impl Retention {
 
 /// Returns whether a topic has a record apart from those of aborted and open transactions.
 async fn has_committed_records(client: &Client, topic: &TopicMetadata) -> Result<bool, Error> {
-    let (name, isolation) = (&topic.name, Isolation::ReadCommitted);
     for partition in &topic.partitions {
-        let (mut position, end) = client
-            .offset_range(name, partition.partition, isolation)
+        let partition = partition.partition;
+        let (start, end) = client
+            .offset_range(&topic.name, partition, Isolation::ReadCommitted)
             .await?;
-        let mut consumer = Consumer::new(
-            client.clone(),
-            ConsumerOptions {
-                isolation,
-                ..ConsumerOptions::default()
-            },
-        );
-        consumer
-            .assign(name, partition.partition, Start::Offset(position))
-            .await?;
-        let mut has_records = false;
-        while position < end && !has_records {
-            let polled = consumer
-                .poll_with_timeout(client.options().api_timeout)
-                .await;
-            for records in
-                polled.map_err(|_| Error::other(format!("timed out reading topic {name}")))??
-            {
-                records.for_each(&mut |_| {
-                    has_records = true;
-                    ControlFlow::Break(())
-                })?;
-                position = records.next_offset();
-            }
-        }
-        if has_records {
+
+        if has_records_in(client, &topic.name, partition, start..end).await? {
             return Ok(true);
         }
     }
     Ok(false)
+}
+
+/// Returns whether a partition has a committed record at one of `offsets`. Waits for open transactions among them.
+pub(crate) async fn has_records_in(
+    client: &Client,
+    topic: &str,
+    partition: i32,
+    offsets: Range<i64>,
+) -> Result<bool, Error> {
+    let options = ConsumerOptions {
+        isolation: Isolation::ReadCommitted,
+        ..ConsumerOptions::default()
+    };
+    let mut consumer = Consumer::new(client.clone(), options);
+    consumer
+        .assign(topic, partition, Start::Offset(offsets.start))
+        .await?;
+
+    let mut position = offsets.start;
+    let mut has_records = false;
+    while position < offsets.end && !has_records {
+        let polled = consumer
+            .poll_with_timeout(client.options().api_timeout)
+            .await;
+        let polled =
+            polled.map_err(|_| Error::other(format!("timed out reading topic {topic}")))??;
+
+        for records in polled {
+            records.for_each(&mut |record| {
+                has_records |= offsets.contains(&record.offset.0);
+                ControlFlow::Break(())
+            })?;
+            position = records.next_offset();
+        }
+    }
+    Ok(has_records)
 }
 
 /// Returns the highest partition count and replication factor among `topics`.

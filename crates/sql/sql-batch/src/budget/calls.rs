@@ -181,6 +181,28 @@ pub(super) fn limit_expression(
     })
 }
 
+/// Returns `expr` with a limit on the strings, arrays and other variable-size values that it computes for one batch.
+/// The expression must already be optimized.
+///
+/// # Errors
+///
+/// Fails if `expr` is not valid for `schema`.
+pub fn limit_values(expr: Expr, schema: &DFSchema, max_bytes: usize) -> Result<Expr> {
+    let no_memory: Arc<dyn MemoryPool> = Arc::new(GreedyMemoryPool::new(0));
+    let memory = ValueMemory::new(&no_memory, 1, max_bytes);
+
+    Ok(limit_expression(expr, schema, &memory, Stage::Execution)?.data)
+}
+
+/// Returns a function of a plan without the memory limit that planning has put around it.
+#[must_use]
+pub fn without_limit(function: &Arc<ScalarUDF>) -> &Arc<ScalarUDF> {
+    match function.inner().downcast_ref::<LimitedCall>() {
+        Some(call) => &call.function,
+        None => function,
+    }
+}
+
 /// One call of a function. Calls of the same function are equal, so that the optimizer can merge them.
 #[derive(Debug)]
 struct LimitedCall {

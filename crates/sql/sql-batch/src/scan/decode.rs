@@ -4,10 +4,11 @@
 //! spill fill the pool first, so a reservation could fail even though the statement can finish. Only record batches
 //! that decompress to more than [`UNRESERVED_BATCH_BYTES`] need a reservation.
 
-use super::builder::ColumnBuilder;
+use super::batch::{RecordFacts, SourceBatchBuilder};
 use super::reader::PartitionRange;
 use super::{Origin, ScanSpec};
-use datafusion::arrow::record_batch::{RecordBatch, RecordBatchOptions};
+use crate::exact_rows::EXACT_ROW_HEADER;
+use datafusion::arrow::record_batch::RecordBatch;
 use datafusion::error::{DataFusionError, Result};
 use datafusion::execution::TaskContext;
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
@@ -32,14 +33,12 @@ pub(super) struct ScanTask {
     spec: Arc<ScanSpec>,
     decoder: RecordDecoder,
     /// The columns of the next Arrow batch.
-    builders: Vec<ColumnBuilder>,
-    buffered_rows: usize,
+    builder: SourceBatchBuilder,
     buffered_bytes: usize,
     max_batch_rows: usize,
     /// The number of rows until the scan's limit is reached.
     rows_left: usize,
     bytes_since_yield: usize,
-    canonical_key: Vec<u8>,
     reservation: MemoryReservation,
     metrics: BaselineMetrics,
     output: Sender<Result<RecordBatch>>,
@@ -51,29 +50,23 @@ impl ScanTask {
         context: &TaskContext,
         metrics: BaselineMetrics,
         output: Sender<Result<RecordBatch>>,
-    ) -> ScanTask {
-        let is_selected = |at: usize| {
-            spec.filter.uses(Origin::Key(at))
-                || spec
-                    .columns
-                    .iter()
-                    .any(|column| [Origin::Key(at), Origin::Declared(at)].contains(&column.origin))
-        };
+    ) -> Result<ScanTask> {
+        let builder = SourceBatchBuilder::with_columns(&spec.source, spec.columns.clone())?;
+        let is_selected = |at: usize| spec.filter.uses(Origin::Key(at)) || builder.reads(at);
         let decoder = RecordDecoder::new(Arc::clone(&spec.source), is_selected);
-        ScanTask {
+
+        Ok(ScanTask {
             decoder,
-            builders: new_builders(&spec),
-            buffered_rows: 0,
+            builder,
             buffered_bytes: 0,
             max_batch_rows: context.session_config().batch_size(),
             rows_left: spec.limit.unwrap_or(usize::MAX),
             bytes_since_yield: 0,
-            canonical_key: Vec::new(),
             reservation: MemoryConsumer::new("TopicScanExec").register(context.memory_pool()),
             metrics,
             output,
             spec,
-        }
+        })
     }
 
     /// Reads `ranges` and sends their rows to the output.
@@ -243,39 +236,25 @@ impl ScanTask {
     }
 
     fn append_row(&mut self, record: &RecordView<'_>, partition: i32, row_time: i64) -> Result<()> {
-        let window = self.decoder.window();
-        for (column, builder) in self.spec.columns.iter().zip(self.builders.iter_mut()) {
-            let appended = match column.origin {
-                Origin::Key(at) | Origin::Declared(at) => builder.append(self.decoder.cell(at)),
-                Origin::WindowStart => {
-                    builder.append_value(&Value::from(window.map(|(start, _)| start)))
-                }
-                Origin::WindowEnd => builder.append_value(&Value::from(window.map(|(_, end)| end))),
-                Origin::RowTime => builder.append_value(&Value::BigInt(row_time)),
-                Origin::Partition => builder.append_value(&Value::Int(partition)),
-                Origin::Offset => builder.append_value(&Value::BigInt(record.offset.0)),
-                Origin::RecordTimestamp => builder.append_value(&Value::BigInt(record.timestamp.0)),
-                Origin::IsTombstone => {
-                    builder.append_value(&Value::Boolean(record.value.is_none()))
-                }
-                Origin::CanonicalKey => {
-                    self.canonical_key.clear();
-                    self.decoder.write_canonical_key(
-                        record.key.unwrap_or_default(),
-                        &mut self.canonical_key,
-                    );
-                    builder.append_bytes(&self.canonical_key)
-                }
-            };
-            if appended.is_none() {
-                let reason = format!(
-                    "the value of column {} is out of range for {}",
-                    column.name, column.ty
-                );
-                return Err(self.error(partition, record.offset.0, &reason));
-            }
+        let mut exact_row = None;
+        if self.spec.source.is_view {
+            let header = record.headers().find(|(name, _)| name == EXACT_ROW_HEADER);
+            exact_row = header.and_then(|(_, value)| value);
         }
-        self.buffered_rows += 1;
+
+        let facts = RecordFacts {
+            partition,
+            offset: record.offset.0,
+            timestamp_ms: record.timestamp.0,
+            row_time_ms: row_time,
+            key: record.key,
+            is_tombstone: record.value.is_none(),
+            exact_row,
+        };
+        if let Err(error) = self.builder.append(&self.decoder, &facts) {
+            return Err(self.error(partition, record.offset.0, &error));
+        }
+
         self.buffered_bytes +=
             record.size() + self.decoder.nested_value_count() * size_of::<Value>();
         self.rows_left -= 1;
@@ -283,36 +262,21 @@ impl ScanTask {
     }
 
     fn is_full(&self) -> bool {
-        self.buffered_rows >= self.max_batch_rows || self.buffered_bytes >= MAX_OUTPUT_BYTES
+        self.builder.row_count() >= self.max_batch_rows || self.buffered_bytes >= MAX_OUTPUT_BYTES
     }
 
     async fn flush(&mut self) -> Result<()> {
-        if self.buffered_rows == 0 {
+        if self.builder.row_count() == 0 {
             return Ok(());
         }
-        let batch = self.take_batch()?;
+        let batch = self.builder.take_batch()?;
+        self.buffered_bytes = 0;
         self.metrics.record_output(batch.num_rows());
         if self.output.send(Ok(batch)).await.is_err() {
             // The query needs no more rows.
             self.rows_left = 0;
         }
         Ok(())
-    }
-
-    fn take_batch(&mut self) -> Result<RecordBatch> {
-        let builders = std::mem::replace(&mut self.builders, new_builders(&self.spec));
-        let columns = builders
-            .into_iter()
-            .map(ColumnBuilder::finish)
-            .collect::<Result<Vec<_>, _>>()?;
-        // `COUNT(*)` selects no columns.
-        let options = RecordBatchOptions::new().with_row_count(Some(self.buffered_rows));
-        (self.buffered_rows, self.buffered_bytes) = (0, 0);
-        Ok(RecordBatch::try_new_with_options(
-            Arc::clone(&self.spec.schema),
-            columns,
-            &options,
-        )?)
     }
 
     fn error(
@@ -330,11 +294,4 @@ impl ScanTask {
             self.spec.source.topic
         )
     }
-}
-
-fn new_builders(spec: &ScanSpec) -> Vec<ColumnBuilder> {
-    spec.columns
-        .iter()
-        .map(|column| ColumnBuilder::new(&column.ty))
-        .collect()
 }

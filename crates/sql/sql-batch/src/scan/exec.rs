@@ -129,7 +129,7 @@ impl ExecutionPlan for TopicScanExec {
     ) -> Result<SendableRecordBatchStream> {
         let mut stream = RecordBatchReceiverStreamBuilder::new(Arc::clone(&self.spec.schema), 1);
         let metrics = BaselineMetrics::new(&self.metrics, partition);
-        let task = ScanTask::new(Arc::clone(&self.spec), &context, metrics, stream.tx());
+        let task = ScanTask::new(Arc::clone(&self.spec), &context, metrics, stream.tx())?;
         // Dropping the stream aborts the task, which stops its fetches.
         stream.spawn(task.run(self.tasks[partition].clone()));
         Ok(stream.build())

@@ -39,7 +39,10 @@ impl Condition {
         let (name, allowed) = parse(filter)?;
         let column = columns.iter().find(|column| column.name == name)?;
         let is_supported = match column.origin {
-            Origin::Key(_) => matches!(column.ty, Type::Int | Type::BigInt | Type::String),
+            Origin::Key(_) => {
+                let is_recorded_exactly = column.data_type == crate::arrow_type(&column.ty);
+                is_recorded_exactly && matches!(column.ty, Type::Int | Type::BigInt | Type::String)
+            }
             // In a table, skipping a record would expose an older row of its key.
             Origin::Partition | Origin::Offset => !source.is_table,
             Origin::RowTime => !source.is_table && !source.has_timestamp_column(),

@@ -194,8 +194,8 @@ fn replace(token: Token, previous: Option<&Token>, input: &mut Parser<'_>) -> Re
     ];
     let [next, second, third] = input.peek_tokens::<3>();
     if is_word(&token, &["FOR"]) && is_word(&next, &["SYSTEM_TIME"]) && is_word(&second, &["AS"]) {
-        let message = "FOR SYSTEM_TIME AS OF is not supported in a bounded query; add EMIT CHANGES or create a \
-                       materialized view, or remove the clause to join with the table's current rows";
+        let message = "FOR SYSTEM_TIME AS OF is not supported in a bounded query; add EMIT CHANGES, or remove \
+                       the clause to join with the table's current rows";
         return Err(BatchError::new("0A000", message));
     }
     if token == Token::Assignment {

@@ -10,7 +10,7 @@ use crate::expr::{Clock, Expr};
 use crate::formats::{Format, Registry, SchemaLookup};
 use crate::lexer::{TokenType as TokenKind, substitute_variables, tokenize};
 use crate::names::{Identifier, stored_name};
-use crate::parser::Parser;
+use crate::parser::{Parser, ViewStatement};
 use crate::planner::plan::{Plan, plan_query};
 use crate::planner::query::{PersistentQuery, TransientQuery};
 use crate::planner::relation::SourceResolver;
@@ -19,9 +19,11 @@ use crate::source::{
     columns_with_role, resolve_columns,
 };
 use crate::types::{Type, quote_identifier};
+use crate::view::ViewPlanner;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+mod create_view;
 mod insert;
 mod show;
 mod sinks;
@@ -36,6 +38,7 @@ pub struct Catalog {
     variables: BTreeMap<String, String>,
     clock: Clock,
     registry: Option<Registry>,
+    view_planner: Option<Arc<dyn ViewPlanner>>,
     /// Whether [`Catalog::restore`] is currently replaying a statement that was accepted earlier.
     is_restoring: bool,
     /// See [`SourceResolver::indexes_distinct_values`].
@@ -130,6 +133,10 @@ pub struct InsertedRecord {
 /// Returns whether a statement changes shared state: streams, tables, types or running queries.
 #[must_use]
 pub fn is_change(statement: &str) -> bool {
+    if ViewStatement::is_create(statement) {
+        return true;
+    }
+
     let parsed = Parser::new(statement).and_then(|mut parser| parser.parse_next_statement());
     matches!(
         parsed,
@@ -158,6 +165,7 @@ impl Catalog {
             variables: BTreeMap::new(),
             clock: Clock(clock),
             registry: None,
+            view_planner: None,
             is_restoring: false,
             indexes_distinct_values: true,
             has_value_sets: true,
@@ -272,13 +280,14 @@ impl Catalog {
         self.settings.remove(name);
     }
 
-    /// Returns a copy of this catalog whose `SET` properties and `DEFINE` variables are replaced by those of the
-    /// `session` catalog.
+    /// Returns a copy of this catalog whose `SET` properties, `DEFINE` variables and view planner are replaced by
+    /// those of the `session` catalog.
     #[must_use]
     pub fn with_session_settings(&self, session: &Catalog) -> Catalog {
         Catalog {
             settings: session.settings.clone(),
             variables: session.variables.clone(),
+            view_planner: session.view_planner.clone(),
             ..self.clone()
         }
     }
@@ -357,6 +366,10 @@ impl Catalog {
     /// Fails if the statement is rejected, in which case the catalog is unchanged.
     pub fn execute(&mut self, text: &str) -> Result<StatementOutcome> {
         let text = self.substitute_variables(text)?;
+        if let Some(view) = ViewStatement::parse(&text)? {
+            return self.create_view(&view);
+        }
+
         let mut parser = Parser::new(&text)?;
         match parser.parse_next_statement()? {
             Some(statement) => self.execute_parsed(statement, &parser.canonical_text()),
@@ -514,6 +527,13 @@ impl Catalog {
         create: &CreateHeader,
         columns: &[ColumnDefinition],
     ) -> Result<StatementOutcome> {
+        if create.is_view && !self.is_restoring {
+            return error_at(
+                create.name.position,
+                "expected CREATE MATERIALIZED VIEW .. AS SELECT",
+            );
+        }
+
         let created =
             self::build_declared_source(create, columns, &self.types, self.format_defaults()?)?;
         if self.should_keep_existing(create)? {
@@ -607,6 +627,13 @@ impl Catalog {
         columns: &[ColumnDefinition],
     ) -> Result<StatementOutcome> {
         let source = self.lookup_source(name)?.clone();
+        if source.is_view {
+            let message = format!(
+                "cannot alter {}: a materialized view has the columns of its query",
+                name.text
+            );
+            return error_at(name.position, message);
+        }
         if source.is_table != is_table || source.is_read_only {
             return error_at(
                 name.position,
@@ -786,6 +813,12 @@ impl SourceResolver for Catalog {
 /// query.
 fn check_replacement(at: usize, old: &Source, created: &Source) -> Result<()> {
     let name = &created.name;
+    if old.is_view {
+        return error_at(
+            at,
+            format!("{name} is a materialized view; DROP MATERIALIZED VIEW {name} first"),
+        );
+    }
     if old.is_read_only || created.is_read_only {
         return error_at(at, format!("{name} is a SOURCE; DROP {name} first"));
     }

@@ -3,7 +3,7 @@
 use crate::ast::{JoinKind, SortKey};
 use crate::expr::Expr;
 use crate::planner::plan::Plan;
-use crate::planner::query::PersistentQuery;
+use crate::planner::query::{PersistentQuery, QueryBody};
 use crate::planner::relation::{
     JoinStrategy, OverAggregation, Ranking, Relation, RelationNode, SubqueryLookup,
 };
@@ -13,7 +13,10 @@ impl PersistentQuery {
     /// versions.
     #[must_use]
     pub fn describe_plan(&self) -> String {
-        self.plan.describe()
+        match &self.body {
+            QueryBody::Continuous { plan, .. } => plan.describe(),
+            QueryBody::View(dataflow) => dataflow.describe(),
+        }
     }
 }
 

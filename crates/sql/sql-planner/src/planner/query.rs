@@ -12,6 +12,7 @@ use crate::planner::reader::{KeyRowDecoder, extract_timestamp, split_window_suff
 use crate::source::{KeyWindowType, Source, TimeColumn};
 use crate::types::Type;
 use crate::value::{Row, Value};
+use crate::view::ViewDataflow;
 use std::sync::Arc;
 use streams_dsl::{
     Datum, Headers, Invalid, KStream, Processor, ProcessorContext, Record, StreamsBuilder, Topology,
@@ -29,11 +30,33 @@ pub struct PersistentQuery {
     pub id: String,
     /// The statement kind: `CSAS` creates a stream, `CTAS` creates a table, and `INSERTQUERY` inserts into a stream.
     pub kind: &'static str,
-    pub(crate) plan: Arc<Plan>,
+    pub(crate) body: QueryBody,
     partitioning: Partitioning,
     /// The output stream or table.
     pub into: Arc<Source>,
-    pub(crate) writer: ResultWriter,
+}
+
+/// The operators of a persistent query.
+#[derive(Clone, Debug)]
+pub(crate) enum QueryBody {
+    /// A query in ksqlDB's dialect.
+    Continuous {
+        plan: Arc<Plan>,
+        writer: Box<ResultWriter>,
+    },
+    View(Arc<dyn ViewDataflow>),
+}
+
+/// Returns the ID of a query that writes to `into`. `identity` holds everything that its state depends on.
+fn query_id(into: &Source, identity: &[u8]) -> String {
+    // FNV-1a is implemented inline so that no library upgrade can change the hash.
+    let hash = identity
+        .iter()
+        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+            (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
+        });
+
+    format!("{}-{hash:016x}", into.name)
 }
 
 impl PersistentQuery {
@@ -51,24 +74,46 @@ impl PersistentQuery {
             .into_iter()
             .filter(|line| layout.contains(line))
             .collect();
-        // FNV-1a is implemented inline so that no library upgrade can change the hash.
         let bytes = [
             statement.as_bytes(),
             plan.relation.describe_input_schema().as_bytes(),
             index.as_bytes(),
         ]
         .concat();
-        let hash = bytes.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-            (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
-        });
-        let (plan, partitioning) = (Arc::new(plan), Partitioning::Assumed);
+
         PersistentQuery {
-            id: format!("{}-{hash:016x}", into.name),
+            id: query_id(&into, &bytes),
             kind,
-            plan,
-            partitioning,
+            body: QueryBody::Continuous {
+                plan: Arc::new(plan),
+                writer: Box::new(writer),
+            },
+            partitioning: Partitioning::Assumed,
             into,
-            writer,
+        }
+    }
+
+    pub(crate) fn for_view(dataflow: Arc<dyn ViewDataflow>, view: Arc<Source>) -> PersistentQuery {
+        let mut identity = dataflow.stored_plan();
+        for source in dataflow.sources().iter().chain([&view]) {
+            identity += &source.to_create_statement();
+        }
+
+        PersistentQuery {
+            id: query_id(&view, identity.as_bytes()),
+            kind: if view.is_table { "CTAS" } else { "CSAS" },
+            body: QueryBody::View(dataflow),
+            partitioning: Partitioning::Assumed,
+            into: view,
+        }
+    }
+
+    /// Returns the operators if the query maintains a materialized view.
+    #[must_use]
+    pub fn view_dataflow(&self) -> Option<&dyn ViewDataflow> {
+        match &self.body {
+            QueryBody::Continuous { .. } => None,
+            QueryBody::View(dataflow) => Some(&**dataflow),
         }
     }
 
@@ -91,23 +136,37 @@ impl PersistentQuery {
     /// Returns the input topics.
     #[must_use]
     pub fn topics(&self) -> Vec<String> {
-        self.plan.relation.topics()
+        match &self.body {
+            QueryBody::Continuous { plan, .. } => plan.relation.topics(),
+            QueryBody::View(dataflow) => {
+                let mut topics =
+                    Vec::from_iter(dataflow.sources().iter().map(|source| source.topic.clone()));
+                topics.sort();
+                topics.dedup();
+                topics
+            }
+        }
     }
 
     /// Returns the input topics whose records cause results, which excludes those that are only looked up.
     #[must_use]
     pub fn triggering_topics(&self) -> Vec<String> {
         let mut topics = self.topics();
-        topics.retain(|topic| self.plan.relation.is_triggered_by_topic(topic));
+
+        if let QueryBody::Continuous { plan, .. } = &self.body {
+            topics.retain(|topic| plan.relation.is_triggered_by_topic(topic));
+        }
         topics
     }
 
     /// Returns whether the timestamps of the results can come from a `TIMESTAMP` column instead of the input records.
     #[must_use]
     pub fn takes_time_from_column(&self) -> bool {
-        let relation = &self.plan.relation;
+        let QueryBody::Continuous { plan, .. } = &self.body else {
+            return false;
+        };
         let supplies_time = |source: &Arc<Source>| {
-            source.time.is_some() && relation.is_triggered_by_topic(&source.topic)
+            source.time.is_some() && plan.relation.is_triggered_by_topic(&source.topic)
         };
 
         self.into.time.is_some() || self.sources().iter().any(supplies_time)
@@ -116,7 +175,10 @@ impl PersistentQuery {
     /// Returns the input streams and tables.
     #[must_use]
     pub fn sources(&self) -> Vec<Arc<Source>> {
-        self.plan.relation.sources()
+        match &self.body {
+            QueryBody::Continuous { plan, .. } => plan.relation.sources(),
+            QueryBody::View(dataflow) => dataflow.sources(),
+        }
     }
 
     /// Describes how the query's state is stored: the topology, including the names of its state stores and topics, and
@@ -128,7 +190,10 @@ impl PersistentQuery {
     /// Fails if the streams library rejects the topology.
     pub fn describe_state_layout(&self) -> Result<String, Invalid> {
         let mut text = self.topology("query")?.to_string();
-        self.plan.describe_state(&mut text);
+
+        if let QueryBody::Continuous { plan, .. } = &self.body {
+            plan.describe_state(&mut text);
+        }
         Ok(text)
     }
 
@@ -136,6 +201,16 @@ impl PersistentQuery {
     /// their stored state must have the same meaning.
     #[must_use]
     pub fn can_resume_from(&self, other: &PersistentQuery) -> bool {
+        let QueryBody::Continuous { plan, .. } = &self.body else {
+            return false;
+        };
+        let QueryBody::Continuous {
+            plan: other_plan, ..
+        } = &other.body
+        else {
+            return false;
+        };
+
         let has_state = |query: &PersistentQuery| {
             let topology = query.topology("query");
             topology.map_or(true, |topology| {
@@ -148,20 +223,21 @@ impl PersistentQuery {
         self.topics() == other.topics()
             && self.into.topic == other.into.topic
             && (!has_state(self) && !has_state(other)
-                || self.plan.state_fingerprint() == other.plan.state_fingerprint())
+                || plan.state_fingerprint() == other_plan.state_fingerprint())
     }
 
     /// Defines the query's topology.
     pub fn define_topology(&self, builder: &StreamsBuilder) {
-        add_plan_to_topology(
-            builder,
-            &self.plan,
-            self.partitioning,
-            TopicSink {
-                writer: self.writer.clone(),
-                topic: self.into.topic.clone(),
-            },
-        );
+        match &self.body {
+            QueryBody::Continuous { plan, writer } => {
+                let sink = TopicSink {
+                    writer: (**writer).clone(),
+                    topic: self.into.topic.clone(),
+                };
+                add_plan_to_topology(builder, plan, self.partitioning, sink);
+            }
+            QueryBody::View(dataflow) => dataflow.define_topology(builder, &self.into),
+        }
     }
 
     /// Builds the query's topology.

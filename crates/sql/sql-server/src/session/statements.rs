@@ -126,6 +126,10 @@ impl Session {
         if tokens.next_is_any(&["COPY"]) {
             return CopyStatement::parse(&tokens).map(PlannedStatement::Copy);
         }
+        if tokens.next_is_any(&["REFRESH"]) {
+            let message = self.deadline()?.run(self.refresh_view(&tokens)).await?;
+            return Ok(PlannedStatement::Other(StatementOutcome::Done(message)));
+        }
         if tokens.is_bounded_query() {
             return self
                 .bounded_query(&text, self.deadline()?)
@@ -380,7 +384,7 @@ impl Session {
         );
         // A query that can no longer be planned is still described, with the reason in place of its plan.
         let plan = query
-            .plan(&engine.shared.schemas_of(engine.user.clone()))
+            .plan(&engine.shared.planning_services(&engine.user))
             .map_or_else(|error| error.to_string(), |plan| plan.describe_plan());
         Query::from_plan_text(&format!(
             "{}\n{status}\n{plan}\n{}",

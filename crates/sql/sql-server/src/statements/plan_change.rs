@@ -11,15 +11,14 @@ use crate::routing::Tokens;
 use crate::session;
 use crate::shared_state::{CommandResult, EngineRequest};
 use crate::stored_state::{
-    CommandRecord, NewQueryIdentity, StoredQuery, StoredState, catalog_diff_records,
+    CommandRecord, NewQueryIdentity, PlanningServices, StoredQuery, StoredState,
+    catalog_diff_records,
 };
 use crate::topics::TopicPreparer;
 use crate::user_clients::UserClient;
 use authorizer::{Operation, Resource};
 use fair_share::Account;
-use sql_planner::{
-    Catalog, PersistentQuery, QueryControl, SchemaLookup, SqlError, StatementOutcome,
-};
+use sql_planner::{Catalog, PersistentQuery, QueryControl, SqlError, StatementOutcome};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -82,8 +81,7 @@ pub(super) struct ChangePlanner<'a> {
     pub(super) client: &'a UserClient,
     /// `None` if the cluster has no ACLs.
     pub(super) permissions: Option<&'a Permissions>,
-    /// The schemas that the user may read.
-    pub(super) schemas: Arc<dyn SchemaLookup>,
+    pub(super) services: PlanningServices,
     pub(super) registrar: SchemaRegistrar<'a>,
     /// The names of all topics, if the cluster has ACLs.
     pub(super) topic_names: &'a [String],
@@ -305,7 +303,7 @@ impl ChangePlanner<'_> {
         let author = self.permissions.map(|permissions| permissions.user.clone());
 
         if let Some(old) = self.replaced_by(query) {
-            if !query.can_resume_from(&*old.plan(&self.schemas)?) {
+            if !query.can_resume_from(&*old.plan(&self.services)?) {
                 return Err(Error::other(format!(
                     "the new query cannot reuse the state of {name}; use another name, or DROP {name} first, which \
                      discards that state"
@@ -488,10 +486,25 @@ fn plan_query_control(
 ) -> Result<PlannedChange, Error> {
     let is_match =
         |query: &&Arc<StoredQuery>| id.is_none_or(|id| id.eq_ignore_ascii_case(&query.id));
-    let matching: Vec<&Arc<StoredQuery>> = stored.queries.values().filter(is_match).collect();
+    let mut matching: Vec<&Arc<StoredQuery>> = stored.queries.values().filter(is_match).collect();
     if let Some(id) = id.filter(|_| matching.is_empty()) {
         return Err(query_not_found(id));
     }
+
+    // A view without its query would keep rows that are no longer true.
+    if action == QueryControl::Terminate {
+        if let Some(view) = matching
+            .iter()
+            .find(|query| id.is_some() && query.is_view())
+        {
+            return Err(Error::other(format!(
+                "{} maintains a materialized view; use PAUSE, or DROP MATERIALIZED VIEW {}",
+                view.id, view.into
+            )));
+        }
+        matching.retain(|query| !query.is_view());
+    }
+
     let record = |query: &&Arc<StoredQuery>| match action {
         QueryControl::Terminate => (format!("query/{}", query.id), None),
         QueryControl::Pause | QueryControl::Resume => {
@@ -570,7 +583,7 @@ fn plan_alter_or_drop(
         if !users.is_empty() {
             let users = users.join(", ");
             return Err(Error::other(format!(
-                "{name} is used by {users}; TERMINATE those queries first"
+                "{name} is used by {users}; first TERMINATE those queries, or DROP the views that they maintain"
             )));
         }
         let makers = stored

@@ -21,6 +21,13 @@ impl Catalog {
                 format!("cannot write to {}: a SOURCE is read-only", name.text),
             );
         }
+        if source.is_view {
+            let message = format!(
+                "cannot write to {}: only its query changes a materialized view",
+                name.text
+            );
+            return error_at(name.position, message);
+        }
         source.key.check_writable(name.position)?;
         source.value.check_writable(name.position)?;
         Ok(source.clone())

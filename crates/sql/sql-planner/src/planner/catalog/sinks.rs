@@ -192,6 +192,7 @@ impl Catalog {
             topic_settings,
             is_read_only: false,
             is_view: create.is_view,
+            view_columns: None,
             time: options.parse_time_column(&columns)?,
             columns,
             key,

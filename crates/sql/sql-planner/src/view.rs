@@ -1,0 +1,170 @@
+//! The interface to the engine of materialized views, which plans their queries with DataFusion.
+//!
+//! This crate owns the statement around the query, the declaration of the result, and the format of its records.
+
+use crate::error::{FormatError, Result};
+use crate::formats::Format;
+use crate::planner::catalog::Catalog;
+use crate::source::Source;
+use crate::types::Type;
+use crate::value::Value;
+use std::fmt::Debug;
+use std::sync::Arc;
+use streams_dsl::StreamsBuilder;
+
+/// Plans the queries of materialized views. Its methods block the thread.
+pub trait ViewPlanner: Debug + Send + Sync {
+    /// Plans the bounded query `select` over the streams and tables of `catalog`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the query is invalid, or if a view could not always equal its result.
+    fn plan(&self, select: &str, catalog: &Catalog) -> Result<Arc<dyn ViewDataflow>>;
+
+    /// Loads the [`ViewDataflow::stored_plan`] of `select`. `catalog` has the declarations that it was planned with.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the plan is damaged or was written by a later version.
+    fn load(
+        &self,
+        stored_plan: &str,
+        select: &str,
+        catalog: &Catalog,
+    ) -> Result<Arc<dyn ViewDataflow>>;
+}
+
+/// The operators that keep a view up to date.
+pub trait ViewDataflow: Debug + Send + Sync {
+    /// Returns the columns of the query's result, in order.
+    fn columns(&self) -> Vec<QueryColumn>;
+
+    /// Returns how the view's records are keyed.
+    fn key(&self) -> ViewKey;
+
+    /// Returns whether each row depends on only one record, so that the view has no state.
+    fn is_stateless(&self) -> bool;
+
+    /// Returns the streams and tables that the view reads.
+    fn sources(&self) -> Vec<Arc<Source>>;
+
+    /// Returns the plan in a versioned format that later builds can load.
+    fn stored_plan(&self) -> String;
+
+    /// Describes the operators for `EXPLAIN`.
+    fn describe(&self) -> String;
+
+    /// Defines the topology that writes to the topic of `view`.
+    fn define_topology(&self, builder: &StreamsBuilder, view: &Arc<Source>);
+}
+
+/// A column of the query of a view.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueryColumn {
+    /// The name as PostgreSQL spells it. It need not be unique.
+    pub name: String,
+    /// The catalog type that comes closest to `exact_type`.
+    pub record_type: Type,
+    /// The Arrow type, as text.
+    pub exact_type: String,
+}
+
+/// The key of a view's records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ViewKey {
+    /// Rows are only ever added, so the view is a stream without a key.
+    None,
+    /// The view is a table whose key consists of the columns at these positions.
+    Columns(Vec<usize>),
+    /// The view is a table whose key is an opaque string that is not one of its columns.
+    Generated,
+}
+
+/// A column of a view as bounded queries see it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ViewColumn {
+    /// The name as PostgreSQL spells it. It need not be unique.
+    pub name: String,
+    /// The position in [`Source::fields`] of the column that holds the value in a record.
+    pub field: usize,
+    /// The Arrow type, as text.
+    pub exact_type: String,
+}
+
+impl ViewColumn {
+    /// Formats columns as the value of the option `VIEW_COLUMNS`: a JSON array of `[name, field, type]`.
+    pub(crate) fn format_all(columns: &[ViewColumn]) -> String {
+        let triples: Vec<_> = columns
+            .iter()
+            .map(|column| (&column.name, column.field, &column.exact_type))
+            .collect();
+
+        serde_json::to_string(&triples).expect("strings and numbers should serialize to JSON")
+    }
+
+    /// Reverses [`ViewColumn::format_all`] for a source with `field_count` declared columns.
+    pub(crate) fn parse_all(text: &str, field_count: usize) -> Option<Vec<ViewColumn>> {
+        let triples: Vec<(String, usize, String)> = serde_json::from_str(text).ok()?;
+
+        let mut columns = Vec::new();
+        for (name, field, exact_type) in triples {
+            if field >= field_count {
+                return None;
+            }
+            columns.push(ViewColumn {
+                name,
+                field,
+                exact_type,
+            });
+        }
+        Some(columns)
+    }
+}
+
+impl Source {
+    /// Returns the columns of a view in the order of its query, or `None` for any other stream or table.
+    #[must_use]
+    pub fn view_columns(&self) -> Option<&[ViewColumn]> {
+        self.view_columns.as_deref()
+    }
+
+    /// Serializes the key columns, which must not be `NULL` unless [`Source::has_nullable_key`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the schema registry is unavailable, or if its schema does not match the values.
+    pub fn encode_key(
+        &self,
+        values: &[Value],
+    ) -> std::result::Result<Option<Vec<u8>>, FormatError> {
+        self.key.encode_for_topic(values)
+    }
+
+    /// Serializes the value columns.
+    ///
+    /// # Errors
+    ///
+    /// Fails in the same cases as [`Source::encode_key`].
+    pub fn encode_value(
+        &self,
+        values: &[Value],
+    ) -> std::result::Result<Option<Vec<u8>>, FormatError> {
+        self.value.encode_for_topic(values)
+    }
+
+    /// Returns whether the key format tells `NULL` from all other values.
+    #[must_use]
+    pub fn has_nullable_key(&self) -> bool {
+        self.key.format == Format::Json
+    }
+
+    /// Returns whether the value format returns every value of a catalog type as it was written. `DELIMITED` and
+    /// Protobuf cannot tell `NULL` from an empty value.
+    #[must_use]
+    pub fn has_lossless_values(&self) -> bool {
+        matches!(
+            self.value.format,
+            Format::Json | Format::SchemaBased("AVRO")
+        )
+    }
+}

@@ -1,0 +1,230 @@
+//! A filter that compares a column with the current time, such as `at > now() - INTERVAL '1 hour'`.
+//!
+//! The rows are stored in the order of that column. A *boundary* separates those below the threshold from those above
+//! it. When the threshold moves, the rows between the old and the new boundary enter or leave the result.
+
+use super::delta::EMIT_ROWS;
+use super::expressions::{Expressions, InputSchema};
+use super::state::{Multiset, NodeId, add_copies, reject_long_sort_keys};
+use super::{Context, Delta, DeltaBuilder, Emit, Operator};
+use crate::error::{PlanResult, RunResult, unsupported};
+use crate::functions::Functions;
+use crate::plan::{self, Comparison, Scalar, SortKey};
+use datafusion::arrow::array::{ArrayRef, BooleanArray, TimestampMillisecondArray};
+use datafusion::arrow::datatypes::{DataType, TimeUnit};
+use datafusion::logical_expr::ExprSchemable;
+use std::ops::{Bound, Range};
+use std::sync::Arc;
+
+const ROWS_TABLE: u16 = 0;
+const BOUNDARY_TABLE: u16 = 1;
+
+/// Sorts after every row that has the same value, because no row starts with this byte.
+const AFTER_EQUAL_ROWS: u8 = 0xff;
+
+/// The times at which a threshold is tested for decreases: every 7 hours for four years from 2024, which covers every
+/// hour of the day, every length of a month, and the changes of daylight saving time.
+const SAMPLE_START_MS: i64 = 1_704_067_200_000;
+const SAMPLE_STEP_MS: i64 = 7 * 3_600_000 + 1;
+const SAMPLE_COUNT: i64 = 5_000;
+
+pub(super) struct TimeFilter {
+    id: NodeId,
+    plan: plan::TimeFilter,
+    threshold: Expressions,
+    types: Vec<DataType>,
+}
+
+fn clock_type() -> DataType {
+    DataType::Timestamp(TimeUnit::Millisecond, Some("+00:00".into()))
+}
+
+fn clock_column(times_ms: Vec<i64>) -> ArrayRef {
+    Arc::new(TimestampMillisecondArray::from(times_ms).with_data_type(clock_type()))
+}
+
+fn ascending(column: usize) -> [SortKey; 1] {
+    [SortKey {
+        column,
+        is_descending: false,
+        nulls_first: true,
+    }]
+}
+
+/// Returns whether `threshold` is a time that never decreases. `now() - INTERVAL '1 month'` does, on March 31.
+pub(crate) fn is_monotonic(threshold: &Scalar, functions: &Functions) -> PlanResult<bool> {
+    let clock = InputSchema::new(&[clock_type()], functions)?;
+    let ty = clock.expr(threshold)?.get_type(&clock.schema)?;
+
+    let times: Vec<i64> = (0..SAMPLE_COUNT)
+        .map(|step| SAMPLE_START_MS + step * SAMPLE_STEP_MS)
+        .collect();
+    let sample_count = times.len();
+    let columns = clock
+        .compile([(threshold, &ty)])?
+        .evaluate_all(vec![clock_column(times)], sample_count)?;
+    if columns[0].logical_null_count() > 0 {
+        return unsupported(
+            "a comparison with a time that can be NULL",
+            "compare with now() directly",
+        );
+    }
+
+    let thresholds = Delta::new(columns, vec![1; sample_count]).sort_keys(&ascending(0))?;
+    Ok(thresholds.iter().is_sorted())
+}
+
+impl TimeFilter {
+    pub(super) fn new(
+        id: NodeId,
+        plan: &plan::TimeFilter,
+        types: Vec<DataType>,
+        functions: &Functions,
+    ) -> PlanResult<TimeFilter> {
+        let clock = InputSchema::new(&[clock_type()], functions)?;
+
+        Ok(TimeFilter {
+            id,
+            plan: plan.clone(),
+            threshold: clock.compile([(&plan.threshold, &types[plan.column])])?,
+            types,
+        })
+    }
+
+    fn rows(&self) -> Multiset {
+        self.id.multiset(ROWS_TABLE, &[])
+    }
+
+    fn keeps_rows_above(&self) -> bool {
+        matches!(
+            self.plan.comparison,
+            Comparison::Greater | Comparison::GreaterOrEqual
+        )
+    }
+
+    /// Returns the lowest key that is above the threshold at `now_ms`.
+    fn boundary_at(&self, now_ms: i64) -> RunResult<Vec<u8>> {
+        let threshold = self
+            .threshold
+            .evaluate_all(vec![clock_column(vec![now_ms])], 1)?;
+        let sort_keys = Delta::new(threshold, vec![1]).sort_keys(&ascending(0))?;
+
+        let mut boundary = self.rows().key(sort_keys.get(0), &[]);
+        if matches!(
+            self.plan.comparison,
+            Comparison::Greater | Comparison::LessOrEqual
+        ) {
+            boundary.push(AFTER_EQUAL_ROWS);
+        }
+        Ok(boundary)
+    }
+
+    /// Emits the rows that have crossed the threshold, and returns the current boundary.
+    ///
+    /// The boundary is stored only if a row has crossed it. Otherwise the stored one still separates the same rows.
+    fn move_boundary(&self, context: &mut Context<'_>, emit: Emit<'_>) -> RunResult<Vec<u8>> {
+        let boundary_key = self.id.key(BOUNDARY_TABLE, &[]);
+        let new = self.boundary_at(context.now_ms)?;
+        let Some(old) = context.store.get(&boundary_key).map(|old| old.into_owned()) else {
+            return Ok(new);
+        };
+
+        // The clock of this node is behind, or has been set back. The rows below the boundary are gone.
+        if new < old && self.plan.is_monotonic {
+            return Ok(old);
+        }
+
+        let is_rising = new > old;
+        let weight = if is_rising == self.keeps_rows_above() {
+            -1
+        } else {
+            1
+        };
+        let crossed = if is_rising {
+            &old[..]..&new[..]
+        } else {
+            &new[..]..&old[..]
+        };
+
+        if self.emit_rows(crossed, weight, context, emit)? > 0 {
+            context.store.put(&boundary_key, Some(&new));
+        }
+        Ok(new)
+    }
+
+    /// Emits the rows whose keys are in `keys`, with their counts times `weight`. Returns their number.
+    fn emit_rows(
+        &self,
+        keys: Range<&[u8]>,
+        weight: i64,
+        context: &mut Context<'_>,
+        emit: Emit<'_>,
+    ) -> RunResult<usize> {
+        let mut from = Bound::Included(keys.start.to_vec());
+        let mut total = 0;
+
+        loop {
+            let mut count = 0;
+            let mut entries =
+                self.rows()
+                    .scan(context.store, from.as_ref().map(Vec::as_slice), |entry| {
+                        count += 1;
+                        *entry.key < *keys.end && count < EMIT_ROWS
+                    })?;
+            entries.retain(|entry| *entry.key < *keys.end);
+
+            let mut changes = DeltaBuilder::new(&self.types)?;
+            for entry in &entries {
+                changes.push(&entry.row, weight * entry.counts.copies)?;
+                if self.plan.is_monotonic {
+                    context.store.put(&entry.key, None);
+                }
+            }
+            total += entries.len();
+            emit(changes.take()?, context)?;
+
+            match entries.pop() {
+                Some(last) => from = Bound::Excluded(last.key),
+                None => return Ok(total),
+            }
+        }
+    }
+}
+
+impl Operator for TimeFilter {
+    fn advance_time(&self, context: &mut Context<'_>, emit: Emit<'_>) -> RunResult<()> {
+        self.move_boundary(context, emit).map(drop)
+    }
+
+    fn apply(
+        &self,
+        _: usize,
+        delta: Delta,
+        context: &mut Context<'_>,
+        emit: Emit<'_>,
+    ) -> RunResult<()> {
+        let boundary = self.move_boundary(context, emit)?;
+        context
+            .store
+            .put(&self.id.key(BOUNDARY_TABLE, &[]), Some(&boundary));
+
+        let order = ascending(self.plan.column);
+        let (delta, rows) = reject_long_sort_keys(delta, &order, context.rejects)?.consolidate()?;
+        let sort_keys = delta.sort_keys(&order)?;
+        let values = delta.writer(&[self.plan.column])?;
+
+        let stored = self.rows();
+        let mut is_in_result = vec![false; delta.len()];
+        for row in (0..delta.len()).filter(|row| !values.has_null(*row)) {
+            let key = stored.key(sort_keys.get(row), rows.get(row));
+            let is_above = key >= boundary;
+
+            if is_above || !self.plan.is_monotonic {
+                add_copies(context.store, &key, rows.get(row), delta.weights[row])?;
+            }
+            is_in_result[row] = is_above == self.keeps_rows_above();
+        }
+
+        emit(delta.filter(&BooleanArray::from(is_in_result))?, context)
+    }
+}

@@ -1,0 +1,198 @@
+//! Writes the rows of a view to its topic.
+
+use super::StageContext;
+use crate::dataflow::{Delta, EncodedRows, Groups, Rejects, append_digest};
+use crate::error::{RunResult, ViewError};
+use crate::plan::{Plan, ResultKey};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use datafusion::arrow::array::ArrayRef;
+use sql_batch::{BatchError, EXACT_ROW_HEADER, ExactRowWriter, array_to_values};
+use sql_planner::{Source, Value};
+use streams_dsl::{Headers, Timestamp};
+
+pub(super) struct ResultWriter<'a> {
+    plan: &'a Plan,
+    view: &'a Source,
+}
+
+/// Serializes the values of the rows of one delta.
+struct ValueEncoder<'a> {
+    view: &'a Source,
+    columns: Vec<Vec<Value>>,
+    exact_rows: ExactRowWriter,
+    /// The values of the current row.
+    buffer: Vec<Value>,
+}
+
+impl<'a> ResultWriter<'a> {
+    pub(super) fn new(plan: &'a Plan, view: &'a Source) -> ResultWriter<'a> {
+        ResultWriter { plan, view }
+    }
+
+    /// Writes the net effect of all changes of a batch.
+    pub(super) fn write_changes(
+        &self,
+        changes: Delta,
+        rejects: &mut Rejects,
+        context: &mut StageContext<'_, '_>,
+    ) -> RunResult<()> {
+        let now = context.wall_clock_time();
+
+        match &self.plan.key {
+            ResultKey::None => self.append(&changes, &|_| now, context),
+            ResultKey::Columns(key) | ResultKey::Generated(key) => {
+                let (net_changes, _) = changes.consolidate()?;
+                self.upsert(&net_changes, key, rejects, context)
+            }
+        }
+    }
+
+    /// Writes a record without a key for each copy of each row.
+    pub(super) fn append(
+        &self,
+        rows: &Delta,
+        timestamp_of: &dyn Fn(usize) -> Timestamp,
+        context: &mut StageContext<'_, '_>,
+    ) -> RunResult<()> {
+        let mut values = self.value_encoder(rows)?;
+
+        for (row, copies) in rows.weights.iter().enumerate() {
+            assert!(*copies > 0, "a view without a key should only add rows");
+            let value = values.encode(row)?;
+            let headers = values.headers(row);
+
+            for _ in 0..*copies {
+                context.forward_borrowed(None, &value, timestamp_of(row), &headers)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes one record for each key that has changed: its new row, or a tombstone if it has none.
+    fn upsert(
+        &self,
+        changes: &Delta,
+        key_columns: &[usize],
+        rejects: &mut Rejects,
+        context: &mut StageContext<'_, '_>,
+    ) -> RunResult<()> {
+        let key_writer = changes.writer(key_columns)?;
+        let keys = EncodedRows::build(changes.len(), |row, bytes| key_writer.write_row(row, bytes));
+
+        // Each key has at most one removed and one added row, and only one of them is written.
+        let mut written = Vec::new();
+        for rows in Groups::of(&keys).members().iter() {
+            let mut added = rows.iter().filter(|row| changes.weights[**row] > 0);
+            let row = *added.next().unwrap_or(&rows[0]);
+            assert!(
+                added.next().is_none() && changes.weights[row] <= 1,
+                "the view's key should be unique"
+            );
+
+            let has_record_key = matches!(self.plan.key, ResultKey::Columns(_));
+            if has_record_key && !self.view.has_nullable_key() && key_writer.has_null(row) {
+                let error = BatchError::new(
+                    "23502",
+                    "the view's key format cannot represent NULL; use JSON",
+                );
+                rejects.add(changes, row, error)?;
+                continue;
+            }
+            written.push(row as u32);
+        }
+
+        let rows = changes.take(&written)?;
+        let mut key_values = match self.plan.key {
+            ResultKey::Columns(_) => {
+                to_values(key_columns.iter().map(|column| &rows.columns[*column]))?
+            }
+            _ => vec![
+                written
+                    .iter()
+                    .map(|row| generated_key(keys.get(*row as usize)))
+                    .collect(),
+            ],
+        };
+        let mut values = self.value_encoder(&rows)?;
+
+        let now = context.wall_clock_time();
+        let mut key_parts = Vec::new();
+        for (row, weight) in rows.weights.iter().enumerate() {
+            take_row(&mut key_values, row, &mut key_parts);
+            let key = self.view.encode_key(&key_parts)?;
+
+            if *weight > 0 {
+                context.forward_borrowed(
+                    key.as_ref(),
+                    &values.encode(row)?,
+                    now,
+                    &values.headers(row),
+                )?;
+            } else {
+                context.forward_borrowed(key.as_ref(), &None, now, Headers::NONE)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn value_encoder(&self, rows: &Delta) -> RunResult<ValueEncoder<'a>> {
+        let visible = &rows.columns[..self.plan.columns.len()];
+
+        let is_value = |position: &usize| !matches!(&self.plan.key, ResultKey::Columns(key) if key.contains(position));
+        let value_columns = (0..visible.len())
+            .filter(is_value)
+            .map(|position| &visible[position]);
+
+        Ok(ValueEncoder {
+            view: self.view,
+            columns: to_values(value_columns)?,
+            exact_rows: ExactRowWriter::new(self.view, visible, rows.len())?,
+            buffer: Vec::new(),
+        })
+    }
+}
+
+impl ValueEncoder<'_> {
+    /// Serializes a row. Each row can be serialized only once.
+    fn encode(&mut self, row: usize) -> RunResult<Option<Vec<u8>>> {
+        take_row(&mut self.columns, row, &mut self.buffer);
+
+        Ok(self.view.encode_value(&self.buffer)?)
+    }
+
+    fn headers(&self, row: usize) -> Headers {
+        let header = self
+            .exact_rows
+            .header(row)
+            .map(|exact| (EXACT_ROW_HEADER.to_owned(), Some(exact)));
+
+        Headers(Vec::from_iter(header))
+    }
+}
+
+fn to_values<'a>(columns: impl Iterator<Item = &'a ArrayRef>) -> RunResult<Vec<Vec<Value>>> {
+    columns
+        .map(|column| array_to_values(column).map_err(ViewError::from))
+        .collect()
+}
+
+/// Moves the values of one row from `columns` to `buffer`.
+fn take_row(columns: &mut [Vec<Value>], row: usize, buffer: &mut Vec<Value>) {
+    buffer.clear();
+    buffer.extend(
+        columns
+            .iter_mut()
+            .map(|column| std::mem::take(&mut column[row])),
+    );
+}
+
+/// Returns the opaque string that stands for an encoded key. It is never empty.
+fn generated_key(key: &[u8]) -> Value {
+    let mut digest = Vec::new();
+    append_digest(key, &mut digest);
+
+    let mut text = String::from("#");
+    STANDARD_NO_PAD.encode_string(digest, &mut text);
+    Value::from(text)
+}

@@ -1,0 +1,218 @@
+//! The second stage of a view: applies the rows from all partitions to its operators, and writes what has changed.
+
+use super::changes::Changes;
+use super::result_writer::ResultWriter;
+use super::{Bytes, StageContext, report_rejects};
+use crate::dataflow::{Context, Dataflow, Delta, DeltaBuilder, Emit, Rejects, Store};
+use crate::error::{RunResult, ViewError};
+use crate::planner::View;
+use sql_planner::Source;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::ops::{Bound, ControlFlow};
+use std::sync::Arc;
+use std::time::Duration;
+use streams_dsl::{
+    KeyValueStore, Offset, Processor, Punctuation, PunctuationType, Record, Schedule, TaskError,
+};
+
+/// The number of rows and their size from which a batch is processed before the task ends it. The changes of a key
+/// are combined within a batch, so larger batches write less.
+const BATCH_ROWS_MAX: usize = 100_000;
+const BATCH_BYTES_MAX: usize = 16 << 20;
+
+/// The maximum number of changes of the view's rows that one batch causes.
+const RESULT_ROWS_MAX: usize = 10_000_000;
+
+/// How often a view whose query has `now()` checks for rows that have expired.
+const CLOCK_INTERVAL: Duration = Duration::from_secs(1);
+
+type StateStore = KeyValueStore<Vec<u8>, Vec<u8>>;
+
+pub(super) struct StatefulStage {
+    view: Arc<View>,
+    result: Arc<Source>,
+    store: StateStore,
+    /// Whether this task has made sure that the view's initial rows were written.
+    has_started: bool,
+    batch: Batch,
+    /// The topic that the task reads. Empty until its first record.
+    topic: String,
+}
+
+/// The rows that have not been applied yet.
+#[derive(Default)]
+struct Batch {
+    /// By the position of their input in the plan.
+    inputs: BTreeMap<usize, EncodedInput>,
+    row_count: usize,
+    bytes: usize,
+    last_offset: Option<Offset>,
+}
+
+#[derive(Default)]
+struct EncodedInput {
+    row_count: usize,
+    rows: Vec<u8>,
+}
+
+impl StatefulStage {
+    pub(super) fn new(view: Arc<View>, result: Arc<Source>, store: StateStore) -> StatefulStage {
+        StatefulStage {
+            view,
+            result,
+            store,
+            has_started: false,
+            batch: Batch::default(),
+            topic: String::new(),
+        }
+    }
+
+    /// Applies the batch and the passing of time, and writes the net change of the view.
+    fn run(&mut self, context: &mut StageContext<'_, '_>) -> RunResult<()> {
+        let dataflow = self.view.dataflow()?;
+        let batch = std::mem::take(&mut self.batch);
+        let now = context.wall_clock_time();
+
+        let mut results: Vec<Delta> = Vec::new();
+        let mut result_rows = 0;
+        let collect: Emit<'_> = &mut |delta, _| {
+            result_rows += delta.len();
+            results.push(delta);
+
+            match result_rows > RESULT_ROWS_MAX {
+                true => Err(ViewError::TooManyRows(
+                    "the change that one batch causes",
+                    RESULT_ROWS_MAX,
+                )),
+                false => Ok(()),
+            }
+        };
+
+        let mut rejects = Rejects::default();
+        let mut operators = Context {
+            store: &mut TaskStore {
+                context,
+                store: &self.store,
+            },
+            rejects: &mut rejects,
+            now_ms: now.0,
+        };
+
+        if !self.has_started {
+            dataflow.start_once(&mut operators, collect)?;
+            self.has_started = true;
+        }
+        dataflow.advance_time(&mut operators, collect)?;
+        for (input, encoded) in &batch.inputs {
+            dataflow.apply(
+                *input,
+                encoded.decode(*input, &dataflow)?,
+                &mut operators,
+                collect,
+            )?;
+        }
+
+        if !results.is_empty() {
+            let writer = ResultWriter::new(&self.view.plan, &self.result);
+            writer.write_changes(Delta::concat(&results)?, &mut rejects, context)?;
+        }
+
+        report_rejects(
+            rejects,
+            &self.topic,
+            |_| batch.last_offset.unwrap_or(Offset::NONE),
+            context,
+        );
+        Ok(())
+    }
+}
+
+impl Processor<Vec<u8>, Bytes> for StatefulStage {
+    type Key = Bytes;
+    type Value = Bytes;
+
+    const WORKS_IN_BATCHES: bool = true;
+
+    fn process(
+        &mut self,
+        context: &mut StageContext<'_, '_>,
+        record: Record<'_, Vec<u8>, Bytes>,
+    ) -> Result<(), TaskError> {
+        let changes = Changes::parse(record.key.map(Vec::as_slice), record.value.as_deref())?;
+        if self.topic.is_empty() {
+            self.topic = context.topic().to_owned();
+        }
+
+        let input = self.batch.inputs.entry(changes.input).or_default();
+        input.row_count += changes.row_count;
+        input.rows.extend_from_slice(changes.rows);
+
+        self.batch.row_count += changes.row_count;
+        self.batch.bytes += changes.rows.len();
+        self.batch.last_offset = Some(context.offset());
+
+        if self.batch.row_count >= BATCH_ROWS_MAX || self.batch.bytes >= BATCH_BYTES_MAX {
+            self.run(context)?;
+        }
+        Ok(())
+    }
+
+    fn end_batch(&mut self, context: &mut StageContext<'_, '_>) -> Result<(), TaskError> {
+        if !self.has_started || self.batch.row_count > 0 {
+            self.run(context)?;
+        }
+        Ok(())
+    }
+
+    fn schedules(&self) -> Vec<Schedule> {
+        let schedule = Schedule::every(CLOCK_INTERVAL, PunctuationType::WallClockTime);
+
+        Vec::from_iter(self.view.plan.follows_clock().then_some(schedule))
+    }
+
+    fn punctuate(
+        &mut self,
+        context: &mut StageContext<'_, '_>,
+        _: Punctuation,
+    ) -> Result<(), TaskError> {
+        Ok(self.run(context)?)
+    }
+}
+
+impl EncodedInput {
+    fn decode(&self, input: usize, dataflow: &Dataflow) -> RunResult<Delta> {
+        let input = dataflow.inputs.get(input).ok_or(ViewError::UnknownChange)?;
+        let mut builder = DeltaBuilder::new(&input.types)?;
+
+        let mut rest = &self.rows[..];
+        for _ in 0..self.row_count {
+            rest = builder.push(rest, 1)?;
+        }
+        Ok(builder.take()?)
+    }
+}
+
+/// The state store of the running task.
+struct TaskStore<'a, 'c, 't> {
+    context: &'a mut StageContext<'c, 't>,
+    store: &'a StateStore,
+}
+
+impl Store for TaskStore<'_, '_, '_> {
+    fn get(&self, key: &[u8]) -> Option<Cow<'_, [u8]>> {
+        self.context.get_serialized(self.store, key)
+    }
+
+    fn put(&mut self, key: &[u8], value: Option<&[u8]>) {
+        self.context.put_serialized(self.store, key, value);
+    }
+
+    fn scan(&self, from: Bound<&[u8]>, visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>) {
+        for (key, value) in self.context.scan_serialized(self.store, from) {
+            if visit(&key, &value).is_break() {
+                return;
+            }
+        }
+    }
+}
