@@ -222,7 +222,7 @@ class Cluster:
             config.write_text("".join(f"{name}={value}\n" for name, value in self.settings(index, home).items()))
             command = [options.thalweg, "server", "--config", config, "--default-cluster-id", CLUSTER_ID]
             self.nodes.append(Server(command, logs / f"node{index}.log"))
-            stack.callback(self.nodes[-1].stop, signal.SIGKILL)
+            stack.callback(self.nodes[-1].stop, signal.SIGTERM)
 
         self.wait_until_ready()
         self.delivery_errors = []

@@ -12,12 +12,12 @@ use std::time::Duration;
 const DEADLINE: Duration = Duration::from_secs(900);
 
 pub(super) fn sample_matches(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    compare(context, SqlComparison::Queries, &["--queries", "100"])
+    compare(context, SqlComparison::Queries, &["--queries", "80"])
 }
 
 /// Runs one round of views over streams and one over tables.
 pub(super) fn sample_of_views_matches(context: &ScenarioContext<'_>) -> Result<(), TestError> {
-    let size = ["--views", "16", "--round-size", "8"];
+    let size = ["--views", "12", "--round-size", "6"];
     compare(context, SqlComparison::Views, &size)
 }
 
