@@ -323,13 +323,13 @@ impl AggregateCall {
         }
     }
 
-    /// Validates the arguments and infers the result type. `limits` returns the configured maximum array length for a
-    /// function.
+    /// Validates the arguments and infers the result type. `collection_limit` is the maximum number of values of
+    /// `COLLECT_LIST` and `COLLECT_SET`.
     pub(crate) fn new(
         at: usize,
         aggregate: &'static Aggregate,
         mut arguments: Vec<Expr>,
-        limits: impl Fn(&str) -> Option<usize>,
+        collection_limit: Option<usize>,
     ) -> Result<AggregateCall> {
         let (mut limit, mut ignores_null) = (None, true);
         if let AggregateKind::Earliest | AggregateKind::Latest = aggregate.kind {
@@ -366,7 +366,7 @@ impl AggregateCall {
             }
         }
         if let AggregateKind::Collect { .. } = aggregate.kind {
-            limit = limits(aggregate.name);
+            limit = collection_limit;
         }
         let types: Vec<Type> = arguments
             .iter()

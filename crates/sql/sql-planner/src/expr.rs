@@ -2,7 +2,6 @@
 
 mod display;
 pub(crate) mod lambda;
-mod rewrite;
 
 use crate::cast::cast;
 use crate::decimal::Decimal;
@@ -79,8 +78,6 @@ pub(crate) enum ExprKind {
     Or(Box<Expr>, Box<Expr>),
     Not(Box<Expr>),
     IsNull(Box<Expr>),
-    /// A comparison, `IN` or `LIKE` that yields `NULL` instead of false if its result depends on a `NULL` operand.
-    ThreeValued(Box<Expr>),
     Arithmetic(ArithmeticOp, Box<Expr>, Box<Expr>),
     Negate(Box<Expr>),
     Concat(Box<Expr>, Box<Expr>),
@@ -124,7 +121,6 @@ macro_rules! visit_parts {
             }
             ExprKind::Not(a)
             | ExprKind::IsNull(a)
-            | ExprKind::ThreeValued(a)
             | ExprKind::Negate(a)
             | ExprKind::Cast(a)
             | ExprKind::Field(a, _)
@@ -281,6 +277,14 @@ impl Expr {
         self
     }
 
+    /// Subtracts `count` from each column index. The expression must not use the first `count` columns.
+    pub(crate) fn remove_leading_columns(&mut self, count: usize) {
+        if let ExprKind::Column(at) = &mut self.kind {
+            *at -= count;
+        }
+        self.for_each_child_mut(&mut |part| part.remove_leading_columns(count));
+    }
+
     fn for_each_child_mut(&mut self, visit: &mut dyn FnMut(&mut Expr)) {
         visit_parts!(&mut self.kind, visit);
     }
@@ -301,7 +305,6 @@ impl Expr {
                 _ => Value::Null,
             },
             ExprKind::IsNull(a) => Value::Boolean(a.eval(scope).is_null()),
-            ExprKind::ThreeValued(test) => Value::from(rewrite::eval_three_valued(test, scope)),
             ExprKind::Arithmetic(operator, a, b) => {
                 eval_arithmetic(*operator, &a.eval(scope), &b.eval(scope), &self.ty)
                     .unwrap_or_else(|| scope.budget.fail())

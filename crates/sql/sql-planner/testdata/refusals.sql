@@ -87,6 +87,20 @@ CREATE TABLE t AS SELECT k, COUNT(*) AS n FROM s WINDOW TUMBLING (SIZE 1 DAY, RE
 CREATE TABLE t WITH (RETENTION_MS = 5) AS
     SELECT k, COUNT(*) AS n FROM s WINDOW TUMBLING (SIZE 1 HOUR, RETENTION 1 DAY) GROUP BY k;
 ! RETENTION_MS differs
-CREATE MATERIALIZED VIEW t AS
+CREATE TABLE t AS
     SELECT k, n FROM (SELECT k, COUNT(*) AS n FROM s WINDOW TUMBLING (SIZE 1 HOUR, RETENTION 1 DAY) GROUP BY k) AS w;
 ! a subquery does not have
+
+# DROP MATERIALIZED VIEW requires a view
+CREATE STREAM s (v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
+DROP MATERIALIZED VIEW s;
+! S is not a materialized view; use DROP STREAM S
+DROP MATERIALIZED VIEW IF EXISTS m;
+DROP MATERIALIZED VIEW m;
+! materialized view M does not exist
+
+# invalid limit of a collection
+CREATE STREAM s (k INT KEY, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
+SET 'ksql.functions.collect_list.limit' = 'many';
+CREATE TABLE t AS SELECT k, COLLECT_LIST(v) AS items FROM s GROUP BY k;
+! ksql.functions.collect_list.limit must be a number of values

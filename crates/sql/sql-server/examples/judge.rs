@@ -236,6 +236,7 @@ fn execute(
             message: error.message,
             pos: 0,
             missing_source_name: None,
+            sqlstate: None,
         })?;
     let keys = match catalog.execute(&format!(
         "{}\nEMIT CHANGES",

@@ -39,7 +39,6 @@ impl Expr {
             ExprKind::Not(a) => format!("(NOT {})", sql(a)),
             ExprKind::IsNull(a) => format!("({} IS NULL)", sql(a)),
             ExprKind::Negate(a) => format!("(-{})", sql(a)),
-            ExprKind::ThreeValued(a) => sql(a),
             ExprKind::In(a, list) => {
                 format!("({} IN ({}))", sql(a), Expr::list_to_sql(list, columns))
             }

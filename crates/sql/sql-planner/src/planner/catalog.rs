@@ -778,10 +778,6 @@ impl SourceResolver for Catalog {
         .cloned()
     }
 
-    fn is_view(&self) -> bool {
-        false
-    }
-
     fn indexes_distinct_values(&self) -> bool {
         self.indexes_distinct_values
     }
@@ -798,13 +794,8 @@ impl SourceResolver for Catalog {
         self.clock
     }
 
-    fn aggregate_size_limit(&self, aggregate: &str) -> Option<usize> {
-        self.setting_value(&format!(
-            "ksql.functions.{}.limit",
-            aggregate.to_lowercase()
-        ))?
-        .parse()
-        .ok()
+    fn setting(&self, name: &str) -> Option<&str> {
+        self.setting_value(name)
     }
 }
 

@@ -55,7 +55,7 @@ pub(crate) struct GroupByStep {
     pub(crate) group_exprs: Vec<Expr>,
     /// Whether the records are already keyed by the grouping expressions.
     pub(crate) is_keyed_by_group: bool,
-    /// Whether rows with a `NULL` grouping column are kept. `DISTINCT` and materialized views keep them.
+    /// Whether rows with a `NULL` grouping column are kept. `DISTINCT` keeps them.
     pub(crate) keeps_null_groups: bool,
     pub(crate) key: SerdeLayout,
     pub(crate) aggregates: Vec<AggregateCall>,
@@ -64,8 +64,6 @@ pub(crate) struct GroupByStep {
     /// Whether each window keeps the values of `COUNT(DISTINCT)` in a separate store. Hopping and session windows use
     /// this instead of a value index, which cannot tell which windows a row is added to.
     pub(crate) has_value_sets: bool,
-    /// Whether a group is deleted with its last row. Requires `has_value_index`.
-    pub(crate) drops_empty_groups: bool,
     pub(crate) window: Option<Window>,
     pub(crate) emits_final: bool,
     pub(crate) having: Option<Expr>,
@@ -110,32 +108,6 @@ impl Plan {
         }
     }
 
-    /// Applies [`Expr::use_three_valued_logic`] to the expressions of each step.
-    fn use_three_valued_logic(&mut self) {
-        self.filter
-            .iter_mut()
-            .for_each(Expr::use_three_valued_logic_in_condition);
-        let keys = self.keys.iter_mut().chain(&mut self.partition).flatten();
-        let values = self.columns.iter_mut().map(|column| &mut column.value);
-        values
-            .chain(keys)
-            .chain(&mut self.rows)
-            .for_each(Expr::use_three_valued_logic);
-        if let Some(group) = &mut self.group {
-            group
-                .having
-                .iter_mut()
-                .for_each(Expr::use_three_valued_logic_in_condition);
-            let arguments = group
-                .aggregates
-                .iter_mut()
-                .flat_map(|call| &mut call.arguments);
-            arguments
-                .chain(&mut group.group_exprs)
-                .for_each(Expr::use_three_valued_logic);
-        }
-    }
-
     /// Returns the window type of the result keys.
     pub(crate) fn windowing(&self) -> Option<KeyWindowType> {
         match &self.group {
@@ -169,15 +141,11 @@ pub(crate) fn plan_query(
         plan_unranked
     };
     let mut planned = plan_with(sources, select, is_persistent);
-    if let Ok(plan) = &mut planned {
-        if sources.is_view() {
-            plan.use_three_valued_logic();
-        }
-        if let (RelationNode::UnboundedJoin(join), Some(filter)) =
-            (&mut plan.relation.node, &plan.filter)
-        {
-            join.push_down(filter);
-        }
+    if let Ok(plan) = &mut planned
+        && let RelationNode::UnboundedJoin(join) = &mut plan.relation.node
+        && let Some(filter) = &plan.filter
+    {
+        join.push_down(filter);
     }
     planned
 }

@@ -98,10 +98,8 @@ pub(crate) trait SourceResolver {
     fn source(&self, from: &FromClause) -> Result<Arc<Source>>;
     fn types(&self) -> &UserDefinedTypes;
     fn clock(&self) -> Clock;
-    /// Returns the configured maximum array size for an aggregate function, if any.
-    fn aggregate_size_limit(&self, aggregate: &str) -> Option<usize>;
-    /// Returns whether the query is part of a materialized view, which follows standard SQL instead of ksqlDB's rules.
-    fn is_view(&self) -> bool;
+    /// Returns the value of a `SET` property.
+    fn setting(&self, name: &str) -> Option<&str>;
     /// Returns false for a query whose existing state keeps the values of `COUNT(DISTINCT)` inside each group.
     fn indexes_distinct_values(&self) -> bool;
     /// Returns false for a query whose existing state keeps those values inside each hopping or session window.
@@ -180,8 +178,7 @@ impl Relation {
                 relation = relation.join_temporal(sources, join, right, time)?;
                 continue;
             }
-            let is_unbounded = join.within.is_none()
-                && (sources.is_view() || (!relation.is_table && !right.is_table));
+            let is_unbounded = join.within.is_none() && !relation.is_table && !right.is_table;
             let join_with = if is_unbounded {
                 Relation::join_unbounded
             } else {

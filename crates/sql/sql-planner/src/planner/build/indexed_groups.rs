@@ -106,12 +106,7 @@ impl PlanTopologyBuilder<'_> {
             .repartition()
             .process(&[&name], move || indexer.clone());
         let groups = deltas.mark_as_partitioned().group_by_key();
-        // The state has one value for each aggregate, followed by the number of rows.
-        let initial = Row(calls
-            .iter()
-            .map(|one| one.call.initial_state())
-            .chain([Value::BigInt(0)])
-            .collect());
+        let initial = Row(calls.iter().map(|one| one.call.initial_state()).collect());
         let start = move || initial.clone();
         let add = move |_: &SerializedKey, delta: &Option<Row>, state: Row| {
             apply_delta(&calls, delta.as_ref(), state)
@@ -124,11 +119,6 @@ impl PlanTopologyBuilder<'_> {
                 group,
             ));
         }
-        let drops_empty_groups = group.drops_empty_groups;
-        let add = move |key: &SerializedKey, delta: &Option<Row>, state: Row| {
-            Some(add(key, delta, state))
-                .filter(|state| !drops_empty_groups || state.0.last() != Some(&Value::BigInt(0)))
-        };
         let states = groups.aggregate(start, add, store);
         ResultRows::StreamOrTable(StreamOrTable::Rows(finalize_aggregates(
             states, plan, group,
@@ -154,9 +144,6 @@ fn apply_delta(calls: &[IndexedCall], delta: Option<&Row>, mut state: Row) -> Ro
         if let Value::Struct(row) = new {
             call.add(state, row);
         }
-    }
-    if let Some(Value::BigInt(rows)) = state.0.last_mut() {
-        *rows += i64::from(!new.is_null()) - i64::from(!old.is_null());
     }
     state
 }

@@ -1,8 +1,7 @@
-//! Compares views with a direct computation over random updates, across aborts and restarts.
+//! Compares tables with a direct computation over random updates, across aborts and restarts.
 
 use crate::planner::catalog::{Catalog, StatementOutcome};
 use crate::planner::query::PersistentQuery;
-use crate::split_statements;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use streams_dsl::{TestDriver, TestRecord};
@@ -12,7 +11,11 @@ type InputRow = (Option<i64>, i64);
 
 fn declare_sources() -> Catalog {
     let mut catalog = Catalog::new(|| 0);
-    for (kind, name, key) in [("STREAM", "s", "KEY"), ("TABLE", "t", "PRIMARY KEY")] {
+    for (kind, name, key) in [
+        ("STREAM", "s", "KEY"),
+        ("STREAM", "u", "KEY"),
+        ("TABLE", "t", "PRIMARY KEY"),
+    ] {
         let with = format!("KAFKA_TOPIC = '{name}', FORMAT = 'JSON'");
         let declaration =
             format!("CREATE {kind} {name} (k INT {key}, g BIGINT, v BIGINT) WITH ({with})");
@@ -36,11 +39,11 @@ fn result_json(columns: [Option<i64>; 3]) -> String {
     format!(r#"{{"A":{a},"B":{b},"C":{c}}}"#)
 }
 
-/// After each record, checks that the view holds the rows that `expected` computes from the rows of `s` and `t`.
-fn check_view(select: &str, expected: impl Fn(&[InputRow], &[InputRow]) -> Vec<[Option<i64>; 3]>) {
+/// After each record, checks that the result holds the rows that `expected` computes from the rows of `s` and `t`.
+fn check_table(select: &str, expected: impl Fn(&[InputRow], &[InputRow]) -> Vec<[Option<i64>; 3]>) {
     let query = start_query(
         &mut declare_sources(),
-        &format!("CREATE MATERIALIZED VIEW m AS {select}"),
+        &format!("CREATE TABLE m AS {select}"),
     );
     let mut driver = TestDriver::with_partitions(
         &query.topology("test").expect("the topology should build"),
@@ -49,7 +52,7 @@ fn check_view(select: &str, expected: impl Fn(&[InputRow], &[InputRow]) -> Vec<[
     driver.enable_record_cache();
     driver.abort_first_attempts();
     let (mut events, mut table) = (Vec::<InputRow>::new(), BTreeMap::<i64, InputRow>::new());
-    let (mut view, mut seed) = (BTreeMap::<Option<Vec<u8>>, Option<Vec<u8>>>::new(), 1_u32);
+    let (mut result, mut seed) = (BTreeMap::<Option<Vec<u8>>, Option<Vec<u8>>>::new(), 1_u32);
     let mut random = |bound: u32| {
         seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
         i64::from((seed >> 16) % bound)
@@ -88,13 +91,13 @@ fn check_view(select: &str, expected: impl Fn(&[InputRow], &[InputRow]) -> Vec<[
                 .pipe_record(topic, record)
                 .expect("the record should be processed");
         }
-        view.extend(
+        result.extend(
             driver
                 .read_records("M")
                 .into_iter()
                 .map(|record| (record.key, record.value)),
         );
-        let mut found: Vec<String> = view
+        let mut found: Vec<String> = result
             .values()
             .flatten()
             .map(|row| String::from_utf8_lossy(row).into())
@@ -126,8 +129,8 @@ fn sorted_groups(rows: &[InputRow]) -> BTreeMap<Option<i64>, Vec<i64>> {
 
 #[test]
 fn indexed_aggregates_over_a_table_equal_the_batch_result() {
-    check_view(
-        "SELECT g, MIN(v) AS a, MAX(v) AS b, COUNT(DISTINCT v) AS c FROM t GROUP BY g",
+    check_table(
+        "SELECT g, MIN(v) AS a, MAX(v) AS b, COUNT(DISTINCT v) AS c FROM t GROUP BY g HAVING COUNT(*) > 0",
         |_, rows| {
             let aggregate = |values: Vec<i64>| {
                 let distinct = values.iter().collect::<BTreeSet<_>>().len();
@@ -137,7 +140,10 @@ fn indexed_aggregates_over_a_table_equal_the_batch_result() {
                     Some(distinct as i64),
                 ]
             };
-            sorted_groups(rows).into_values().map(aggregate).collect()
+
+            let mut groups = sorted_groups(rows);
+            groups.remove(&None);
+            groups.into_values().map(aggregate).collect()
         },
     );
 }
@@ -148,9 +154,11 @@ fn top_n_of_a_stream_or_table_equals_the_batch_result() {
         let ranked = format!(
             "SELECT *, ROW_NUMBER() OVER (PARTITION BY g ORDER BY v DESC) AS rn FROM {source}"
         );
-        let select =
-            format!("SELECT g + 0 AS a, v AS b, rn AS c FROM ({ranked}) WHERE rn <= {limit}");
-        check_view(&select, |events, rows| {
+        let key = if limit == 1 { "g" } else { "g, rn" };
+        let select = format!(
+            "SELECT {key}, g + 0 AS a, v AS b, rn + 0 AS c FROM ({ranked}) WHERE rn <= {limit}"
+        );
+        check_table(&select, |events, rows| {
             let mut top = Vec::new();
             for (group, values) in sorted_groups(if source == "s" { events } else { rows }) {
                 top.extend(
@@ -175,7 +183,7 @@ fn aggregates_over_frames_equal_the_batch_result() {
             "MAX(v) OVER (PARTITION BY g ORDER BY v DESC ROWS BETWEEN 2 PRECEDING AND CURRENT ROW)";
         let select =
             format!("SELECT g AS a, {sum} AS b, 10 * v + {max} AS c FROM {source} WHERE v <> 3");
-        check_view(&select, |events, rows| {
+        check_table(&select, |events, rows| {
             let mut results = Vec::new();
             for (group, mut values) in sorted_groups(if source == "s" { events } else { rows }) {
                 values.retain(|value| *value != 3);
@@ -200,7 +208,7 @@ fn aggregates_over_frames_equal_the_batch_result() {
 fn aggregate_over_a_ranking_equals_the_batch_result() {
     let ranked = "SELECT *, ROW_NUMBER() OVER (PARTITION BY g ORDER BY v DESC) AS rn FROM t";
     let sum = "SUM(v) OVER (ORDER BY v, g NULLS FIRST ROWS 1 PRECEDING)";
-    check_view(
+    check_table(
         &format!("SELECT g AS a, v AS b, {sum} AS c FROM ({ranked}) WHERE rn <= 1"),
         |_, rows| {
             let mut best: Vec<_> = sorted_groups(rows)
@@ -224,7 +232,8 @@ fn aggregate_over_a_ranking_equals_the_batch_result() {
 
 #[test]
 fn row_in_the_middle_of_a_partition_updates_only_the_frames_that_reach_it() {
-    let statement = "CREATE MATERIALIZED VIEW m AS SELECT v, SUM(v) OVER (ORDER BY v ROWS 2 PRECEDING) AS n FROM s";
+    let statement =
+        "CREATE TABLE m AS SELECT v, SUM(v) OVER (ORDER BY v ROWS 2 PRECEDING) AS n FROM s";
     let topology = start_query(&mut declare_sources(), statement).topology("test");
     let mut driver = TestDriver::new(&topology.expect("the topology should build"));
     let mut insert = |value: i64| {
@@ -256,7 +265,7 @@ fn row_in_the_middle_of_a_partition_updates_only_the_frames_that_reach_it() {
 
 #[test]
 fn explain_shows_frames_and_temporal_joins() {
-    let statement = "EXPLAIN CREATE MATERIALIZED VIEW m AS \
+    let statement = "EXPLAIN CREATE TABLE m AS \
         SELECT MAX(t.v) OVER (PARTITION BY s.g ORDER BY s.v DESC ROWS 2 PRECEDING) AS n \
         FROM s JOIN t FOR SYSTEM_TIME AS OF s.ROWTIME ON s.k = t.k WHERE s.v > t.v";
     let Ok(StatementOutcome::Done(text)) = declare_sources().execute(statement) else {
@@ -276,24 +285,25 @@ fn explain_shows_frames_and_temporal_joins() {
 }
 
 #[test]
-fn unbounded_joins_equal_the_batch_result() {
+fn unbounded_outer_joins_equal_the_batch_result() {
     for (kind, keeps_left, keeps_right) in [
-        ("INNER", false, false),
         ("LEFT", true, false),
         ("RIGHT", false, true),
         ("FULL", true, true),
     ] {
         let select = format!(
-            "SELECT s.g AS a, s.v AS b, t.v AS c FROM s {kind} JOIN t ON s.g = t.g AND s.v < t.v"
+            "SELECT x.g AS a, x.v AS b, y.v AS c FROM s x {kind} JOIN s y ON x.g = y.g AND x.v < y.v"
         );
-        check_view(&select, |events, rows| {
+        check_table(&select, |events, _| {
             let is_match = |left: &InputRow, right: &InputRow| {
                 left.0.is_some() && left.0 == right.0 && left.1 < right.1
             };
             let mut joined = Vec::new();
             for left in events {
-                let matches: Vec<&InputRow> =
-                    rows.iter().filter(|right| is_match(left, right)).collect();
+                let matches: Vec<&InputRow> = events
+                    .iter()
+                    .filter(|right| is_match(left, right))
+                    .collect();
                 joined.extend(
                     matches
                         .iter()
@@ -305,7 +315,7 @@ fn unbounded_joins_equal_the_batch_result() {
                     None,
                 ]));
             }
-            let unmatched = rows
+            let unmatched = events
                 .iter()
                 .filter(|right| keeps_right && !events.iter().any(|left| is_match(left, right)));
             joined.extend(unmatched.map(|right| [None, None, Some(right.1)]));
@@ -316,9 +326,8 @@ fn unbounded_joins_equal_the_batch_result() {
 
 #[test]
 fn unbounded_join_result_has_the_later_timestamp_in_either_order_of_arrival() {
-    let statement =
-        "CREATE MATERIALIZED VIEW m AS SELECT s.v AS a, t.v AS b FROM s JOIN t ON s.g = t.g";
-    for inputs in [[("s", 20), ("t", 10)], [("t", 10), ("s", 20)]] {
+    let statement = "CREATE STREAM m AS SELECT s.v AS a, u.v AS b FROM s JOIN u ON s.g = u.g";
+    for inputs in [[("s", 20), ("u", 10)], [("u", 10), ("s", 20)]] {
         let query = start_query(&mut declare_sources(), statement);
         let mut driver =
             TestDriver::new(&query.topology("test").expect("the topology should build"));
@@ -372,23 +381,19 @@ fn count_distinct_keeps_the_state_layout_that_it_was_stored_with() {
 
 #[test]
 fn query_cannot_resume_from_groups_that_are_stored_differently() {
-    let plan = |kind: &str, aggregate: &str, stored: Option<&str>| {
+    let plan = |stored: Option<&str>| {
         let mut catalog = declare_sources();
         if let Some(stored) = stored {
             catalog.match_distinct_layout(stored);
         }
-        start_query(
-            &mut catalog,
-            &format!("CREATE {kind} o AS SELECT g, {aggregate} AS n FROM s GROUP BY g"),
-        )
+
+        let statement = "CREATE TABLE o AS SELECT g, COUNT(DISTINCT v) AS n FROM s GROUP BY g";
+        start_query(&mut catalog, statement)
     };
-    let unindexed = plan("TABLE", "COUNT(DISTINCT v)", Some(""));
-    assert!(!plan("TABLE", "COUNT(DISTINCT v)", None).can_resume_from(&unindexed));
-    assert!(plan("TABLE", "COUNT(DISTINCT v)", Some("")).can_resume_from(&unindexed));
-    assert!(
-        !plan("MATERIALIZED VIEW", "COUNT(*)", None)
-            .can_resume_from(&plan("TABLE", "COUNT(*)", None))
-    );
+
+    let unindexed = plan(Some(""));
+    assert!(!plan(None).can_resume_from(&unindexed));
+    assert!(plan(Some("")).can_resume_from(&unindexed));
 }
 
 /// `CREATE OR REPLACE` can add a filter. Records that are still in a renamed repartition topic would be lost.
@@ -422,22 +427,4 @@ fn explain_shows_predicates_and_columns() {
         "Read S (topic s): G, V",
     ];
     assert_eq!(steps, expected);
-}
-
-#[test]
-fn all_nexmark_queries_have_a_topology() {
-    let (mut catalog, mut queries) = (Catalog::new(|| 0), 0);
-    for (_, statement) in split_statements(include_str!("../../../../../../bench/sql/nexmark.sql"))
-    {
-        let outcome = catalog
-            .execute(statement)
-            .unwrap_or_else(|error| panic!("{}", error.with_statement_text(statement)));
-        if let StatementOutcome::StartPersistentQuery(query) = outcome {
-            query
-                .topology("nexmark")
-                .unwrap_or_else(|error| panic!("{statement}: {error}"));
-            queries += 1;
-        }
-    }
-    assert_eq!(queries, 23);
 }

@@ -1,9 +1,9 @@
-//! Joins without a time bound.
+//! Joins of two streams without a time bound.
 //!
-//! The changes of both sides pass through one repartition topic, keyed by the join key. The store holds each row under
-//! the key (join key, side, row ID), so a change reads only the rows that have the same join key. A row's timestamp and
-//! its number of matches are appended to the stored row. That number is kept up to date only on the outer side of an
-//! outer join.
+//! The events of both sides pass through one repartition topic, keyed by the join key. The store holds each row under
+//! the key (join key, side, row ID), so an event reads only the rows that have the same join key. A row's timestamp and
+//! its number of matches are appended to the stored row. Only the outer side of an outer join uses that number, and
+//! only to tell whether it is zero.
 
 use super::changes::{
     ASCENDING, EventIds, KeyedRow, Route, RowChange, write_sortable, write_terminated,
@@ -135,84 +135,69 @@ impl JoinLayout {
         })
     }
 
-    /// Emits the result of a row without a match, or deletes that result if `is_present` is false.
-    fn emit_unmatched(
+    /// Joins a new row of `side` with each stored row of the other side. Returns the number of matches.
+    fn join_row(
         &self,
         context: &mut Context<'_, '_>,
         join_key: &[u8],
         side: usize,
         (id, row): IdentifiedRow<'_>,
-        is_present: bool,
-    ) -> Result<(), TaskError> {
-        let row = is_present.then(|| self.combine(by_side(side, row, &[][..])));
-        context.forward(
-            &self.result_key(join_key, by_side(side, Some(id), None)),
-            &row,
-        )
-    }
-
-    /// Joins a change with each stored row of the other side. Returns the number of matches of the old row and of the
-    /// new row.
-    fn join_change(
-        &self,
-        context: &mut Context<'_, '_>,
-        join_key: &[u8],
-        id: &[u8],
-        change: &RowChange,
         headers: &Headers,
-    ) -> Result<(i64, i64), TaskError> {
-        let (side, other_side) = (usize::from(change.input), usize::from(1 - change.input));
-        let prefix = [join_key, &[1 - change.input][..]].concat();
-        let (mut totals, mut after) = ((0, 0), None::<Vec<u8>>);
+    ) -> Result<i64, TaskError> {
+        let other_side = 1 - side;
+        let prefix = [join_key, &[other_side as u8][..]].concat();
+
+        let mut match_count = 0;
+        let mut after = None::<Vec<u8>>;
         loop {
             let mut batch =
                 context.scan_prefix(&self.rows, &prefix, after.as_deref(), SCAN_BATCH_ROWS);
+
             for (key, stored) in &batch {
-                let Row(mut other) = Row::decode(stored).map_err(TaskError::Row)?;
-                let mut pop = || {
-                    other
-                        .pop()
-                        .and_then(|last| last.as_i64())
-                        .expect("a stored row should have a suffix")
+                let Row(stored) = Row::decode(stored).map_err(TaskError::Row)?;
+                let [
+                    other @ ..,
+                    Value::BigInt(other_time),
+                    Value::BigInt(other_matches),
+                ] = &stored[..]
+                else {
+                    unreachable!("a stored row should have a suffix")
                 };
-                let (matches, other_time) = (pop(), pop());
                 let other_id = &key[prefix.len()..];
-                let joined = |row: &Option<Row>| {
-                    let row = self.combine(by_side(side, &row.as_ref()?.0[..], &other[..]));
-                    self.condition
-                        .as_ref()
-                        .is_none_or(|test| test.is_true(&row.0))
-                        .then_some(row)
-                };
-                let (old, new) = (joined(&change.old), joined(&change.new));
-                let (lost, gained) = (i64::from(old.is_some()), i64::from(new.is_some()));
-                totals = (totals.0 + lost, totals.1 + gained);
-                if self.is_outer[other_side] && lost != gained {
-                    let remaining = matches - lost + gained;
-                    if matches == 0 || remaining == 0 {
-                        self.emit_unmatched(
-                            context,
-                            join_key,
-                            other_side,
-                            (other_id, &other[..]),
-                            remaining == 0,
-                        )?;
-                    }
-                    other.extend([other_time, remaining].map(Value::BigInt));
-                    context.put(&self.rows, key, Some(&Row(other)));
+
+                let joined = self.combine(by_side(side, row, other));
+                if self
+                    .condition
+                    .as_ref()
+                    .is_some_and(|test| !test.is_true(&joined.0))
+                {
+                    continue;
                 }
-                if lost + gained > 0 {
-                    let key = self.result_key(join_key, by_side(side, Some(id), Some(other_id)));
-                    let timestamp = context.timestamp().max(Timestamp(other_time));
-                    context.forward_with_timestamp(&key, &new, timestamp, headers)?;
+                match_count += 1;
+
+                if self.is_outer[other_side] && *other_matches == 0 {
+                    let unmatched_ids = by_side(other_side, Some(other_id), None);
+                    context.forward(&self.result_key(join_key, unmatched_ids), &None)?;
+                    context.put(&self.rows, key, Some(&stored_row(other, *other_time, 1)));
                 }
+
+                let key = self.result_key(join_key, by_side(side, Some(id), Some(other_id)));
+                let timestamp = context.timestamp().max(Timestamp(*other_time));
+                context.forward_with_timestamp(&key, &Some(joined), timestamp, headers)?;
             }
+
             if batch.len() < SCAN_BATCH_ROWS {
-                return Ok(totals);
+                return Ok(match_count);
             }
             after = batch.pop().map(|(key, _)| key);
         }
     }
+}
+
+fn stored_row(row: &[Value], timestamp_ms: i64, match_count: i64) -> Row {
+    let suffix = [timestamp_ms, match_count].map(Value::BigInt);
+
+    Row([row, &suffix[..]].concat())
 }
 
 struct JoinRows {
@@ -236,35 +221,23 @@ impl Processor<SerializedKey, RowChange> for JoinRows {
         };
         let side = usize::from(change.input);
         let id = self.ids.id_of(context, &layout.rows, change)?;
-        let (mut old_matches, mut new_matches) = (0, 0);
+        let Row(row) = change.new.as_ref().expect("an event should have a row");
+
+        let mut match_count = 0;
         if join_key[0] == MATCHABLE {
-            (old_matches, new_matches) =
-                layout.join_change(context, join_key, &id, change, record.headers)?;
-            let suffix = [record.timestamp.0, new_matches].map(Value::BigInt);
-            let stored = change
-                .new
-                .as_ref()
-                .map(|row| Row([&row.0[..], &suffix[..]].concat()));
-            context.put(
-                &layout.rows,
-                &[&join_key[..], &[change.input][..], &id[..]].concat(),
-                stored.as_ref(),
-            );
+            match_count = layout.join_row(context, join_key, side, (&id, row), record.headers)?;
+
+            let key = [&join_key[..], &[change.input][..], &id[..]].concat();
+            let stored = stored_row(row, record.timestamp.0, match_count);
+            context.put(&layout.rows, &key, Some(&stored));
         }
-        let was_unmatched = change.old.as_ref().filter(|_| old_matches == 0);
-        let is_unmatched = change.new.as_ref().filter(|_| new_matches == 0);
-        match is_unmatched
-            .or(was_unmatched)
-            .filter(|_| layout.is_outer[side])
-        {
-            Some(row) => layout.emit_unmatched(
-                context,
-                join_key,
-                side,
-                (&id[..], &row.0[..]),
-                is_unmatched.is_some(),
-            ),
-            None => Ok(()),
+
+        if match_count > 0 || !layout.is_outer[side] {
+            return Ok(());
         }
+
+        let key = layout.result_key(join_key, by_side(side, Some(&id[..]), None));
+        let unmatched = layout.combine(by_side(side, &row[..], &[][..]));
+        context.forward(&key, &Some(unmatched))
     }
 }

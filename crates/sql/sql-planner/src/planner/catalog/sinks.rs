@@ -1,6 +1,5 @@
 //! Persistent queries: derives the output stream or table, and how results are serialized to its topic.
 
-use super::views::ViewSources;
 use super::{Catalog, StatementOutcome};
 use crate::ast::{CreateHeader, DeclaredColumnRole, Select, Window, WindowKind};
 use crate::cast::is_implicit_cast;
@@ -9,7 +8,7 @@ use crate::error::{Result, error_at};
 use crate::expr::Expr;
 use crate::formats::{Format, KeyOrValue};
 use crate::names::Identifier;
-use crate::planner::plan::{Plan, key_format, plan_query};
+use crate::planner::plan::{Plan, key_format};
 use crate::planner::query::{OutputKey, PersistentQuery, ResultWriter};
 use crate::planner::relation::{Relation, RelationNode};
 use crate::source::{DeclaredColumn, FormatDefaults, SchemaSubject, Source, WithClauseOptions};
@@ -18,18 +17,14 @@ use std::sync::Arc;
 
 impl Catalog {
     /// Plans a persistent query. Rejects clauses that need a finite result, because a persistent query never ends.
-    fn plan_persistent(&self, select: &Select, is_view: bool) -> Result<Plan> {
+    fn plan_persistent(&self, select: &Select) -> Result<Plan> {
         if select.limit.is_some() || !select.order_by.is_empty() {
             return error_at(
                 select.pos,
                 "ORDER BY and LIMIT are not allowed in a persistent query, whose output is unbounded",
             );
         }
-        let plan = if is_view {
-            plan_query(&ViewSources(self), select, true)?
-        } else {
-            self.plan(select, true)?
-        };
+        let plan = self.plan(select, true)?;
         // Earlier versions ignored RETENTION, and their stored queries must keep running.
         if let Some(window) = find_nested_retention(&plan.relation).filter(|_| !self.is_restoring) {
             let message = "RETENTION sets the retention of a result topic, which a subquery does not have; remove it, or \
@@ -52,15 +47,7 @@ impl Catalog {
         select: &Select,
         text: &str,
     ) -> Result<StatementOutcome> {
-        let plan = self.plan_persistent(select, create.is_view)?;
-        let create = &CreateHeader {
-            is_table: if create.is_view {
-                plan.is_table()
-            } else {
-                create.is_table
-            },
-            ..create.clone()
-        };
+        let plan = self.plan_persistent(select)?;
         let name = &create.name;
         match (create.is_table, plan.is_table()) {
             (true, false) => {
@@ -80,8 +67,7 @@ impl Catalog {
         }
         let is_one_table =
             create.is_table && matches!(plan.relation.node, RelationNode::Source(..));
-        if is_one_table && !create.is_view && plan.relation.window.is_some() && plan.group.is_none()
-        {
+        if is_one_table && plan.relation.window.is_some() && plan.group.is_none() {
             return error_at(
                 name.position,
                 "cannot create a table directly from a windowed table; declare a stream on the windowed table's topic with CREATE STREAM and query that instead",
@@ -115,7 +101,7 @@ impl Catalog {
     ) -> Result<(Source, Plan, ResultWriter)> {
         let (name, defaults) = (&create.name, self.format_defaults()?);
         let options = WithClauseOptions::new(name.position, &create.settings)?;
-        let key_indexes = sink_key_indexes(&plan, select.pos, create.is_view)?;
+        let key_indexes = sink_key_indexes(&plan, select.pos)?;
         let first = plan.relation.first_source.clone();
         let column = |role: DeclaredColumnRole| {
             move |column: &crate::planner::plan::ResultColumn| DeclaredColumn {
@@ -191,7 +177,7 @@ impl Catalog {
             topic,
             topic_settings,
             is_read_only: false,
-            is_view: create.is_view,
+            is_view: false,
             view_columns: None,
             time: options.parse_time_column(&columns)?,
             columns,
@@ -233,7 +219,7 @@ impl Catalog {
                 ),
             );
         }
-        let mut plan = self.plan_persistent(select, false)?;
+        let mut plan = self.plan_persistent(select)?;
         if plan.is_table() {
             return error_at(
                 select.pos,
@@ -333,11 +319,10 @@ fn find_nested_retention(relation: &Relation) -> Option<&Window> {
         .find_map(find_nested_retention)
 }
 
-/// Returns the result columns that form the output's key. A view, or a table whose key is not in any column, does not
-/// have to select its key. The list is then empty: a stream has no key, and a table gets a generated one.
-fn sink_key_indexes(plan: &Plan, at: usize, is_view: bool) -> Result<Vec<usize>> {
-    let has_hidden_key = plan.is_table() && plan.result_key().format == Format::None;
-    let is_optional = has_hidden_key || (is_view && plan.partition.is_none());
+/// Returns the result columns that form the output's key. A table whose key is not in any column does not have to
+/// select it. The list is then empty, and the table gets a generated key.
+fn sink_key_indexes(plan: &Plan, at: usize) -> Result<Vec<usize>> {
+    let is_optional = plan.is_table() && plan.result_key().format == Format::None;
     match plan.selected_key_indexes(at) {
         // At least one column must remain for the value.
         Ok(indexes) if is_optional && indexes.len() == plan.columns.len() => Ok(Vec::new()),
@@ -366,9 +351,8 @@ fn sink_key_format(
     defaults: &FormatDefaults,
 ) -> Result<Format> {
     let has_no_key = key_indexes.is_empty() && !create.is_table;
-    // The keys of views and rankings can have several columns and contain `NULL`, which JSON can represent.
-    let needs_json =
-        plan.result_key().format == Format::Json && (create.is_view || plan.relation.has_ranking());
+    // The keys of rankings can have several columns and contain `NULL`, which JSON can represent.
+    let needs_json = plan.result_key().format == Format::Json && plan.relation.has_ranking();
     match options.parse_format(true)? {
         Some(Format::None) if has_no_key => Ok(Format::None),
         Some(format) if has_no_key && options.string_option("KEY_FORMAT").is_some() => {

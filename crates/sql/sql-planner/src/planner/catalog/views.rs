@@ -1,14 +1,8 @@
-//! Materialized views: persistent queries that follow standard SQL where ksqlDB's dialect differs from it.
+//! Drops materialized views.
 
 use super::{Catalog, StatementOutcome};
-use crate::ast::FromClause;
-use crate::compile::UserDefinedTypes;
 use crate::error::{Result, error_at};
-use crate::expr::Clock;
 use crate::names::{Identifier, stored_name};
-use crate::planner::relation::SourceResolver;
-use crate::source::Source;
-use std::sync::Arc;
 
 impl Catalog {
     /// Drops a view. Also deletes the view's topic if it is named after the view, because a new view of the same name
@@ -48,38 +42,5 @@ impl Catalog {
             if_exists,
             delete_topic || source.topic == source.name,
         )
-    }
-}
-
-/// A catalog in which queries are planned as part of a materialized view.
-pub(super) struct ViewSources<'a>(pub(super) &'a Catalog);
-
-impl SourceResolver for ViewSources<'_> {
-    fn source(&self, from: &FromClause) -> Result<Arc<Source>> {
-        SourceResolver::source(self.0, from)
-    }
-
-    fn types(&self) -> &UserDefinedTypes {
-        SourceResolver::types(self.0)
-    }
-
-    fn clock(&self) -> Clock {
-        self.0.clock()
-    }
-
-    fn aggregate_size_limit(&self, aggregate: &str) -> Option<usize> {
-        self.0.aggregate_size_limit(aggregate)
-    }
-
-    fn is_view(&self) -> bool {
-        true
-    }
-
-    fn indexes_distinct_values(&self) -> bool {
-        true
-    }
-
-    fn has_value_sets(&self) -> bool {
-        self.0.has_value_sets()
     }
 }

@@ -6,8 +6,7 @@ use super::{
 };
 use crate::aggregates::{self, AggregateCall, ValueIndex};
 use crate::ast::{Emit, Expression, ExpressionKind as Written, Select, WindowKind};
-use crate::compile::{CallResolver, Column, Compiler, cast_to};
-use crate::decimal::MAX_PRECISION;
+use crate::compile::{CallResolver, Column, Compiler};
 use crate::error::{Result, SqlError, error_at};
 use crate::expr::{ComparisonOp, Expr, ExprKind};
 use crate::formats::{Format, SerdeLayout};
@@ -72,7 +71,6 @@ impl Plan {
                 group.has_value_index,
                 group.has_value_sets,
                 group.keeps_null_groups,
-                group.drops_empty_groups,
             );
             (&group.group_exprs, &group.aggregates, &group.window, layout)
         });
@@ -149,60 +147,35 @@ impl GroupCompiler<'_> {
             .iter()
             .map(|argument| compiler.compile(argument))
             .collect::<Result<Vec<_>>>()?;
-        if self.sources.is_view()
-            && matches!(name, "SUM" | "AVG" | "STDDEV_SAMP")
-            && arguments.len() == 1
-        {
-            return self.compile_standard_aggregate(written.pos, name, arguments[0].clone());
-        }
-        let call = AggregateCall::new(written.pos, aggregate, arguments, |name| {
-            self.sources.aggregate_size_limit(name)
-        })?;
+
+        let limit = self.collection_limit(written.pos, name)?;
+        let call = AggregateCall::new(written.pos, aggregate, arguments, limit)?;
         Ok(self.add_aggregate_column(call))
     }
 
-    /// Compiles `SUM`, `AVG` or `STDDEV_SAMP` with its standard meaning. In ksqlDB's dialect, they yield 0 instead of
-    /// `NULL` for too few values, a sum has the type of its argument, and `STDDEV_SAMP` is the variance.
-    fn compile_standard_aggregate(
-        &mut self,
-        at: usize,
-        name: &str,
-        argument: Expr,
-    ) -> Result<Expr> {
-        let (name, too_few) = if name == "STDDEV_SAMP" {
-            ("STDDEV_SAMPLE", 1)
-        } else {
-            (name, 0)
+    /// Returns the maximum number of values that is set for the aggregate `name`, if it collects values.
+    fn collection_limit(&self, at: usize, name: &str) -> Result<Option<usize>> {
+        let property = format!("ksql.functions.{}.limit", name.to_lowercase());
+        let Some(value) = self.sources.setting(&property) else {
+            return Ok(None);
         };
-        let ty = match (name, &argument.ty) {
-            ("SUM", Type::Int) => Type::BigInt,
-            ("SUM", Type::Decimal(_, scale)) => Type::Decimal(MAX_PRECISION, *scale),
-            (_, ty) => ty.clone(),
-        };
-        let aggregate = aggregates::find_aggregate(name).expect("the aggregate should be built in");
-        let call = AggregateCall::new(at, aggregate, vec![cast_to(argument.clone(), &ty)], |_| {
-            None
-        })?;
-        let value = self.add_aggregate_column(call);
-        let count = AggregateCall::new(at, aggregates::COUNT_AGGREGATE, vec![argument], |_| None)?;
-        let count = Box::new(self.add_aggregate_column(count));
-        let too_few = Box::new(Expr::literal(Value::BigInt(too_few), Type::BigInt));
-        let has_enough = Expr {
-            kind: ExprKind::Compare(ComparisonOp::Greater, count, too_few),
-            ty: Type::Boolean,
-        };
-        Ok(Expr {
-            ty: value.ty.clone(),
-            kind: ExprKind::Case(vec![(has_enough, value)], None),
-        })
-    }
-}
 
-impl GroupCompiler<'_> {
+        if !name.starts_with("COLLECT_") {
+            return error_at(at, format!("{name} has no limit; UNSET '{property}'"));
+        }
+        match value.parse() {
+            Ok(limit) => Ok(Some(limit)),
+            Err(_) => error_at(
+                at,
+                format!("{property} must be a number of values, not '{value}'"),
+            ),
+        }
+    }
+
     /// Adds `COUNT(*) > 0` to the `HAVING` condition to hide empty groups. If updates move all of a group's rows to
     /// other groups, the empty group remains in the aggregation table, but it must not appear in query results.
     fn exclude_empty_groups(&mut self, at: usize, having: Option<Expr>) -> Result<Expr> {
-        let count = AggregateCall::new(at, aggregates::COUNT_AGGREGATE, Vec::new(), |_| None)?;
+        let count = AggregateCall::new(at, aggregates::COUNT_AGGREGATE, Vec::new(), None)?;
         let count = self.add_aggregate_column(count);
         let none = Expr::literal(Value::BigInt(0), Type::BigInt);
         let kind = ExprKind::Compare(ComparisonOp::Greater, Box::new(count), Box::new(none));
@@ -341,7 +314,7 @@ fn compile_group_by(
         .map(|(_, _, written)| written)
         .filter(|_| select.distinct);
     for one in select.group_by.iter().chain(all) {
-        let one = resolve_select_item(items, relation, one, is_persistent && !sources.is_view())?;
+        let one = resolve_select_item(items, relation, one, is_persistent)?;
         if has_aggregate(one) {
             return error_at(one.pos, "aggregate functions are not allowed in GROUP BY");
         }
@@ -424,9 +397,8 @@ fn plan_group_step(
         .filter_map(|call| call.value_index(relation.is_table));
     let needs_index =
         indexes.any(|index| index != ValueIndex::Distinct || sources.indexes_distinct_values());
-    let is_view_of_table = sources.is_view() && relation.is_table;
-    let has_value_index = is_view_of_table || (can_index && needs_index);
-    let keeps_null_groups = sources.is_view() || (select.distinct && select.group_by.is_empty());
+    let has_value_index = can_index && needs_index;
+    let keeps_null_groups = select.distinct && select.group_by.is_empty();
     let format = if keeps_null_groups {
         Format::Json
     } else {
@@ -442,7 +414,6 @@ fn plan_group_step(
         has_value_sets: !can_index
             && sources.has_value_sets()
             && aggregates.iter().any(AggregateCall::is_count_distinct),
-        drops_empty_groups: is_view_of_table && !group_exprs.is_empty(),
         window: select.window.clone(),
         emits_final: select.emit == Some(Emit::Final),
         group_exprs,
@@ -503,7 +474,7 @@ pub(super) fn plan_grouped(
             false => having,
         };
     let aggregates = std::mem::take(&mut grouping.aggregates);
-    if aggregates.is_empty() && is_persistent && !sources.is_view() {
+    if aggregates.is_empty() && is_persistent {
         let message =
             "GROUP BY requires an aggregate such as COUNT(*); to change the key, use PARTITION BY";
         return error_at(select.pos, message);

@@ -132,22 +132,12 @@ impl Relation {
     fn with_frame(
         mut self,
         sources: &dyn SourceResolver,
-        mut filter: Option<Expr>,
-        mut frame: Frame,
+        filter: Option<Expr>,
+        frame: Frame,
         calls: Vec<(String, Expression)>,
     ) -> Result<Relation> {
         let (names, calls): (Vec<String>, Vec<Expression>) = calls.into_iter().unzip();
-        let (mut aggregates, results) = compile_aggregates(sources, &self.columns, &calls)?;
-        if sources.is_view() {
-            filter
-                .iter_mut()
-                .for_each(Expr::use_three_valued_logic_in_condition);
-            let arguments = aggregates.iter_mut().flat_map(|call| &mut call.arguments);
-            arguments
-                .chain(&mut frame.partition_by)
-                .chain(&mut frame.order_by)
-                .for_each(Expr::use_three_valued_logic);
-        }
+        let (aggregates, results) = compile_aggregates(sources, &self.columns, &calls)?;
         if let (RelationNode::UnboundedJoin(join), Some(filter)) = (&mut self.node, &filter) {
             join.push_down(filter);
         }

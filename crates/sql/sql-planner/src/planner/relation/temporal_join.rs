@@ -51,13 +51,6 @@ impl Relation {
             unreachable!("a join should be a Join node")
         };
         lookup.strategy = JoinStrategy::Temporal;
-        if let Some(condition) = lookup
-            .extra_condition
-            .as_mut()
-            .filter(|_| sources.is_view())
-        {
-            condition.use_three_valued_logic_in_condition();
-        }
         let columns = joined
             .columns
             .iter()

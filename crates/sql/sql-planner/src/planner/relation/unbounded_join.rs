@@ -8,7 +8,7 @@ use crate::error::Result;
 use crate::expr::{Expr, ExprKind};
 use crate::formats::{Format, SerdeLayout};
 
-/// A join of any two streams or tables on equal values. Each array has the left side first.
+/// A join of two streams on equal values. Each array has the left side first.
 #[derive(Debug)]
 pub(crate) struct UnboundedJoin {
     pub(crate) sides: [Relation; 2],
@@ -36,10 +36,7 @@ impl Relation {
                 .map(|pair| pair[side].clone())
                 .collect::<Vec<Expr>>()
         });
-        let mut condition = combine_with_and(conditions.residual_conditions);
-        if let Some(condition) = condition.as_mut().filter(|_| sources.is_view()) {
-            condition.use_three_valued_logic_in_condition();
-        }
+        let condition = combine_with_and(conditions.residual_conditions);
         let columns = self
             .columns
             .iter()
@@ -47,7 +44,7 @@ impl Relation {
             .map(Column::without_key_role)
             .collect();
         // An outer join withdraws an unmatched row when a match arrives, which only a table can express.
-        let is_table = self.is_table || right.is_table || join.kind != JoinKind::Inner;
+        let is_table = join.kind != JoinKind::Inner;
         // The key of such a table identifies a pair of rows. No column holds it.
         let keys = if is_table {
             vec![Vec::new()]

@@ -11,7 +11,7 @@ const SESSION: &str = "SESSION (6 MILLISECONDS, GRACE PERIOD 25 MILLISECONDS)";
 const SETS_CHANGELOG: &str = "test-sets-2-changelog";
 
 /// Plans a query with the state layout `stored`, or as a new query.
-fn plan(kind: &str, window: &str, emit: &str, stored: Option<&str>) -> Arc<PersistentQuery> {
+fn plan(window: &str, emit: &str, stored: Option<&str>) -> Arc<PersistentQuery> {
     let mut catalog = Catalog::new(|| 0);
     let source =
         "CREATE STREAM s (k INT KEY, v BIGINT, w STRING) WITH (KAFKA_TOPIC = 's', FORMAT = 'JSON')";
@@ -23,7 +23,7 @@ fn plan(kind: &str, window: &str, emit: &str, stored: Option<&str>) -> Arc<Persi
     }
     let columns = "k, COUNT(DISTINCT v) AS a, COUNT(v) AS b, COUNT(DISTINCT w) AS c";
     match catalog.execute(&format!(
-        "CREATE {kind} o AS SELECT {columns} FROM s WINDOW {window} GROUP BY k {emit}"
+        "CREATE TABLE o AS SELECT {columns} FROM s WINDOW {window} GROUP BY k {emit}"
     )) {
         Ok(StatementOutcome::StartPersistentQuery(query)) => query,
         other => panic!("{window}: {other:?}"),
@@ -32,7 +32,7 @@ fn plan(kind: &str, window: &str, emit: &str, stored: Option<&str>) -> Arc<Persi
 
 fn start(window: &str, emit: &str, stored: Option<&str>) -> TestDriver {
     TestDriver::new(
-        &plan("TABLE", window, emit, stored)
+        &plan(window, emit, stored)
             .topology("test")
             .expect("the topology should build"),
     )
@@ -178,34 +178,22 @@ fn sets_of_closed_windows_are_deleted() {
 
 #[test]
 fn stored_query_keeps_its_state_layout() {
-    for (kind, window) in [
-        ("TABLE", HOPPING),
-        ("TABLE", SESSION),
-        ("MATERIALIZED VIEW", HOPPING),
-    ] {
+    for window in [HOPPING, SESSION] {
         let layout = |query: &PersistentQuery| {
             query
                 .describe_state_layout()
                 .expect("the topology should build")
         };
         // A subquery can have a value index although the windows have no value sets.
-        let old = plan(
-            kind,
-            window,
-            "",
-            Some(crate::planner::plan::VALUE_INDEX_LAYOUT),
-        );
-        let new = plan(kind, window, "", None);
+        let old = plan(window, "", Some(crate::planner::plan::VALUE_INDEX_LAYOUT));
+        let new = plan(window, "", None);
         assert!(
             layout(&old).contains("[groups-1]") && !layout(&old).contains("sets"),
             "{}",
             layout(&old)
         );
         assert!(layout(&new).contains("sets-2"), "{}", layout(&new));
-        assert_eq!(
-            layout(&plan(kind, window, "", Some(&layout(&new)))),
-            layout(&new)
-        );
+        assert_eq!(layout(&plan(window, "", Some(&layout(&new)))), layout(&new));
         assert!(!new.can_resume_from(&old));
         assert_ne!(new.id, old.id);
     }

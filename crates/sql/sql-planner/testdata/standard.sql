@@ -1,16 +1,13 @@
--- Materialized views, and the standard SQL features of continuous queries.
+-- The standard SQL features of continuous queries.
 
 # aggregates without GROUP BY, with FILTER
 CREATE STREAM s (v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 CREATE TABLE t AS SELECT COUNT(*) AS n, COUNT(*) FILTER (WHERE v > 1) AS big,
   SUM(v) FILTER (WHERE v > 1) AS total FROM s;
-CREATE MATERIALIZED VIEW m AS SELECT SUM(v) FILTER (WHERE v > 1) AS total, AVG(v) IS NULL AS unknown FROM s;
 < s null {"v":null}
 < s null {"v":5}
 > T "#" {"N":1,"BIG":0,"TOTAL":0}
 > T "#" {"N":2,"BIG":1,"TOTAL":5}
-> M "#" {"TOTAL":null,"UNKNOWN":true}
-> M "#" {"TOTAL":5,"UNKNOWN":false}
 
 # COUNT(DISTINCT) over a stream ignores NULL and counts each tumbling window separately
 CREATE STREAM s (k STRING KEY, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
@@ -34,7 +31,7 @@ CREATE TABLE w AS SELECT k, COUNT(DISTINCT v) AS n FROM s WINDOW TUMBLING (SIZE 
 
 # MIN, MAX and COUNT(DISTINCT) over a table follow updates and deletions
 CREATE TABLE t (k INT PRIMARY KEY, g STRING, v INT) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON');
-CREATE MATERIALIZED VIEW m AS SELECT g, MIN(v) AS lo, MAX(v) AS hi, COUNT(DISTINCT v) AS n FROM t GROUP BY 1;
+CREATE TABLE m AS SELECT g, MIN(v) AS lo, MAX(v) AS hi, COUNT(DISTINCT v) AS n FROM t GROUP BY g;
 < t 1 {"g":"a","v":5}
 < t 2 {"g":"a","v":9}
 < t 2 {"g":"a","v":5}
@@ -44,8 +41,7 @@ CREATE MATERIALIZED VIEW m AS SELECT g, MIN(v) AS lo, MAX(v) AS hi, COUNT(DISTIN
 > M "a" {"LO":5,"HI":9,"N":2}
 > M "a" {"LO":5,"HI":5,"N":1}
 > M "a" {"LO":5,"HI":5,"N":1}
-> M "a" null
-> M null {"LO":null,"HI":null,"N":0}
+> M "a" {"LO":null,"HI":null,"N":0}
 
 # deduplication keeps the first row in the given order
 CREATE STREAM s (k STRING, v INT, at INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
@@ -87,9 +83,9 @@ CREATE TABLE top AS SELECT at, k, n FROM (
 > TOP 0 {"K":"b","N":2} @3
 > TOP 1000 {"K":"a","N":1} @1000
 
-# aggregates over a frame follow the rules of a view for NULL
+# aggregates over a frame follow ksqlDB's rules for NULL
 CREATE STREAM s (at INT, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
-CREATE MATERIALIZED VIEW m AS SELECT at, AVG(v) OVER (ORDER BY at ROWS 1 PRECEDING) AS mean,
+CREATE TABLE m AS SELECT at, AVG(v) OVER (ORDER BY at ROWS 1 PRECEDING) AS mean,
   COUNT(*) OVER (ORDER BY at ROWS 1 PRECEDING) AS n, COUNT(DISTINCT v) OVER (ORDER BY at ROWS 2 PRECEDING) AS d,
   COUNT(*) FILTER (WHERE NOT (v > 1)) OVER (ORDER BY at ROWS 2 PRECEDING) AS small FROM s;
 SELECT at, mean, n, d, small FROM m EMIT CHANGES;
@@ -97,9 +93,9 @@ SELECT at, mean, n, d, small FROM m EMIT CHANGES;
 < s null {"at":1,"v":null}
 < s null {"at":3,"v":1}
 < s null {"at":2,"v":1}
-? 1 null 1 0 0
-? 2 1.0 2 1 1
-? 3 1.0 2 1 2
+? 1 0.0 1 0 1
+? 2 1.0 2 1 2
+? 3 1.0 2 1 3
 ? 4 1.5 2 2 2
 
 # events that tie in a frame keep their order of arrival
@@ -114,37 +110,37 @@ SELECT v, COLLECT_LIST(v) OVER (ORDER BY at ROWS 1 PRECEDING) AS items FROM s EM
 
 # unsupported window functions and frames
 CREATE STREAM s (v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
-CREATE MATERIALIZED VIEW m AS SELECT LAG(v) OVER (ORDER BY v) AS n FROM s;
+CREATE TABLE m AS SELECT LAG(v) OVER (ORDER BY v) AS n FROM s;
 ! ROWS BETWEEN n PRECEDING AND CURRENT ROW
-CREATE MATERIALIZED VIEW m AS SELECT SUM(v) OVER (ORDER BY v) AS n FROM s;
+CREATE TABLE m AS SELECT SUM(v) OVER (ORDER BY v) AS n FROM s;
 ! ROWS BETWEEN n PRECEDING AND CURRENT ROW
-CREATE MATERIALIZED VIEW m AS SELECT SUM(v) OVER (PARTITION BY v ROWS 1 PRECEDING) AS n FROM s;
+CREATE TABLE m AS SELECT SUM(v) OVER (PARTITION BY v ROWS 1 PRECEDING) AS n FROM s;
 ! ROWS BETWEEN n PRECEDING AND CURRENT ROW
-CREATE MATERIALIZED VIEW m AS SELECT SUM(v) OVER (ORDER BY v RANGE 1 PRECEDING) AS n FROM s;
+CREATE TABLE m AS SELECT SUM(v) OVER (ORDER BY v RANGE 1 PRECEDING) AS n FROM s;
 ! ROWS BETWEEN n PRECEDING AND CURRENT ROW
-CREATE MATERIALIZED VIEW m AS SELECT SUM(v) OVER (ORDER BY v ROWS UNBOUNDED PRECEDING) AS n FROM s;
+CREATE TABLE m AS SELECT SUM(v) OVER (ORDER BY v ROWS UNBOUNDED PRECEDING) AS n FROM s;
 ! ROWS BETWEEN n PRECEDING AND CURRENT ROW
-CREATE MATERIALIZED VIEW m AS SELECT SUM(v) OVER (ORDER BY v ROWS BETWEEN 1 PRECEDING AND 1 FOLLOWING) AS n FROM s;
+CREATE TABLE m AS SELECT SUM(v) OVER (ORDER BY v ROWS BETWEEN 1 PRECEDING AND 1 FOLLOWING) AS n FROM s;
 ! ROWS BETWEEN n PRECEDING AND CURRENT ROW
-CREATE MATERIALIZED VIEW m AS SELECT SUM(v) OVER (ORDER BY v ROWS 1 PRECEDING EXCLUDE CURRENT ROW) AS n FROM s;
+CREATE TABLE m AS SELECT SUM(v) OVER (ORDER BY v ROWS 1 PRECEDING EXCLUDE CURRENT ROW) AS n FROM s;
 ! ROWS BETWEEN n PRECEDING AND CURRENT ROW
-CREATE MATERIALIZED VIEW m AS SELECT SUM(v) OVER (ORDER BY v ROWS 251 PRECEDING) AS n FROM s;
+CREATE TABLE m AS SELECT SUM(v) OVER (ORDER BY v ROWS 251 PRECEDING) AS n FROM s;
 ! at most 250 PRECEDING
-CREATE MATERIALIZED VIEW m AS SELECT LATEST_BY_OFFSET(v) OVER (ORDER BY v ROWS 1 PRECEDING) AS n FROM s;
+CREATE TABLE m AS SELECT LATEST_BY_OFFSET(v) OVER (ORDER BY v ROWS 1 PRECEDING) AS n FROM s;
 ! LATEST_BY_OFFSET does not support OVER
-CREATE MATERIALIZED VIEW m AS SELECT v, SUM(v) OVER (ORDER BY v ROWS 1 PRECEDING) AS n FROM s GROUP BY v;
+CREATE TABLE m AS SELECT v, SUM(v) OVER (ORDER BY v ROWS 1 PRECEDING) AS n FROM s GROUP BY v;
 ! allowed only in the select list of a query without grouping
-CREATE MATERIALIZED VIEW m AS SELECT v FROM s WHERE SUM(v) OVER (ORDER BY v ROWS 1 PRECEDING) > 1;
+CREATE TABLE m AS SELECT v FROM s WHERE SUM(v) OVER (ORDER BY v ROWS 1 PRECEDING) > 1;
 ! allowed only in the select list of a query without grouping
-CREATE MATERIALIZED VIEW m AS SELECT TRANSFORM(ARRAY[1], v => SUM(v) OVER (ORDER BY v ROWS 1 PRECEDING)) AS n FROM s;
+CREATE TABLE m AS SELECT TRANSFORM(ARRAY[1], v => SUM(v) OVER (ORDER BY v ROWS 1 PRECEDING)) AS n FROM s;
 ! not inside a lambda
 
 # a temporal join uses the version at the time of each event, whatever the order of the records
 CREATE STREAM s (n INT, id INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 CREATE TABLE t (id INT PRIMARY KEY, v INT) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON');
-CREATE MATERIALIZED VIEW i AS SELECT n, v FROM s JOIN t FOR SYSTEM_TIME AS OF s.ROWTIME AS r ON s.id = r.id;
-CREATE MATERIALIZED VIEW l AS SELECT n, r.id, v FROM s LEFT JOIN t FOR SYSTEM_TIME AS OF ROWTIME r
-  ON s.id = r.id AND NOT (v = 2);
+CREATE STREAM i AS SELECT n, v FROM s JOIN t FOR SYSTEM_TIME AS OF s.ROWTIME AS r ON s.id = r.id;
+CREATE STREAM l AS SELECT n, r.id, v FROM s LEFT JOIN t FOR SYSTEM_TIME AS OF ROWTIME r
+  ON s.id = r.id AND v <> 2;
 < t 1 {"v":1} @10
 < t 1 {"v":null} @30
 < t 1 {"v":2} @20
@@ -187,24 +183,24 @@ SELECT ts, a.v, b.v AS w FROM (SELECT id, at AS ts FROM s) q
 # unsupported temporal joins
 CREATE STREAM s (id INT, at BIGINT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
 CREATE TABLE t (id INT PRIMARY KEY, v INT) WITH (KAFKA_TOPIC = 't', VALUE_FORMAT = 'JSON');
-CREATE MATERIALIZED VIEW m AS SELECT v FROM s JOIN t FOR SYSTEM_TIME AS OF s.at ON s.id = t.id;
+CREATE STREAM m AS SELECT v FROM s JOIN t FOR SYSTEM_TIME AS OF s.at ON s.id = t.id;
 ! requires the stream's event time
-CREATE MATERIALIZED VIEW m AS SELECT v FROM s JOIN t FOR SYSTEM_TIME AS OF PROCTIME() ON s.id = t.id;
+CREATE STREAM m AS SELECT v FROM s JOIN t FOR SYSTEM_TIME AS OF PROCTIME() ON s.id = t.id;
 ! requires the stream's event time
-CREATE MATERIALIZED VIEW m AS SELECT at FROM t JOIN s FOR SYSTEM_TIME AS OF t.ROWTIME ON s.id = t.id;
+CREATE STREAM m AS SELECT at FROM t JOIN s FOR SYSTEM_TIME AS OF t.ROWTIME ON s.id = t.id;
 ! requires a stream on the left
-CREATE MATERIALIZED VIEW m AS SELECT s.at FROM s JOIN s FOR SYSTEM_TIME AS OF s.ROWTIME r ON s.id = r.id;
+CREATE STREAM m AS SELECT s.at FROM s JOIN s FOR SYSTEM_TIME AS OF s.ROWTIME r ON s.id = r.id;
 ! requires the name of a table
-CREATE MATERIALIZED VIEW m AS WITH q AS (SELECT * FROM t)
+CREATE STREAM m AS WITH q AS (SELECT * FROM t)
   SELECT v FROM s JOIN q FOR SYSTEM_TIME AS OF s.ROWTIME ON s.id = q.id;
 ! requires the name of a table
-CREATE MATERIALIZED VIEW m AS SELECT v FROM s JOIN t FOR SYSTEM_TIME AS OF s.ROWTIME ON s.id = t.v;
+CREATE STREAM m AS SELECT v FROM s JOIN t FOR SYSTEM_TIME AS OF s.ROWTIME ON s.id = t.v;
 ! must match on all of its key columns
-CREATE MATERIALIZED VIEW m AS SELECT v FROM s FULL JOIN t FOR SYSTEM_TIME AS OF s.ROWTIME ON s.id = t.id;
+CREATE STREAM m AS SELECT v FROM s FULL JOIN t FOR SYSTEM_TIME AS OF s.ROWTIME ON s.id = t.id;
 ! use JOIN or LEFT JOIN
-CREATE MATERIALIZED VIEW m AS SELECT v FROM s JOIN t r FOR SYSTEM_TIME AS OF s.ROWTIME ON s.id = r.id;
+CREATE STREAM m AS SELECT v FROM s JOIN t r FOR SYSTEM_TIME AS OF s.ROWTIME ON s.id = r.id;
 ! must directly follow the name of a joined table
-CREATE MATERIALIZED VIEW m AS SELECT v FROM t FOR SYSTEM_TIME AS OF ROWTIME;
+CREATE STREAM m AS SELECT v FROM t FOR SYSTEM_TIME AS OF ROWTIME;
 ! must directly follow the name of a joined table
 
 # a stream-stream join without a time bound
@@ -233,39 +229,24 @@ CREATE STREAM t AS SELECT
 < s null {"ts":1706696430500}
 > T null {"A":true,"B":true,"C":true,"D":true,"E":"30.500","F":3,"G":2}
 
-# dotted fields, lowercase quoted names and three-valued logic
+# dotted fields and lowercase quoted names
 CREATE STREAM s (p STRUCT<q STRUCT<r INT>, n INT>) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
-CREATE MATERIALIZED VIEW m AS SELECT p.q.r, s.p.n AS n2, "p"."n" > 1 AS big FROM "s" WHERE NOT (p.q.r > 5);
+CREATE STREAM m AS SELECT p.q.r, s.p.n AS n2, "p"."n" > 1 AS big FROM "s" WHERE p.q.r <= 5;
 < s null {"p":{"q":{"r":1},"n":null}}
 < s null {"p":{"q":{"r":null},"n":2}}
 < s null {"p":{"q":{"r":2},"n":2}}
-> M null {"R":1,"N2":null,"BIG":null}
+> M null {"R":1,"N2":null,"BIG":false}
 > M null {"R":2,"N2":2,"BIG":true}
-
-# creating and dropping views
-CREATE STREAM s (k INT KEY, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
-CREATE MATERIALIZED VIEW m AS SELECT v AS x, COUNT(*) AS n FROM s GROUP BY x;
-CREATE MATERIALIZED VIEW IF NOT EXISTS m AS SELECT v FROM s;
-CREATE MATERIALIZED VIEW m AS SELECT v FROM s;
-! M already exists
-DROP MATERIALIZED VIEW s;
-! S is not a materialized view; use DROP STREAM S
-DROP MATERIALIZED VIEW m;
-DROP MATERIALIZED VIEW IF EXISTS m;
-DROP MATERIALIZED VIEW m;
-! materialized view M does not exist
 
 # unsupported forms
 CREATE STREAM s (v INT, ts TIMESTAMP) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
-CREATE VIEW m AS SELECT v FROM s;
-! line 1:8: syntax error: expected STREAM or TABLE, found VIEW. Supported form: CREATE MATERIALIZED VIEW
-CREATE MATERIALIZED VIEW m AS SELECT v, ROW_NUMBER() OVER (ORDER BY v) AS rn FROM s;
+CREATE STREAM m AS SELECT v, ROW_NUMBER() OVER (ORDER BY v) AS rn FROM s;
 ! WHERE rn <= 10
-CREATE MATERIALIZED VIEW m AS SELECT COLLECT_LIST(v) FILTER (WHERE v > 1) AS items FROM s;
+CREATE STREAM m AS SELECT COLLECT_LIST(v) FILTER (WHERE v > 1) AS items FROM s;
 ! COLLECT_LIST does not support FILTER
-CREATE MATERIALIZED VIEW m AS SELECT ts + INTERVAL '1.5 days' AS later FROM s;
+CREATE STREAM m AS SELECT ts + INTERVAL '1.5 days' AS later FROM s;
 ! unsupported interval
-CREATE MATERIALIZED VIEW m AS SELECT DATE_TRUNC('fortnight', ts) AS start FROM s;
+CREATE STREAM m AS SELECT DATE_TRUNC('fortnight', ts) AS start FROM s;
 ! does not support fortnight
-CREATE MATERIALIZED VIEW m AS SELECT v FROM s WHERE ts > TIMESTAMP 'soon';
+CREATE STREAM m AS SELECT v FROM s WHERE ts > TIMESTAMP 'soon';
 ! 'soon' is not a valid TIMESTAMP
