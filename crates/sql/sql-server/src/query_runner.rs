@@ -32,6 +32,9 @@ const PURGE_TIMEOUT: Duration = Duration::from_secs(600);
 /// The maximum size in bytes of the results that one input record may produce, if memory allows.
 const RESULTS_BYTES_MAX: u64 = 512 << 20;
 
+/// The `max.message.bytes` of a view's internal topics. The rows inside a view can be larger than those of its result.
+const VIEW_INTERNAL_RECORD_BYTES_MAX: usize = 32 << 20;
+
 /// The configs of a dead-letter topic. It uses the append time, because the timestamp of a skipped record may be so old
 /// that the record would expire immediately, or so far ahead that the broker would reject it.
 const DEAD_LETTER_TOPIC_CONFIGS: [(&str, &str); 6] = [
@@ -294,7 +297,16 @@ impl QueryRunner {
         let results_bytes_max = RESULTS_BYTES_MAX.min(telemetry::memory_limit_bytes() / 4);
         let replicas = query.into.topic_settings.replicas;
 
+        let mut topic_configs = self.options.topic_configs.clone();
+        if query.into.is_view {
+            topic_configs.insert(
+                "max.message.bytes".to_owned(),
+                VIEW_INTERNAL_RECORD_BYTES_MAX.to_string(),
+            );
+        }
+
         StreamsOptions {
+            topic_configs,
             on_decode_error: DEAD_LETTER_POLICY,
             on_late_record: Some(DEAD_LETTER_POLICY),
             dead_letters: DeadLetterOptions {

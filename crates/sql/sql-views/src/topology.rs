@@ -89,10 +89,7 @@ fn report_rejects(
             topic: topic.to_owned(),
             offset: offset_of(reject.origin),
             value: reject.details.into_bytes(),
-            reason: format!(
-                "an expression of the view failed with SQLSTATE {}",
-                reject.sqlstate
-            ),
+            reason: format!("the view left out a row, with SQLSTATE {}", reject.sqlstate),
         });
     }
 }

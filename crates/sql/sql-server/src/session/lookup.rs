@@ -7,6 +7,7 @@ use super::Session;
 use super::query::Query;
 use crate::error::Error;
 use crate::routing::Tokens;
+use sql_batch::{arrow_type, batch_name};
 use sql_planner::{
     Catalog, Headers, LocalQueryRunner, ScriptTokenKind, Source, SourceRecord, StatementOutcome,
     Type, Value,
@@ -67,6 +68,25 @@ fn eat_literal(tokens: &mut Tokens<'_>, ty: &Type) -> Option<Value> {
     }
 }
 
+/// Returns the stored names of the columns that `*` selects. Returns `None` for a view whose records spell one of them
+/// differently, or hold it in another type.
+fn visible_columns(table: &Source) -> Option<Vec<String>> {
+    let fields: Vec<(&str, &Type, bool)> = table.fields().collect();
+    let Some(view_columns) = table.view_columns() else {
+        return Some(fields.iter().map(|(name, ..)| (*name).to_owned()).collect());
+    };
+
+    let mut names = Vec::new();
+    for column in view_columns {
+        let (name, ty, _) = fields[column.field];
+        if column.name != batch_name(name) || column.exact_type != arrow_type(ty).to_string() {
+            return None;
+        }
+        names.push(name.to_owned());
+    }
+    Some(names)
+}
+
 impl KeyLookup {
     fn recognize(catalog: &Catalog, text: &str) -> Option<KeyLookup> {
         let (mut tokens, mut names) = (Tokens::new(text), Vec::new());
@@ -113,9 +133,18 @@ impl KeyLookup {
                 .ok()
                 .filter(|limit| *limit > 0)?;
         }
+
+        let visible = visible_columns(table)?;
         if names.is_empty() {
-            names.extend(table.fields().map(|(name, ..)| name.to_owned()));
+            names.clone_from(&visible);
         }
+        if !keys
+            .iter()
+            .all(|(key, ..)| visible.iter().any(|name| name == key))
+        {
+            return None;
+        }
+
         let column = |name: String| {
             let (_, ty, _) = table.fields().find(|(known, ..)| *known == name)?;
             Some((name, ty.clone()))

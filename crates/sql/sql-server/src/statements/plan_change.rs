@@ -103,6 +103,8 @@ impl ChangePlanner<'_> {
             return Err(names::name_is_taken(key));
         }
 
+        check_sources_of_views(self.stored, &records)?;
+
         let outcome = self.with_partitioning(&before, &statement, outcome).await?;
         let mut change = match &outcome {
             StatementOutcome::SourceDeclared(source) => {
@@ -377,6 +379,38 @@ impl ChangePlanner<'_> {
             _ => Ok(()),
         }
     }
+}
+
+/// Rejects a change of a stream or table that a materialized view reads. Another column or type changes which records
+/// are readable, even old ones, so the view would no longer equal its query.
+fn check_sources_of_views(stored: &StoredState, records: &[CommandRecord]) -> Result<(), Error> {
+    for (key, _) in records
+        .iter()
+        .filter(|(key, value)| value.is_some() && stored.contains(key))
+    {
+        let Some(name) = key.strip_prefix("source/") else {
+            continue;
+        };
+
+        // In another user's query, a private name refers to the topic of that name.
+        let reads_it = |query: &&Arc<StoredQuery>| {
+            let author = query.author.as_ref();
+            let is_hidden =
+                author.is_some_and(|author| stored.is_private_to_another(key, &author.principal));
+            query.is_view() && !is_hidden && query.reads.iter().any(|read| read == name)
+        };
+        if let Some(view) = stored.queries.values().find(reads_it) {
+            return Err(Error::query(
+                "2BP01",
+                format!(
+                    "cannot change {name}, because materialized view {} reads it; declare its topic again under another \
+                 name, or DROP the view first",
+                    view.into
+                ),
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that the user owns every source, type and query that a change affects, or has ALTER on the cluster.

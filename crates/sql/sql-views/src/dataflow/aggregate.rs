@@ -163,7 +163,7 @@ impl Operator for Aggregate {
         context: &mut Context<'_>,
         emit: Emit<'_>,
     ) -> RunResult<()> {
-        for call in &self.calls {
+        for call in self.calls.iter().filter(|call| call.stores_sorted_values()) {
             delta = reject_long_sort_keys(delta, &call.input_order(), context.rejects)?;
         }
 

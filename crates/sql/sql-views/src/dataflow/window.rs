@@ -1,40 +1,39 @@
 //! Window functions. DataFusion computes them for each changed partition, before and after the change.
 //!
-//! The rows of a partition are stored in order, and ties always come in the same order. The first computation therefore
-//! reproduces the rows that were emitted earlier. A change costs time in proportion to the size of its partition.
+//! Ties always come in the same order, so the first computation reproduces the rows that were emitted earlier.
+//!
+//! The rows of a partition are stored last row first. If each result depends only on a fixed number of neighbors, a
+//! change reads just the rows after it and a few before it. Otherwise it reads the whole partition.
+
+mod call;
 
 use super::delta::{EMIT_ROWS, concat_rows};
-use super::expressions::{InputSchema, column, conform, record_batch, sort_exprs};
-use super::state::{Entry, NodeId, add_copies, reject_long_sort_keys};
-use super::{Context, Delta, DeltaBuilder, Emit, Groups, Operator};
+use super::expressions::{InputSchema, conform, record_batch};
+use super::state::{Entry, Multiset, NodeId, add_copies, reject_long_sort_keys};
+use super::{Context, Delta, DeltaBuilder, Emit, Groups, Operator, Store};
 use crate::error::{PlanResult, RunResult, ViewError};
-use crate::functions::{Functions, aggregate_function, window_function};
-use crate::plan::{self, FrameBound, FrameUnits, SortKey, WindowCall};
+use crate::functions::Functions;
+use crate::plan::{self, SortKey};
+use call::{Call, Reach};
 use datafusion::arrow::array::{ArrayRef, BooleanArray, RecordBatch, new_null_array};
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::error::DataFusionError;
-use datafusion::logical_expr::execution_props::ExecutionProps;
-use datafusion::logical_expr::expr::{NullTreatment, WindowFunction};
-use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
-use datafusion::logical_expr::{
-    Expr, WindowFrame, WindowFrameBound, WindowFrameUnits, WindowFunctionDefinition,
-};
-use datafusion::physical_plan::WindowExpr;
-use datafusion::physical_planner::create_window_expr;
 use sql_batch::BatchError;
-use std::ops::Range;
-use std::sync::Arc;
+use std::ops::{Bound, Range};
 
 const ROWS_TABLE: u16 = 0;
 
-/// The maximum number of rows of a partition, all of which are read for a change.
+/// The maximum number of rows of a partition that are read for a change.
 const PARTITION_ROWS_MAX: usize = 1_000_000;
 
 pub(super) struct Window {
     id: NodeId,
     partition: Vec<usize>,
-    order: Vec<SortKey>,
-    calls: Vec<Arc<dyn WindowExpr>>,
+    /// The reverse of the window's order.
+    stored_order: Vec<SortKey>,
+    calls: Vec<Call>,
+    /// The number of rows before a change that must be read, or `None` for all of them.
+    rows_before_change: Option<usize>,
     input_types: Vec<DataType>,
     schema: SchemaRef,
     result_types: Vec<DataType>,
@@ -59,17 +58,63 @@ impl Window {
         let calls = window
             .calls
             .iter()
-            .map(|call| compile_call(call, &window.order, &input));
+            .map(|call| Call::new(call, &window.order, &input));
+        let calls: Vec<Call> = calls.collect::<PlanResult<_>>()?;
 
+        // A change affects the rows whose frames reach it, and those need the rest of their frames.
+        let reaches: Option<Vec<Reach>> = calls.iter().map(Call::reach).collect();
+        let rows_before_change =
+            reaches.and_then(|all| all.iter().map(|reach| reach.before + reach.after).max());
+
+        let reverse = |key: &SortKey| SortKey {
+            column: key.column,
+            is_descending: !key.is_descending,
+            nulls_first: !key.nulls_first,
+        };
         Ok(Window {
             id,
             partition: window.partition.clone(),
-            order: window.order.clone(),
-            calls: calls.collect::<PlanResult<_>>()?,
+            stored_order: window.order.iter().map(reverse).collect(),
+            calls,
+            rows_before_change,
             schema: input.arrow(),
             result_types: types.split_off(input_types.len()),
             input_types,
         })
+    }
+
+    /// Returns the rows of `partition` that are needed for changes whose highest key is `earliest_change`.
+    ///
+    /// The results of the first of those rows lack part of their frames. They are equally wrong before and after the
+    /// change, so they cancel.
+    fn read_rows(
+        &self,
+        partition: &Multiset,
+        earliest_change: &[u8],
+        store: &dyn Store,
+    ) -> RunResult<Vec<Entry>> {
+        let mut row_count = 0;
+        let mut rows_before = 0;
+
+        let entries = partition.scan(store, Bound::Unbounded, |entry| {
+            row_count += entry.counts.copies as usize;
+            if *entry.key > *earliest_change {
+                rows_before += entry.counts.copies as usize;
+            }
+
+            let has_enough = self
+                .rows_before_change
+                .is_some_and(|needed| rows_before > needed);
+            !has_enough && row_count <= PARTITION_ROWS_MAX
+        })?;
+
+        if row_count > PARTITION_ROWS_MAX {
+            return Err(ViewError::TooManyRows(
+                "a partition of a window function",
+                PARTITION_ROWS_MAX,
+            ));
+        }
+        Ok(entries)
     }
 
     /// Computes the results of `versions`, and emits the rows that differ between them.
@@ -134,8 +179,8 @@ impl Operator for Window {
         emit: Emit<'_>,
     ) -> RunResult<()> {
         let (delta, rows) =
-            reject_long_sort_keys(delta, &self.order, context.rejects)?.consolidate()?;
-        let sort_keys = delta.sort_keys(&self.order)?;
+            reject_long_sort_keys(delta, &self.stored_order, context.rejects)?.consolidate()?;
+        let sort_keys = delta.sort_keys(&self.stored_order)?;
         let partition_keys = delta.keys(&self.partition)?;
 
         let mut versions = Versions {
@@ -144,17 +189,21 @@ impl Operator for Window {
         };
         for members in Groups::of(&partition_keys).members().iter() {
             let partition = self.id.multiset(ROWS_TABLE, partition_keys.get(members[0]));
+            let keys: Vec<Vec<u8>> = members
+                .iter()
+                .map(|row| partition.key(sort_keys.get(*row), rows.get(*row)))
+                .collect();
+            let earliest_change = keys.iter().max().expect("a group should have a row");
 
             versions.add(
-                &partition.first_copies(context.store, PARTITION_ROWS_MAX + 1)?,
+                &self.read_rows(&partition, earliest_change, context.store)?,
                 -1,
             )?;
-            for &row in members {
-                let key = partition.key(sort_keys.get(row), rows.get(row));
-                add_copies(context.store, &key, rows.get(row), delta.weights[row])?;
+            for (row, key) in members.iter().zip(&keys) {
+                add_copies(context.store, key, rows.get(*row), delta.weights[*row])?;
             }
             versions.add(
-                &partition.first_copies(context.store, PARTITION_ROWS_MAX + 1)?,
+                &self.read_rows(&partition, earliest_change, context.store)?,
                 1,
             )?;
 
@@ -168,72 +217,19 @@ impl Operator for Window {
 }
 
 impl Versions<'_> {
-    /// Adds the rows of a partition, each copy with `weight`.
+    /// Adds the stored rows of a partition in the window's order, each copy with `weight`.
     fn add(&mut self, entries: &[Entry], weight: i64) -> RunResult<()> {
-        let row_count: usize = entries
-            .iter()
-            .map(|entry| entry.counts.copies as usize)
-            .sum();
-        if row_count > PARTITION_ROWS_MAX {
-            return Err(ViewError::TooManyRows(
-                "a partition of a window function",
-                PARTITION_ROWS_MAX,
-            ));
-        }
-        if row_count == 0 {
-            return Ok(());
-        }
-
         let start = self.rows.len();
-        for entry in entries {
+
+        for entry in entries.iter().rev() {
             for _ in 0..entry.counts.copies {
                 self.rows.push(&entry.row, weight)?;
             }
         }
 
-        self.ranges.push(start..start + row_count);
+        if self.rows.len() > start {
+            self.ranges.push(start..self.rows.len());
+        }
         Ok(())
     }
-}
-
-fn compile_call(
-    call: &WindowCall,
-    order: &[SortKey],
-    input: &InputSchema<'_>,
-) -> PlanResult<Arc<dyn WindowExpr>> {
-    let function = match call.is_aggregate {
-        true => WindowFunctionDefinition::AggregateUDF(aggregate_function(&call.name)?),
-        false => WindowFunctionDefinition::WindowUDF(window_function(&call.name)?),
-    };
-    let arguments = call.arguments.iter().map(|argument| input.expr(argument));
-
-    let units = match call.units {
-        FrameUnits::Rows => WindowFrameUnits::Rows,
-        FrameUnits::Range => WindowFrameUnits::Range,
-        FrameUnits::Groups => WindowFrameUnits::Groups,
-    };
-
-    let mut window = WindowFunction::new(function, arguments.collect::<PlanResult<_>>()?);
-    window.params.order_by = sort_exprs(order);
-    window.params.window_frame =
-        WindowFrame::new_bounds(units, frame_bound(&call.start)?, frame_bound(&call.end)?);
-    window.params.filter = call.filter.map(|filter| Box::new(column(filter)));
-    window.params.null_treatment = call.skips_nulls.then_some(NullTreatment::IgnoreNulls);
-    window.params.distinct = call.is_distinct;
-
-    let expr = Expr::WindowFunction(Box::new(window));
-    Ok(create_window_expr(
-        &expr,
-        &input.schema,
-        &ExecutionProps::new(),
-        &PhysicalPlanningContext::default(),
-    )?)
-}
-
-fn frame_bound(bound: &FrameBound) -> PlanResult<WindowFrameBound> {
-    Ok(match bound {
-        FrameBound::Preceding(distance) => WindowFrameBound::Preceding(distance.to_value()?),
-        FrameBound::CurrentRow => WindowFrameBound::CurrentRow,
-        FrameBound::Following(distance) => WindowFrameBound::Following(distance.to_value()?),
-    })
 }

@@ -11,6 +11,9 @@ use sql_batch::{BatchError, EXACT_ROW_HEADER, ExactRowWriter, array_to_values};
 use sql_planner::{Source, Value};
 use streams_dsl::{Headers, Timestamp};
 
+/// The maximum size of a row's key, value and header. With it, a record fits the default `max.message.bytes`.
+const RECORD_BYTES_MAX: usize = 1_000_000;
+
 pub(super) struct ResultWriter<'a> {
     plan: &'a Plan,
     view: &'a Source,
@@ -40,7 +43,7 @@ impl<'a> ResultWriter<'a> {
         let now = context.wall_clock_time();
 
         match &self.plan.key {
-            ResultKey::None => self.append(&changes, &|_| now, context),
+            ResultKey::None => self.append(&changes, &|_| now, rejects, context),
             ResultKey::Columns(key) | ResultKey::Generated(key) => {
                 let (net_changes, _) = changes.consolidate()?;
                 self.upsert(&net_changes, key, rejects, context)
@@ -53,17 +56,25 @@ impl<'a> ResultWriter<'a> {
         &self,
         rows: &Delta,
         timestamp_of: &dyn Fn(usize) -> Timestamp,
+        rejects: &mut Rejects,
         context: &mut StageContext<'_, '_>,
     ) -> RunResult<()> {
         let mut values = self.value_encoder(rows)?;
 
         for (row, copies) in rows.weights.iter().enumerate() {
             assert!(*copies > 0, "a view without a key should only add rows");
-            let value = values.encode(row)?;
-            let headers = values.headers(row);
 
+            let Some(content) = values.encode(row, 0)? else {
+                rejects.add(rows, row, too_large())?;
+                continue;
+            };
             for _ in 0..*copies {
-                context.forward_borrowed(None, &value, timestamp_of(row), &headers)?;
+                context.forward_borrowed(
+                    None,
+                    &content.value,
+                    timestamp_of(row),
+                    &content.headers,
+                )?;
             }
         }
         Ok(())
@@ -121,16 +132,20 @@ impl<'a> ResultWriter<'a> {
         for (row, weight) in rows.weights.iter().enumerate() {
             take_row(&mut key_values, row, &mut key_parts);
             let key = self.view.encode_key(&key_parts)?;
+            let key_bytes = key.as_ref().map_or(0, Vec::len);
 
+            let mut content = None;
             if *weight > 0 {
-                context.forward_borrowed(
-                    key.as_ref(),
-                    &values.encode(row)?,
-                    now,
-                    &values.headers(row),
-                )?;
-            } else {
-                context.forward_borrowed(key.as_ref(), &None, now, Headers::NONE)?;
+                content = values.encode(row, key_bytes)?;
+                if content.is_none() {
+                    rejects.add(&rows, row, too_large())?;
+                }
+            }
+
+            // A row that is rejected must still replace the previous row of its key.
+            if key_bytes <= RECORD_BYTES_MAX {
+                let content = content.unwrap_or_default();
+                context.forward_borrowed(key.as_ref(), &content.value, now, &content.headers)?;
             }
         }
         Ok(())
@@ -153,22 +168,38 @@ impl<'a> ResultWriter<'a> {
     }
 }
 
+/// A record without its key. The default is a tombstone.
+#[derive(Default)]
+struct Content {
+    value: Option<Vec<u8>>,
+    headers: Headers,
+}
+
 impl ValueEncoder<'_> {
-    /// Serializes a row. Each row can be serialized only once.
-    fn encode(&mut self, row: usize) -> RunResult<Option<Vec<u8>>> {
+    /// Serializes a row, which can be done only once. Returns `None` if it is too large for a record with its key.
+    fn encode(&mut self, row: usize, key_bytes: usize) -> RunResult<Option<Content>> {
         take_row(&mut self.columns, row, &mut self.buffer);
+        let value = self.view.encode_value(&self.buffer)?;
+        let exact_row = self.exact_rows.header(row);
 
-        Ok(self.view.encode_value(&self.buffer)?)
+        let content_bytes: usize = value.iter().chain(&exact_row).map(Vec::len).sum();
+        if key_bytes + content_bytes > RECORD_BYTES_MAX {
+            return Ok(None);
+        }
+
+        let header = exact_row.map(|exact_row| (EXACT_ROW_HEADER.to_owned(), Some(exact_row)));
+        Ok(Some(Content {
+            value,
+            headers: Headers(Vec::from_iter(header)),
+        }))
     }
+}
 
-    fn headers(&self, row: usize) -> Headers {
-        let header = self
-            .exact_rows
-            .header(row)
-            .map(|exact| (EXACT_ROW_HEADER.to_owned(), Some(exact)));
-
-        Headers(Vec::from_iter(header))
-    }
+fn too_large() -> BatchError {
+    BatchError::new(
+        "54000",
+        format!("the row's record would have more than {RECORD_BYTES_MAX} bytes"),
+    )
 }
 
 fn to_values<'a>(columns: impl Iterator<Item = &'a ArrayRef>) -> RunResult<Vec<Vec<Value>>> {

@@ -104,8 +104,8 @@ impl SourceStage {
             }
 
             let rows = reader.select(&decoded, &input.columns);
-            dataflow.inputs[index].run(rows, &mut rejects, &mut |rows, _| {
-                self.forward(index, &rows, &records, context)
+            dataflow.inputs[index].run(rows, &mut rejects, &mut |rows, rejects| {
+                self.forward(index, &rows, &records, rejects, context)
             })?;
         }
 
@@ -120,6 +120,7 @@ impl SourceStage {
         input: usize,
         rows: &Delta,
         records: &[RecordOrigin],
+        rejects: &mut Rejects,
         context: &mut StageContext<'_, '_>,
     ) -> RunResult<()> {
         if self.view.plan.is_stateless() {
@@ -128,6 +129,7 @@ impl SourceStage {
             return ResultWriter::new(&self.view.plan, &self.result).append(
                 rows,
                 &timestamp_of,
+                rejects,
                 context,
             );
         }

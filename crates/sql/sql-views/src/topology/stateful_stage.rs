@@ -16,9 +16,14 @@ use streams_dsl::{
     KeyValueStore, Offset, Processor, Punctuation, PunctuationType, Record, Schedule, TaskError,
 };
 
-/// The number of rows and their size from which a batch is processed before the task ends it. The changes of a key
-/// are combined within a batch, so larger batches write less.
+/// The number of rows from which a batch is processed before the task ends it. The changes of a key are combined within
+/// a batch, so larger batches write less. The limit starts low, and rises as long as the rows cause few writes.
+const BATCH_ROWS_MIN: usize = 1_000;
 const BATCH_ROWS_MAX: usize = 100_000;
+const BATCH_GROWTH_FACTOR: usize = 4;
+/// The number of result rows and state changes that a batch should cause at most. They all wait in memory.
+const BATCH_WRITES_TARGET: usize = 200_000;
+/// The size of the rows from which a batch is processed, however few they are.
 const BATCH_BYTES_MAX: usize = 16 << 20;
 
 /// The maximum number of changes of the view's rows that one batch causes.
@@ -36,6 +41,7 @@ pub(super) struct StatefulStage {
     /// Whether this task has made sure that the view's initial rows were written.
     has_started: bool,
     batch: Batch,
+    batch_rows_limit: usize,
     /// The topic that the task reads. Empty until its first record.
     topic: String,
 }
@@ -64,6 +70,7 @@ impl StatefulStage {
             store,
             has_started: false,
             batch: Batch::default(),
+            batch_rows_limit: BATCH_ROWS_MIN,
             topic: String::new(),
         }
     }
@@ -90,11 +97,13 @@ impl StatefulStage {
         };
 
         let mut rejects = Rejects::default();
+        let mut store = TaskStore {
+            context,
+            store: &self.store,
+            write_count: 0,
+        };
         let mut operators = Context {
-            store: &mut TaskStore {
-                context,
-                store: &self.store,
-            },
+            store: &mut store,
             rejects: &mut rejects,
             now_ms: now.0,
         };
@@ -113,6 +122,9 @@ impl StatefulStage {
             )?;
         }
 
+        let write_count = store.write_count + result_rows;
+        self.adapt_batch_size(batch.row_count, write_count);
+
         if !results.is_empty() {
             let writer = ResultWriter::new(&self.view.plan, &self.result);
             writer.write_changes(Delta::concat(&results)?, &mut rejects, context)?;
@@ -125,6 +137,17 @@ impl StatefulStage {
             context,
         );
         Ok(())
+    }
+
+    /// Sizes the next batch by the writes that the `row_count` rows of the last one have caused.
+    fn adapt_batch_size(&mut self, row_count: usize, write_count: usize) {
+        if row_count == 0 {
+            return;
+        }
+
+        let rows_for_target = row_count * BATCH_WRITES_TARGET / write_count.max(1);
+        let limit = rows_for_target.min(self.batch_rows_limit * BATCH_GROWTH_FACTOR);
+        self.batch_rows_limit = limit.clamp(BATCH_ROWS_MIN, BATCH_ROWS_MAX);
     }
 }
 
@@ -152,7 +175,7 @@ impl Processor<Vec<u8>, Bytes> for StatefulStage {
         self.batch.bytes += changes.rows.len();
         self.batch.last_offset = Some(context.offset());
 
-        if self.batch.row_count >= BATCH_ROWS_MAX || self.batch.bytes >= BATCH_BYTES_MAX {
+        if self.batch.row_count >= self.batch_rows_limit || self.batch.bytes >= BATCH_BYTES_MAX {
             self.run(context)?;
         }
         Ok(())
@@ -197,6 +220,7 @@ impl EncodedInput {
 struct TaskStore<'a, 'c, 't> {
     context: &'a mut StageContext<'c, 't>,
     store: &'a StateStore,
+    write_count: usize,
 }
 
 impl Store for TaskStore<'_, '_, '_> {
@@ -206,6 +230,7 @@ impl Store for TaskStore<'_, '_, '_> {
 
     fn put(&mut self, key: &[u8], value: Option<&[u8]>) {
         self.context.put_serialized(self.store, key, value);
+        self.write_count += 1;
     }
 
     fn scan(&self, from: Bound<&[u8]>, visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>) {

@@ -127,6 +127,15 @@ impl Call {
         accumulator.write_result(&self.result_type, spread, bytes)
     }
 
+    /// Returns whether the call's sort keys become keys of the store.
+    pub(super) fn stores_sorted_values(&self) -> bool {
+        match self.plan.method {
+            Method::Count | Method::Sum | Method::Variance { .. } => false,
+            Method::First { .. } => !self.is_append_only,
+            Method::Recompute { .. } => true,
+        }
+    }
+
     /// Returns the order of the call's rows, by the columns of the aggregate's input.
     pub(super) fn input_order(&self) -> Vec<SortKey> {
         let order: &[SortKey] = match &self.plan.method {

@@ -1,0 +1,214 @@
+//! Computes one window function for the rows of a partition.
+
+use crate::dataflow::expressions::{InputSchema, column, sort_exprs};
+use crate::error::PlanResult;
+use crate::functions::{aggregate_function, window_function};
+use crate::plan::{FrameBound, FrameUnits, SortKey, Term, WindowCall};
+use datafusion::arrow::array::{ArrayRef, RecordBatch};
+use datafusion::arrow::datatypes::DataType;
+use datafusion::common::ScalarValue;
+use datafusion::error::DataFusionError;
+use datafusion::logical_expr::execution_props::ExecutionProps;
+use datafusion::logical_expr::expr::{NullTreatment, WindowFunction};
+use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext;
+use datafusion::logical_expr::{
+    Expr, WindowFrame, WindowFrameBound, WindowFrameUnits, WindowFunctionDefinition,
+};
+use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
+use datafusion::physical_expr::window::SlidingAggregateWindowExpr;
+use datafusion::physical_plan::WindowExpr;
+use datafusion::physical_planner::create_window_expr;
+use std::sync::Arc;
+
+/// The longest distance of a frame's bound for which the frame counts as near its row.
+const NEAR_ROWS_MAX: u64 = 1_000;
+
+pub(super) struct Call {
+    expr: Arc<dyn WindowExpr>,
+    /// The frame, if it consists of the rows at fixed distances.
+    frame: Option<Frame>,
+    reach: Option<Reach>,
+}
+
+/// The distances of the first and the last row of a frame from the current row. Preceding rows are negative.
+#[derive(Clone, Copy)]
+struct Frame {
+    start: isize,
+    end: isize,
+}
+
+/// The numbers of neighbors on which the result of a row can depend.
+#[derive(Clone, Copy)]
+pub(super) struct Reach {
+    pub(super) before: usize,
+    pub(super) after: usize,
+}
+
+impl Call {
+    pub(super) fn new(
+        call: &WindowCall,
+        order: &[SortKey],
+        input: &InputSchema<'_>,
+    ) -> PlanResult<Call> {
+        let uses_frame = call.is_aggregate
+            || matches!(&call.name[..], "first_value" | "last_value" | "nth_value");
+        let is_offset = matches!(&call.name[..], "lag" | "lead") && !call.skips_nulls;
+
+        let frame = if uses_frame && call.filter.is_none() {
+            near_frame(call)?
+        } else {
+            None
+        };
+        let reach = match frame {
+            Some(frame) => Some(Reach {
+                before: frame.start.min(0).unsigned_abs(),
+                after: frame.end.max(0).unsigned_abs(),
+            }),
+            None if is_offset => offset_of(call)?.map(|offset| Reach {
+                before: offset,
+                after: offset,
+            }),
+            None => None,
+        };
+
+        Ok(Call {
+            expr: compile(call, order, input)?,
+            frame,
+            reach,
+        })
+    }
+
+    /// Returns `None` if the result of a row can depend on any other row of its partition.
+    pub(super) fn reach(&self) -> Option<Reach> {
+        self.reach
+    }
+
+    /// Returns the result of each of `rows`, which are consecutive rows of a partition.
+    pub(super) fn evaluate(&self, rows: &RecordBatch) -> Result<ArrayRef, DataFusionError> {
+        // DataFusion slides a frame by subtracting the rows that leave it. The rounding of floats would then depend on
+        // the rows before the frame, and thereby on where `rows` starts.
+        if let Some(frame) = self.frame
+            && let Some(sliding) = self
+                .expr
+                .as_any()
+                .downcast_ref::<SlidingAggregateWindowExpr>()
+            && self.expr.field()?.data_type().is_floating()
+        {
+            return aggregate_each_frame(sliding.get_aggregate_expr(), frame, rows);
+        }
+
+        self.expr.evaluate(rows)
+    }
+}
+
+fn aggregate_each_frame(
+    function: &AggregateFunctionExpr,
+    frame: Frame,
+    rows: &RecordBatch,
+) -> Result<ArrayRef, DataFusionError> {
+    let row_count = rows.num_rows();
+
+    let mut arguments = Vec::new();
+    for argument in function.expressions() {
+        arguments.push(argument.evaluate(rows)?.into_array_of_size(row_count)?);
+    }
+
+    let mut results = Vec::with_capacity(row_count);
+    for row in 0..row_count {
+        let start = row.saturating_add_signed(frame.start).min(row_count);
+        let end = row
+            .saturating_add_signed(frame.end + 1)
+            .clamp(start, row_count);
+        let framed: Vec<ArrayRef> = arguments
+            .iter()
+            .map(|values| values.slice(start, end - start))
+            .collect();
+
+        let mut accumulator = function.create_accumulator()?;
+        accumulator.update_batch(&framed)?;
+        results.push(accumulator.evaluate()?);
+    }
+    ScalarValue::iter_to_array(results)
+}
+
+fn near_frame(call: &WindowCall) -> PlanResult<Option<Frame>> {
+    if call.units != FrameUnits::Rows {
+        return Ok(None);
+    }
+
+    let distance = |bound: &FrameBound| -> PlanResult<Option<isize>> {
+        Ok(match bound {
+            FrameBound::Preceding(rows) => {
+                near_distance(&rows.to_value()?).map(|rows| -(rows as isize))
+            }
+            FrameBound::CurrentRow => Some(0),
+            FrameBound::Following(rows) => {
+                near_distance(&rows.to_value()?).map(|rows| rows as isize)
+            }
+        })
+    };
+
+    let bounds = distance(&call.start)?.zip(distance(&call.end)?);
+    Ok(bounds.map(|(start, end)| Frame { start, end }))
+}
+
+/// Returns the distance of the row that `lag` or `lead` reads, if it is near.
+fn offset_of(call: &WindowCall) -> PlanResult<Option<usize>> {
+    let Some(offset) = call.arguments.get(1) else {
+        return Ok(Some(1));
+    };
+
+    match &offset.0[..] {
+        [Term::Literal(literal)] => Ok(near_distance(&literal.to_value()?)),
+        _ => Ok(None),
+    }
+}
+
+fn near_distance(rows: &ScalarValue) -> Option<usize> {
+    match rows.cast_to(&DataType::UInt64) {
+        Ok(ScalarValue::UInt64(Some(rows @ ..=NEAR_ROWS_MAX))) => Some(rows as usize),
+        _ => None,
+    }
+}
+
+fn compile(
+    call: &WindowCall,
+    order: &[SortKey],
+    input: &InputSchema<'_>,
+) -> PlanResult<Arc<dyn WindowExpr>> {
+    let function = match call.is_aggregate {
+        true => WindowFunctionDefinition::AggregateUDF(aggregate_function(&call.name)?),
+        false => WindowFunctionDefinition::WindowUDF(window_function(&call.name)?),
+    };
+    let arguments = call.arguments.iter().map(|argument| input.expr(argument));
+
+    let units = match call.units {
+        FrameUnits::Rows => WindowFrameUnits::Rows,
+        FrameUnits::Range => WindowFrameUnits::Range,
+        FrameUnits::Groups => WindowFrameUnits::Groups,
+    };
+
+    let mut window = WindowFunction::new(function, arguments.collect::<PlanResult<_>>()?);
+    window.params.order_by = sort_exprs(order);
+    window.params.window_frame =
+        WindowFrame::new_bounds(units, frame_bound(&call.start)?, frame_bound(&call.end)?);
+    window.params.filter = call.filter.map(|filter| Box::new(column(filter)));
+    window.params.null_treatment = call.skips_nulls.then_some(NullTreatment::IgnoreNulls);
+    window.params.distinct = call.is_distinct;
+
+    let expr = Expr::WindowFunction(Box::new(window));
+    Ok(create_window_expr(
+        &expr,
+        &input.schema,
+        &ExecutionProps::new(),
+        &PhysicalPlanningContext::default(),
+    )?)
+}
+
+fn frame_bound(bound: &FrameBound) -> PlanResult<WindowFrameBound> {
+    Ok(match bound {
+        FrameBound::Preceding(distance) => WindowFrameBound::Preceding(distance.to_value()?),
+        FrameBound::CurrentRow => WindowFrameBound::CurrentRow,
+        FrameBound::Following(distance) => WindowFrameBound::Following(distance.to_value()?),
+    })
+}
