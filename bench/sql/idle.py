@@ -90,7 +90,7 @@ def measure(
     with start_node(options.builds[system], options.data_dir) as node:
         load_events(node, directory)
         source_topics = count_topics(node)
-        without_views = percent_of_a_core(node, max(options.idle_seconds // 6, 1))
+        without_views = percent_of_a_core(node, max(options.idle_seconds // 2, 1))
 
         times_ms = create_views(node, range(idle_views))
         wait_for_results(node, expected)
@@ -102,6 +102,7 @@ def measure(
     values = {
         f"CPU with {idle_views} idle views, % of a core": with_views,
         "CPU without views, % of a core": without_views,
+        "CPU that the views add, % of a core": max(with_views - without_views, 0),
         f"internal topics of {idle_views} views": internal_topics,
         f"CREATE of the first {TIMED_VIEWS} views, median ms": statistics.median(times_ms[:TIMED_VIEWS]),
         f"CREATE of the last {TIMED_VIEWS} of {all_views}, median ms": statistics.median(times_ms[-TIMED_VIEWS:]),
