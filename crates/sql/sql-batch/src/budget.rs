@@ -26,6 +26,7 @@ pub(crate) use interrupt::{Interrupt, InterruptOnDrop};
 pub use memory::shared_memory_message;
 pub(crate) use planning::limit_planning;
 pub(crate) use sizes::{batch_bytes, split_batch};
+pub use sizes::{columns_bytes, widest_row_bytes};
 pub(crate) use windows::limit_windows;
 
 use datafusion::error::Result;

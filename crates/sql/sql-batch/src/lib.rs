@@ -27,7 +27,9 @@ mod scan;
 mod syntax;
 mod threads;
 
-pub use budget::{limit_values, shared_memory_message, without_limit};
+pub use budget::{
+    columns_bytes, limit_values, shared_memory_message, widest_row_bytes, without_limit,
+};
 pub use columns::{
     array_to_values, arrow_type, batch_name, original_name, sql_type, values_to_array,
 };

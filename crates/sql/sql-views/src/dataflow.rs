@@ -35,6 +35,10 @@ use state::NodeId;
 use std::sync::Arc;
 use steps::CompiledStep;
 
+/// The limit on the changes of the state that one batch causes, in bytes, and also on the changes of the result. They
+/// all wait in memory until the batch is complete.
+pub(crate) const BATCH_OUTPUT_BYTES_MAX: usize = 512 << 20;
+
 /// What operators need besides their input.
 pub(crate) struct Context<'a> {
     pub(crate) store: &'a mut dyn Store,
@@ -183,13 +187,21 @@ impl Dataflow {
     fn deliver(
         &self,
         to: Option<Port>,
-        delta: Delta,
+        mut delta: Delta,
         context: &mut Context<'_>,
         result: Emit<'_>,
     ) -> RunResult<()> {
         if delta.is_empty() {
             return Ok(());
         }
+        if let Some(rest) = delta.split_off_if_large() {
+            self.deliver(to, delta, context, result)?;
+            return self.deliver(to, rest, context, result);
+        }
+        if context.store.written_bytes() > BATCH_OUTPUT_BYTES_MAX {
+            return Err(ViewError::BatchTooLarge(BATCH_OUTPUT_BYTES_MAX));
+        }
+
         let Some(port) = to else {
             return result(delta, context);
         };
@@ -238,6 +250,10 @@ impl CompiledInput {
         let mut pending = vec![(0, rows)];
 
         while let Some((next_step, mut rows)) = pending.pop() {
+            if let Some(rest) = rows.split_off_if_large() {
+                pending.extend([(next_step, rest), (next_step, rows)]);
+                continue;
+            }
             let Some(step) = self.steps.get(next_step) else {
                 emit(rows, rejects)?;
                 continue;

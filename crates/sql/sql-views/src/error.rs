@@ -33,6 +33,10 @@ pub(crate) enum ViewError {
         "{0} has more than {1} rows, which is the limit of a view; create the view again with a narrower query"
     )]
     TooManyRows(&'static str, usize),
+    #[error(
+        "one batch of records changes more than {0} bytes of the view; create it again with a narrower query"
+    )]
+    BatchTooLarge(usize),
     #[error("failed to write a row of the view: {0}")]
     Format(#[from] FormatError),
     #[error(transparent)]

@@ -21,7 +21,7 @@ use datafusion::logical_expr::{LogicalPlan, Projection, TableScan, Union, Unnest
 use expressions::{any_expression, is_clock, is_volatile};
 use relation::{Place, Relation};
 use sql_batch::{LogicalQuery, batch_name};
-use sql_planner::Source;
+use sql_planner::{Source, Type};
 use std::sync::Arc;
 
 /// The maximum number of rows of a part of the query that reads no topic. They are stored in the plan.
@@ -309,7 +309,12 @@ impl Lowering<'_> {
 /// Returns the positions of a table's key among the scanned `columns`, if they include all of it.
 fn table_key(table: &Source, columns: &[String]) -> Option<Vec<usize>> {
     let mut names = Vec::new();
-    for (field, (name, ..)) in table.fields().enumerate().take(table.key_column_count()) {
+    for (field, (name, ty, _)) in table.fields().enumerate().take(table.key_column_count()) {
+        // The keys 0.0 and -0.0 are different rows that a join finds equal.
+        if matches!(ty, Type::Double | Type::Array(_) | Type::Struct(_)) {
+            return None;
+        }
+
         match table.view_columns() {
             Some(all) => names.push(batch_name(
                 &all.iter().find(|column| column.field == field)?.name,

@@ -93,10 +93,24 @@ pub(super) fn total_bytes(array: &dyn Array, strings: Strings) -> usize {
 
 /// Returns the size in bytes of a copy of `batch` in which no rows share a string.
 pub(crate) fn batch_bytes(batch: &RecordBatch) -> usize {
-    batch
-        .columns()
+    columns_bytes(batch.columns())
+}
+
+/// Returns the size in bytes of a copy of `columns` in which no rows share a string.
+#[must_use]
+pub fn columns_bytes(columns: &[ArrayRef]) -> usize {
+    columns
         .iter()
         .map(|column| total_bytes(column, Strings::Included))
+        .sum()
+}
+
+/// Estimates the size in bytes of a row that has the largest value of each of `columns`.
+#[must_use]
+pub fn widest_row_bytes(columns: &[ArrayRef]) -> usize {
+    columns
+        .iter()
+        .map(|column| max_row_bytes(column, Strings::Included))
         .sum()
 }
 

@@ -7,6 +7,7 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::arrow::error::ArrowError;
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
+use sql_batch::columns_bytes;
 use sql_batch::rows::{RowReader, RowWriter};
 use std::sync::Arc;
 
@@ -14,6 +15,15 @@ type ArrowResult<T> = Result<T, ArrowError>;
 
 /// The number of rows from which an operator emits what it has, so that a large change needs little memory.
 pub(crate) const EMIT_ROWS: usize = 32_768;
+
+/// The size in bytes of the largest delta that an operator receives, unless that has only one row. Many rows of a join
+/// can share one string, which the next operator copies for each of them.
+const DELTA_BYTES_MAX: usize = 64 << 20;
+
+/// Returns how many rows of `row_bytes` each an operator should emit at once.
+pub(crate) fn rows_to_emit(row_bytes: usize) -> usize {
+    (DELTA_BYTES_MAX / row_bytes.max(1)).clamp(1, EMIT_ROWS)
+}
 
 /// Rows that are added to a relation or removed from it.
 #[derive(Clone, Debug)]
@@ -120,6 +130,18 @@ impl Delta {
             .map(|column| column.slice(0, at))
             .collect();
         rest
+    }
+
+    /// Returns the size in bytes that the rows have once they are encoded or copied.
+    pub(crate) fn bytes(&self) -> usize {
+        columns_bytes(&self.columns) + self.len() * size_of::<i64>()
+    }
+
+    /// If the delta is too large for an operator, removes its second half and returns that.
+    pub(crate) fn split_off_if_large(&mut self) -> Option<Delta> {
+        let is_large = self.len() > 1 && self.bytes() > DELTA_BYTES_MAX;
+
+        is_large.then(|| self.split_off(self.len() / 2))
     }
 
     /// Joins deltas of the stateful task. There must be at least one.

@@ -4,15 +4,16 @@
 //! then stored itself. Where a row's own presence in the result depends on having a match, the row is stored with the
 //! number of different rows that match it.
 
-use super::delta::{EMIT_ROWS, take_rows};
+use super::delta::{EMIT_ROWS, rows_to_emit, take_rows};
 use super::expressions::{Expressions, InputSchema};
 use super::state::{Counts, Entry, Multiset, NodeId, Transition, counts_of, put_entry};
 use super::{Context, Delta, DeltaBuilder, Emit, EncodedRows, Groups, Operator};
 use crate::error::{PlanResult, RunResult, ViewError};
 use crate::functions::Functions;
 use crate::plan::{self, JoinKind};
-use datafusion::arrow::array::{ArrayRef, BooleanArray, new_null_array};
+use datafusion::arrow::array::{Array, ArrayRef, BooleanArray, new_null_array};
 use datafusion::arrow::datatypes::DataType;
+use sql_batch::widest_row_bytes;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -63,6 +64,7 @@ struct Candidates {
 struct Change {
     side: Side,
     delta: Delta,
+    widest_row_bytes: usize,
     /// For each row, 1 if it has appeared on its side, -1 if it has disappeared, and otherwise 0.
     presence_changes: Vec<i64>,
     /// For each row, the number of different rows of the other side that match it.
@@ -189,25 +191,33 @@ impl Join {
         }
         let stored = stored.take()?;
 
-        let pairs = pair_up(change, &stored, &candidates)?;
-        let is_match = match &self.condition {
-            Some(condition) => condition.test(&pairs, context.rejects)?,
-            None => BooleanArray::from(vec![true; pairs.len()]),
-        };
+        let part_length = rows_to_emit(change.widest_row_bytes + widest_row_bytes(&stored.columns));
+        let parts = candidates
+            .changed_rows
+            .chunks(part_length)
+            .zip(candidates.stored_rows.chunks(part_length));
 
         let mut match_changes = vec![0; stored.len()];
-        for (pair, is_match) in is_match.iter().enumerate() {
-            if is_match == Some(true) {
-                let changed_row = candidates.changed_rows[pair] as usize;
+        for (changed_rows, stored_rows) in parts {
+            let pairs = pair_up(change, changed_rows, &stored, stored_rows)?;
+            let is_match = match &self.condition {
+                Some(condition) => condition.test(&pairs, context.rejects)?,
+                None => BooleanArray::from(vec![true; pairs.len()]),
+            };
+
+            for pair in
+                (0..pairs.len()).filter(|pair| is_match.is_valid(*pair) && is_match.value(*pair))
+            {
+                let changed_row = changed_rows[pair] as usize;
                 change.matches[changed_row] += 1;
-                match_changes[candidates.stored_rows[pair] as usize] +=
-                    change.presence_changes[changed_row];
+                match_changes[stored_rows[pair] as usize] += change.presence_changes[changed_row];
+            }
+
+            if self.emits_pairs() {
+                emit(pairs.filter(&is_match)?, context)?;
             }
         }
 
-        if self.emits_pairs() {
-            emit(pairs.filter(&is_match)?, context)?;
-        }
         if self.counts_matches(other_side) {
             let singles = update_matches(&candidates.entries, &match_changes, context)?;
             emit(
@@ -339,6 +349,7 @@ impl Operator for Join {
 
         let mut change = Change {
             side,
+            widest_row_bytes: widest_row_bytes(&delta.columns),
             presence_changes: vec![0; delta.len()],
             matches: vec![0; delta.len()],
             delta,
@@ -388,16 +399,22 @@ fn left_then_right(side: Side, own: Vec<ArrayRef>, other: Vec<ArrayRef>) -> Vec<
     }
 }
 
-fn pair_up(change: &Change, stored: &Delta, candidates: &Candidates) -> RunResult<Delta> {
-    let mut weights = Vec::with_capacity(candidates.changed_rows.len());
-    for (changed_row, stored_row) in candidates.changed_rows.iter().zip(&candidates.stored_rows) {
+/// Returns a row for each pair of a position in `changed_rows` and one in `stored_rows`.
+fn pair_up(
+    change: &Change,
+    changed_rows: &[u32],
+    stored: &Delta,
+    stored_rows: &[u32],
+) -> RunResult<Delta> {
+    let mut weights = Vec::with_capacity(changed_rows.len());
+    for (changed_row, stored_row) in changed_rows.iter().zip(stored_rows) {
         let weight = change.delta.weights[*changed_row as usize]
             .checked_mul(stored.weights[*stored_row as usize]);
         weights.push(weight.ok_or(ViewError::TooManyRows("a join", i64::MAX as usize))?);
     }
 
-    let changed_columns = take_rows(&change.delta.columns, &candidates.changed_rows)?;
-    let stored_columns = take_rows(&stored.columns, &candidates.stored_rows)?;
+    let changed_columns = take_rows(&change.delta.columns, changed_rows)?;
+    let stored_columns = take_rows(&stored.columns, stored_rows)?;
     Ok(Delta::new(
         left_then_right(change.side, changed_columns, stored_columns),
         weights,

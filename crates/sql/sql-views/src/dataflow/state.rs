@@ -36,6 +36,9 @@ pub(crate) trait Store {
     /// Deletes the key if `value` is `None`.
     fn put(&mut self, key: &[u8], value: Option<&[u8]>);
 
+    /// Returns the size of the keys and values that the current batch has written, in bytes.
+    fn written_bytes(&self) -> usize;
+
     /// Calls `visit` with the keys and values in key order, starting at `from`, until it breaks.
     fn scan(&self, from: Bound<&[u8]>, visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>);
 }

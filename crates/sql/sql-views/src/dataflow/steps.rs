@@ -1,6 +1,6 @@
 //! The operators without state. Each maps a row to rows with the same weight.
 
-use super::delta::{EMIT_ROWS, take_rows};
+use super::delta::{rows_to_emit, take_rows};
 use super::expressions::{Expressions, InputSchema};
 use super::{Context, Delta, Emit, Operator, Rejects};
 use crate::error::{PlanResult, RunResult};
@@ -11,7 +11,7 @@ use datafusion::arrow::array::{
 };
 use datafusion::arrow::compute::take;
 use datafusion::arrow::datatypes::DataType;
-use sql_batch::BatchError;
+use sql_batch::{BatchError, widest_row_bytes};
 
 pub(super) struct CompiledStep {
     kind: Kind,
@@ -76,20 +76,24 @@ impl CompiledStep {
 
     /// If the result of `rows` would be too large for one batch, removes some of them and returns those.
     pub(super) fn split_off_excess(&self, rows: &mut Delta) -> Option<Delta> {
+        let arrays = match &self.kind {
+            Kind::Filter(_) | Kind::Project(_) => return None,
+            Kind::Repeat(_) => Vec::new(),
+            Kind::Unnest { columns, .. } => arrays_at(rows, columns),
+        };
+        let result_rows_max = rows_to_emit(widest_row_bytes(&rows.columns));
+
         let mut result_rows = 0;
-
-        for row in 0..rows.len() {
-            if result_rows >= EMIT_ROWS {
-                return Some(rows.split_off(row));
-            }
-
+        let first_excess_row = (0..rows.len()).find(|row| {
+            let is_excess = result_rows >= result_rows_max;
             result_rows += match &self.kind {
-                Kind::Filter(_) | Kind::Project(_) => return None,
                 Kind::Repeat(constants) => constants.len(),
-                Kind::Unnest { columns, .. } => longest_array(&arrays_at(rows, columns), row),
+                _ => longest_array(&arrays, *row),
             };
-        }
-        None
+            is_excess
+        });
+
+        first_excess_row.map(|row| rows.split_off(row))
     }
 
     pub(super) fn run(&self, rows: Delta, rejects: &mut Rejects) -> RunResult<Delta> {

@@ -3,7 +3,9 @@
 use super::changes::Changes;
 use super::result_writer::ResultWriter;
 use super::{Bytes, StageContext, report_rejects};
-use crate::dataflow::{Context, Dataflow, Delta, DeltaBuilder, Emit, Rejects, Store};
+use crate::dataflow::{
+    BATCH_OUTPUT_BYTES_MAX, Context, Dataflow, Delta, DeltaBuilder, Emit, Rejects, Store,
+};
 use crate::error::{RunResult, ViewError};
 use crate::planner::View;
 use sql_planner::Source;
@@ -17,17 +19,17 @@ use streams_dsl::{
 };
 
 /// The number of rows from which a batch is processed before the task ends it. The changes of a key are combined within
-/// a batch, so larger batches write less. The limit starts low, and rises as long as the rows cause few writes.
+/// a batch, so larger batches write less. The limit starts low, and rises as long as the rows cause little output.
 const BATCH_ROWS_MIN: usize = 1_000;
 const BATCH_ROWS_MAX: usize = 100_000;
 const BATCH_GROWTH_FACTOR: usize = 4;
-/// The number of result rows and state changes that a batch should cause at most. They all wait in memory.
-const BATCH_WRITES_TARGET: usize = 200_000;
+/// The size in bytes that the changes of the state and of the result should have at most for one batch.
+const BATCH_OUTPUT_BYTES_TARGET: usize = 32 << 20;
 /// The size of the rows from which a batch is processed, however few they are.
 const BATCH_BYTES_MAX: usize = 16 << 20;
 
-/// The maximum number of changes of the view's rows that one batch causes.
-const RESULT_ROWS_MAX: usize = 10_000_000;
+/// The memory that a change of the state takes besides its key and value.
+const ENTRY_OVERHEAD_BYTES: usize = 128;
 
 /// How often a view whose query has `now()` checks for rows that have expired.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(1);
@@ -82,25 +84,22 @@ impl StatefulStage {
         let now = context.wall_clock_time();
 
         let mut results: Vec<Delta> = Vec::new();
-        let mut result_rows = 0;
+        let mut result_bytes = 0;
         let collect: Emit<'_> = &mut |delta, _| {
-            result_rows += delta.len();
-            results.push(delta);
-
-            match result_rows > RESULT_ROWS_MAX {
-                true => Err(ViewError::TooManyRows(
-                    "the change that one batch causes",
-                    RESULT_ROWS_MAX,
-                )),
-                false => Ok(()),
+            result_bytes += delta.bytes();
+            if result_bytes > BATCH_OUTPUT_BYTES_MAX {
+                return Err(ViewError::BatchTooLarge(BATCH_OUTPUT_BYTES_MAX));
             }
+
+            results.push(delta);
+            Ok(())
         };
 
         let mut rejects = Rejects::default();
         let mut store = TaskStore {
             context,
             store: &self.store,
-            write_count: 0,
+            written_bytes: 0,
         };
         let mut operators = Context {
             store: &mut store,
@@ -122,8 +121,8 @@ impl StatefulStage {
             )?;
         }
 
-        let write_count = store.write_count + result_rows;
-        self.adapt_batch_size(batch.row_count, write_count);
+        let output_bytes = store.written_bytes + result_bytes;
+        self.adapt_batch_size(batch.row_count, output_bytes);
 
         if !results.is_empty() {
             let writer = ResultWriter::new(&self.view.plan, &self.result);
@@ -139,13 +138,13 @@ impl StatefulStage {
         Ok(())
     }
 
-    /// Sizes the next batch by the writes that the `row_count` rows of the last one have caused.
-    fn adapt_batch_size(&mut self, row_count: usize, write_count: usize) {
+    /// Sizes the next batch by the output that the `row_count` rows of the last one have caused.
+    fn adapt_batch_size(&mut self, row_count: usize, output_bytes: usize) {
         if row_count == 0 {
             return;
         }
 
-        let rows_for_target = row_count * BATCH_WRITES_TARGET / write_count.max(1);
+        let rows_for_target = row_count * BATCH_OUTPUT_BYTES_TARGET / output_bytes.max(1);
         let limit = rows_for_target.min(self.batch_rows_limit * BATCH_GROWTH_FACTOR);
         self.batch_rows_limit = limit.clamp(BATCH_ROWS_MIN, BATCH_ROWS_MAX);
     }
@@ -220,7 +219,7 @@ impl EncodedInput {
 struct TaskStore<'a, 'c, 't> {
     context: &'a mut StageContext<'c, 't>,
     store: &'a StateStore,
-    write_count: usize,
+    written_bytes: usize,
 }
 
 impl Store for TaskStore<'_, '_, '_> {
@@ -230,7 +229,11 @@ impl Store for TaskStore<'_, '_, '_> {
 
     fn put(&mut self, key: &[u8], value: Option<&[u8]>) {
         self.context.put_serialized(self.store, key, value);
-        self.write_count += 1;
+        self.written_bytes += key.len() + value.map_or(0, <[u8]>::len) + ENTRY_OVERHEAD_BYTES;
+    }
+
+    fn written_bytes(&self) -> usize {
+        self.written_bytes
     }
 
     fn scan(&self, from: Bound<&[u8]>, visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>) {
