@@ -54,6 +54,7 @@ mod schema_races;
 mod schemas;
 mod service_supervision;
 mod share_tools;
+mod sql_dbt;
 mod sql_front_ends;
 mod sql_scans;
 mod sql_service;

@@ -59,7 +59,7 @@ const SIMULATIONS: [(&str, u64); 17] = [
     ("--swarm", 24),
 ];
 
-pub(super) static PARTS: [Part; 30] = [
+pub(super) static PARTS: [Part; 31] = [
     Part {
         name: "simulator",
         description: "every kind of simulation",
@@ -217,6 +217,13 @@ pub(super) static PARTS: [Part; 30] = [
         build: Build::Shipped,
         schedule: Schedule::Once,
         commands: |Round { seed, .. }| vec![format!("cargo xtask view-tpch --seed {seed}")],
+    },
+    Part {
+        name: "dbt",
+        description: "a dbt project with views and materialized views",
+        build: Build::Shipped,
+        schedule: Schedule::Once,
+        commands: |_| vec!["tests/dbt/run".into()],
     },
     Part {
         name: "mirroring",

@@ -1,12 +1,13 @@
 //! `thalweg sql`: runs SQL statements on the cluster's SQL server, or in this process if the cluster has none.
 
 mod copy;
+mod help;
 mod local;
 mod prompt;
 mod remote;
 mod rows;
 
-use cli_common::output::Failure;
+use cli_common::output::{self, Failure};
 use cli_common::sql::ShellArgs;
 use cli_common::sql_client::SqlServer;
 use copy::CopyToFile;
@@ -164,6 +165,8 @@ impl Shell {
                 eprintln!("Not using a SQL server: declarations and queries last until you exit.")
             }
         }
+        eprintln!("Type help for a list of statements.");
+
         let mut prompt = Prompt::new()?;
         prompt.set_names(self.names().await);
         loop {
@@ -216,6 +219,11 @@ impl Shell {
     /// Runs statements in order, stopping at the first error.
     async fn run_statements(&mut self, input: &str) -> Result<(), Failure> {
         for (start, text) in sql_planner::split_statements(input) {
+            if help::is_help(text) {
+                output::print_line(help::HELP)?;
+                continue;
+            }
+
             let copy = CopyToFile::parse(text)?;
             let statement = match &copy {
                 Some(CopyToFile { path, statement }) => Statement {

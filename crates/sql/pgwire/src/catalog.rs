@@ -1,6 +1,10 @@
 //! Emulates the parts of the Postgres system catalogs that client tools read.
 // tidy: table, because each system table's columns are listed here once
 
+mod views;
+
+pub use views::View;
+
 use crate::datum::Datum;
 use crate::settings::DEFAULT_SETTINGS;
 use crate::types::{ALL_TYPES, PgType};
@@ -9,6 +13,8 @@ use std::sync::Arc;
 
 /// The OID of `pg_class` itself.
 pub(crate) const PG_CLASS_OID: i64 = 1259;
+/// The OID of `pg_rewrite`.
+const PG_REWRITE_OID: i64 = 2618;
 
 /// Each system table's name and columns, with abbreviated types. Numbers: `i` is `int4`, `h` is `int2`, `l` is `int8`,
 /// `f` is `float4`, `o` is `oid`, `x` is `xid`. Strings: `n` is `name`, `t` is `text`, `v` is `varchar`, `c` is
@@ -156,6 +162,10 @@ const SYSTEM_TABLES: &[(&str, &str)] = &[
         "pg_trigger",
         "oid:o tgrelid:o tgparentid:o tgname:n tgfoid:o tgtype:h tgenabled:c tgisinternal:b tgconstrrelid:o tgconstrindid:o tgconstraint:o tgdeferrable:b tginitdeferred:b tgnargs:h tgattr:int2vector tgargs:bytea tgqual:e tgoldtable:n tgnewtable:n",
     ),
+    (
+        "pg_cursors",
+        "name:t statement:t is_holdable:b is_binary:b is_scrollable:b creation_time:z",
+    ),
     ("pg_foreign_table", "ftrelid:o ftserver:o ftoptions:text[]"),
     (
         "pg_foreign_server",
@@ -250,8 +260,8 @@ pub struct Relation {
     pub columns: Vec<(String, PgType)>,
     /// The number of primary key columns; 0 if there is no key.
     pub keys: usize,
-    /// The defining statement, if the relation is a view.
-    pub view: Option<String>,
+    /// The definition, if the relation is a view.
+    pub view: Option<View>,
 }
 
 impl Relation {
@@ -464,6 +474,12 @@ impl Catalog {
             // An OID that matches no object is displayed as its number, except that 0 is displayed as `-`.
             (None, Datum::Int(0)) => Some(Datum::NamedOid(0, "-".into())),
             (None, Datum::Int(number)) => Some(Datum::NamedOid(*number, number.to_string().into())),
+            // `pg_class` lists no system tables, but `pg_depend` refers to these two.
+            (None, Datum::Text(name)) if ty == PgType::REGCLASS => match &**name {
+                "pg_class" => Some(Datum::NamedOid(PG_CLASS_OID, name.clone())),
+                "pg_rewrite" => Some(Datum::NamedOid(PG_REWRITE_OID, name.clone())),
+                _ => None,
+            },
             (None, _) => None,
         }
     }
@@ -661,12 +677,12 @@ impl SystemTableBuilder<'_> {
                 ("relreplident", text_datum("d")),
             ]
         };
-        let mut fields = class(
-            oid,
-            name,
-            if is_view { "v" } else { "r" },
-            relation.columns.len(),
-        );
+        let kind = match &relation.view {
+            Some(view) if view.is_materialized => "m",
+            Some(_) => "v",
+            None => "r",
+        };
+        let mut fields = class(oid, name, kind, relation.columns.len());
         fields.extend([
             ("relhasindex", Datum::Bool(index.is_some())),
             ("relhasrules", Datum::Bool(is_view)),
@@ -694,26 +710,7 @@ impl SystemTableBuilder<'_> {
         ];
         self.add_row("information_schema.tables", &[&table[..], &kind].concat());
         if let Some(view) = &relation.view {
-            let owner = [
-                ("schemaname", text_datum("public")),
-                ("viewname", text_datum(name)),
-                ("viewowner", text_datum(USER_NAME)),
-            ];
-            self.add_row(
-                "pg_views",
-                &[&owner[..], &[("definition", text_datum(view))]].concat(),
-            );
-            self.add_row(
-                "information_schema.views",
-                &[&table[..], &[("view_definition", text_datum(view))]].concat(),
-            );
-            let rule = [
-                ("oid", int_datum(oid_for_name(view))),
-                ("rulename", text_datum("_RETURN")),
-                ("ev_class", int_datum(oid)),
-                ("ev_type", text_datum("1")),
-            ];
-            self.add_row("pg_rewrite", &rule);
+            self.add_view(relation, view, &table);
         } else {
             self.add_row(
                 "pg_tables",

@@ -14,7 +14,7 @@ mod rows;
 mod settings;
 mod types;
 
-pub use catalog::{Catalog, Relation, is_system_table};
+pub use catalog::{Catalog, Relation, View, is_system_table};
 pub use datum::{Datum, Interval};
 pub use error::PgError;
 pub use handshake::{Handshake, HandshakeStep};

@@ -131,7 +131,8 @@ impl PgType {
     }
 
     /// Looks up a type by its `pg_type` name or its SQL name.
-    pub(crate) fn from_name(name: &str) -> Option<PgType> {
+    #[must_use]
+    pub fn from_name(name: &str) -> Option<PgType> {
         let name = match name {
             "int" | "serial" => "int4",
             "bigserial" => "int8",
@@ -160,7 +161,8 @@ impl PgType {
     }
 
     /// Returns the display name.
-    pub(crate) fn name(self) -> String {
+    #[must_use]
+    pub fn name(self) -> String {
         match (self.type_info(), self.element_type()) {
             (Some(row), _) => row.5.to_owned(),
             (None, Some(item)) => format!("{}[]", item.name()),

@@ -16,7 +16,7 @@ use datafusion::execution::config::SessionConfig;
 use datafusion::execution::{SessionState, SessionStateBuilder};
 use datafusion::sql::parser::Statement;
 use fair_share::{Account, Budget, ThreadLease, UserThreads};
-use sql_planner::Source;
+use sql_planner::{PlainView, Source};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -43,6 +43,8 @@ pub struct EngineOptions {
 pub struct StatementContext {
     /// The streams and tables that the user may see.
     pub sources: Vec<Arc<Source>>,
+    /// The plain views that the user may see.
+    pub views: Vec<Arc<PlainView>>,
     /// Reads topics with the user's permissions.
     pub reader: Arc<dyn TopicReader>,
     /// The memory limit of the statement, in bytes.
@@ -231,7 +233,13 @@ impl Planner {
             Ok(Arc::new(table))
         };
         let mut statement = syntax::parse(text)?;
-        let names = resolve::resolve(&mut statement, &context.sources, &open_table, &context.user)?;
+        let names = resolve::resolve(
+            &mut statement,
+            &context.sources,
+            &context.views,
+            &open_table,
+            &context.user,
+        )?;
         syntax::check_call_modifiers(&statement, &self.template)?;
         postgres::rewrite_statement(&mut statement)?;
         syntax::rename_duplicate_columns(&mut statement)?;

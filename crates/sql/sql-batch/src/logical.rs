@@ -9,7 +9,7 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::{LogicalPlan, TableScan};
 use datafusion::optimizer::Optimizer;
-use sql_planner::Source;
+use sql_planner::{NamedRelations, Source};
 use std::sync::Arc;
 use tokio::runtime::Handle;
 
@@ -33,6 +33,17 @@ impl LogicalQuery {
         fields
             .map(|field| self.names.spell(field.name()).0)
             .collect()
+    }
+
+    /// Returns the relations that the query names, even in a `WITH` query that it does not use.
+    #[must_use]
+    pub fn named_relations(&self) -> NamedRelations {
+        let tables = self.names.tables.values();
+
+        NamedRelations {
+            sources: tables.map(|table| Arc::clone(&table.source)).collect(),
+            plain_views: self.names.views.values().cloned().collect(),
+        }
     }
 
     /// Returns the stream or table that `scan` reads, or `None` if it reads a table function.

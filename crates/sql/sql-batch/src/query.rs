@@ -14,6 +14,7 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::execute_stream;
 use fair_share::ThreadLease;
 use futures_util::StreamExt;
+use sql_planner::ViewInput;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -47,6 +48,7 @@ pub(crate) struct PlannedQuery {
     plan: LogicalPlan,
     columns: Vec<ResultColumn>,
     topics: BTreeSet<String>,
+    inputs: Vec<ViewInput>,
     parameter_types: Vec<Option<DataType>>,
     warnings: Arc<ScanWarnings>,
     memory_limit_bytes: usize,
@@ -114,6 +116,7 @@ impl PlannedQuery {
             plan,
             columns,
             topics,
+            inputs: names.inputs.clone(),
             parameter_types,
             warnings,
             memory_limit_bytes,
@@ -318,6 +321,12 @@ impl BoundedQuery {
     #[must_use]
     pub fn topics(&self) -> Vec<String> {
         self.planned().topics.iter().cloned().collect()
+    }
+
+    /// Returns the streams, tables and views that the statement's text names, without those that its views read.
+    #[must_use]
+    pub fn inputs(&self) -> &[ViewInput] {
+        &self.planned().inputs
     }
 
     /// Returns the types of `$1`, `$2` and so on, with `None` for a parameter whose type cannot be inferred. A query

@@ -7,6 +7,7 @@
 mod calls;
 mod scope;
 mod template;
+mod views;
 mod windows;
 
 use crate::columns::{batch_name, original_name, quoted};
@@ -19,7 +20,7 @@ use datafusion::sql::sqlparser::ast::{
     VisitorMut, With,
 };
 use scope::{Relation, Scope};
-use sql_planner::Source;
+use sql_planner::{PlainView, Source, ViewInput};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -55,6 +56,10 @@ pub(crate) type OpenTable<'a> = &'a dyn Fn(Arc<Source>) -> Result<Arc<dyn TableP
 pub(crate) struct Names {
     /// The streams and tables that the statement reads, by the name that DataFusion sees.
     pub(crate) tables: BTreeMap<String, Table>,
+    /// The streams, tables and views that the statement's own text names.
+    pub(crate) inputs: Vec<ViewInput>,
+    /// The plain views that the statement reads, directly or through other views, by name.
+    pub(crate) views: BTreeMap<String, Arc<PlainView>>,
     /// PostgreSQL's and the catalog's spelling of columns and aliases, by the name that DataFusion sees.
     spellings: BTreeMap<String, (String, String)>,
 }
@@ -88,12 +93,14 @@ impl Names {
 pub(crate) fn resolve(
     statement: &mut Statement,
     sources: &[Arc<Source>],
+    views: &[Arc<PlainView>],
     open_table: OpenTable<'_>,
     user: &str,
 ) -> Result<Names> {
     let names = Names::default();
     let mut resolver = Resolver {
         sources,
+        expansion: views::Expansion::new(statement, views),
         open_table,
         user,
         names,
@@ -102,6 +109,7 @@ pub(crate) fn resolve(
         relations: 0,
     };
     syntax::visit(statement, &mut resolver)?;
+    resolver.expansion.unqualify_columns(statement);
     syntax::standardize_quotes(statement)?;
     Ok(resolver.names)
 }
@@ -116,6 +124,7 @@ struct CommonTable {
 
 struct Resolver<'a> {
     sources: &'a [Arc<Source>],
+    expansion: views::Expansion<'a>,
     open_table: OpenTable<'a>,
     user: &'a str,
     names: Names,
@@ -247,6 +256,9 @@ impl Resolver<'_> {
         if let Some(relation) = self.resolve_latest(factor)? {
             return Ok(Scope::of(relation));
         }
+        if let Some(relation) = self.expand_view(factor)? {
+            return Ok(Scope::of(relation));
+        }
         let has_one_column = match &*factor {
             TableFactor::Table { name, .. } | TableFactor::Function { name, .. } => {
                 last_part(name)?.value == "generate_series"
@@ -297,7 +309,7 @@ impl Resolver<'_> {
 
     fn resolve_table(
         &mut self,
-        name: &ObjectName,
+        name: &mut ObjectName,
         alias: &mut Option<TableAlias>,
     ) -> Result<Relation> {
         let cte =
@@ -308,11 +320,13 @@ impl Resolver<'_> {
                 (columns, None)
             }
             None => {
+                let bound_column_count = self.apply_binding(name, alias)?;
                 let table = self.find_table(name)?;
-                (
-                    Some(table.visible_columns()?),
-                    Some(table.provider.schema()),
-                )
+
+                let mut columns = table.visible_columns()?;
+                self.record_input(last_part(name)?, &table.source.name, columns.len());
+                columns.truncate(bound_column_count.unwrap_or(usize::MAX));
+                (Some(columns), Some(table.provider.schema()))
             }
         };
         let Some(alias) = alias else {
@@ -354,32 +368,15 @@ impl Resolver<'_> {
             _ => return Ok(None),
         };
         (*name, *args) = (ObjectName::from(vec![table]), None);
-        let (source, relation) = (
-            self.find_table(name)?.source,
-            self.resolve_table(name, alias)?,
-        );
+        let relation = self.resolve_table(name, alias)?;
+        let source = self.find_table(name)?.source;
         windows::keep_latest_window(factor, &relation.name, &source)?;
         Ok(Some(relation))
     }
 
     fn find_table(&mut self, name: &ObjectName) -> Result<Table> {
         let table = last_part(name)?;
-        let qualifiers = name
-            .0
-            .iter()
-            .rev()
-            .skip(1)
-            .map(|part| part.as_ident().map(|part| part.value.as_str()));
-        if name.0.len() > 3
-            || qualifiers
-                .zip([SCHEMA, DATABASE])
-                .any(|(found, expected)| found != Some(expected))
-        {
-            let message = format!(
-                "relation {name} does not exist; streams and tables are in the schema {SCHEMA}"
-            );
-            return Err(BatchError::new("42P01", message));
-        }
+        check_qualifiers(name)?;
         let stored = syntax::stored_spelling(table);
         let exact = self.sources.iter().find(|source| source.name == stored);
         let Some(source) = exact.or_else(|| {
@@ -465,6 +462,22 @@ impl Resolver<'_> {
         }
         Ok(())
     }
+}
+
+/// Fails unless `name` is `[[thalweg.]public.]name`.
+fn check_qualifiers(name: &ObjectName) -> Result<()> {
+    let qualifiers = name.0.iter().rev().skip(1);
+    let is_known = qualifiers
+        .zip([SCHEMA, DATABASE])
+        .all(|(part, expected)| part.as_ident().is_some_and(|part| part.value == expected));
+
+    if name.0.len() > 3 || !is_known {
+        let message = format!(
+            "relation {name} does not exist; streams and tables are in the schema {SCHEMA}"
+        );
+        return Err(BatchError::new("42P01", message));
+    }
+    Ok(())
 }
 
 fn last_part(name: &ObjectName) -> Result<&Ident> {

@@ -117,6 +117,18 @@ pub(crate) fn stored_spelling(name: &Ident) -> String {
     }
 }
 
+/// Returns the normalized identifier whose [`stored_spelling`] is `stored`.
+pub(crate) fn normalized_name(stored: &str) -> Ident {
+    let normalized = batch_name(stored);
+    let quote = if normalized == stored {
+        '"'
+    } else {
+        FOLDED_QUOTE
+    };
+
+    Ident::with_quote(quote, normalized)
+}
+
 /// Returns the spelling that PostgreSQL gives to a normalized identifier.
 pub(crate) fn postgres_spelling(name: &Ident) -> String {
     if name.quote_style == Some(FOLDED_QUOTE) {

@@ -10,3 +10,5 @@ mod memory;
 mod postgres;
 #[path = "bounded/scan.rs"]
 mod scan;
+#[path = "bounded/views.rs"]
+mod views;

@@ -2,6 +2,8 @@
 
 use crate::decimal::Decimal;
 use crate::names::{Identifier, TypeName};
+use crate::plain_view::PlainView;
+use std::fmt;
 use std::time::Duration;
 
 mod visit;
@@ -289,6 +291,37 @@ pub(crate) struct CreateHeader {
     pub(crate) settings: Vec<WithOption>,
 }
 
+/// The kinds of objects that have rows. They share one namespace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RelationKind {
+    Stream,
+    Table,
+    View,
+    MaterializedView,
+}
+
+impl fmt::Display for RelationKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            RelationKind::Stream => "STREAM",
+            RelationKind::Table => "TABLE",
+            RelationKind::View => "VIEW",
+            RelationKind::MaterializedView => "MATERIALIZED VIEW",
+        })
+    }
+}
+
+/// The `DROP` statement of a stream, table or view.
+#[derive(Clone, Debug)]
+pub(crate) struct DropRelation {
+    pub(crate) name: Identifier,
+    pub(crate) kind: RelationKind,
+    pub(crate) if_exists: bool,
+    pub(crate) delete_topic: bool,
+    /// Whether the statement also drops the views that depend on the relation.
+    pub(crate) cascades: bool,
+}
+
 /// An `ASSERT` statement in a test script.
 #[derive(Clone, Debug)]
 pub(crate) enum AssertStatement {
@@ -327,18 +360,15 @@ pub(crate) enum Statement {
     InsertValues {
         name: Identifier,
         columns: Vec<Identifier>,
-        values: Vec<Expression>,
+        rows: Vec<Vec<Expression>>,
     },
-    Drop {
+    /// The stored declaration of a plain view.
+    RestoreView(PlainView),
+    Drop(DropRelation),
+    Rename {
         name: Identifier,
-        is_table: bool,
-        if_exists: bool,
-        delete_topic: bool,
-    },
-    DropView {
-        name: Identifier,
-        if_exists: bool,
-        delete_topic: bool,
+        kind: RelationKind,
+        new_name: Identifier,
     },
     Alter {
         name: Identifier,

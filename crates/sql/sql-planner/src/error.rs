@@ -27,6 +27,18 @@ pub(crate) fn error_at<T>(at: usize, message: impl Into<String>) -> Result<T> {
     Err(SqlError::new(at, message))
 }
 
+/// Returns an error with one of PostgreSQL's error codes at a position in the text.
+pub(crate) fn coded_error_at<T>(
+    sqlstate: &'static str,
+    at: usize,
+    message: impl Into<String>,
+) -> Result<T> {
+    Err(SqlError {
+        sqlstate: Some(sqlstate),
+        ..SqlError::new(at, message)
+    })
+}
+
 impl SqlError {
     /// Creates an error at the byte offset `pos`.
     #[must_use]

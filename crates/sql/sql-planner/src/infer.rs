@@ -56,6 +56,7 @@ pub(crate) fn infer_source(
         is_read_only: false,
         is_view: false,
         view_columns: None,
+        owns_topic: false,
         columns: of_key
             .chain(
                 value

@@ -14,6 +14,17 @@ pub(crate) fn stored_name(written: &str, exists: impl Fn(&str) -> bool) -> Cow<'
     Cow::Borrowed(written)
 }
 
+/// Returns the spelling under which a name from a PostgreSQL client is stored. A name without uppercase letters is the
+/// same as the unquoted name.
+pub(crate) fn fold_lowercase(written: &str) -> String {
+    let upper = written.to_uppercase();
+    if upper.to_lowercase() == written {
+        upper
+    } else {
+        written.to_owned()
+    }
+}
+
 /// An identifier and its byte offset in the statement.
 #[derive(Clone, Debug)]
 pub(crate) struct Identifier {

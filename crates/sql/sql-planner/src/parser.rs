@@ -10,8 +10,10 @@ use crate::names::{Identifier, TypeName};
 use std::time::Duration;
 
 mod forms;
+mod relations;
 mod view_statement;
 
+pub(crate) use relations::parse_create_view;
 pub(crate) use view_statement::ViewStatement;
 
 /// Reserved words, which must be quoted to be used as identifiers.
@@ -392,7 +394,7 @@ impl Parser {
             }
             "DESCRIBE" => {
                 let is_function = self.eat_word("FUNCTION");
-                let name = self.parse_name("a stream or table name")?;
+                let name = self.parse_relation_name("a stream or table name")?;
                 self.eat_word("EXTENDED");
                 Ok(Statement::Describe { name, is_function })
             }
@@ -443,6 +445,10 @@ impl Parser {
     }
 
     fn parse_create(&mut self) -> Result<Statement> {
+        if self.eat_words(&["STORED", "VIEW"]) {
+            return self.parse_stored_view();
+        }
+
         let or_replace = self.eat_words(&["OR", "REPLACE"]);
         if self.eat_word("TYPE") {
             let if_not_exists = self.eat_words(&["IF", "NOT", "EXISTS"]);
@@ -459,7 +465,7 @@ impl Parser {
         let is_view = self.eat_word("MATERIALIZED");
         let is_table = self.parse_is_table()?;
         let if_not_exists = self.eat_words(&["IF", "NOT", "EXISTS"]);
-        let name = self.parse_name("a name")?;
+        let name = self.parse_relation_name("a name")?;
         let has_columns = self.next_is_symbol("(");
         let columns = if has_columns {
             self.parse_parenthesized_list(Parser::parse_column_definition)?
@@ -614,7 +620,7 @@ impl Parser {
 
     fn parse_insert(&mut self) -> Result<Statement> {
         self.expect_word("INTO")?;
-        let name = self.parse_name("a stream or table name")?;
+        let name = self.parse_relation_name("a stream or table name")?;
         if self.next_is_word("WITH") {
             self.parse_with_clause()?;
         }
@@ -627,10 +633,16 @@ impl Parser {
             Vec::new()
         };
         self.expect_word("VALUES")?;
+
+        let mut rows = Vec::new();
+        while rows.is_empty() || self.eat_symbol(",") {
+            rows.push(self.parse_parenthesized_list(Parser::parse_expression)?);
+        }
+
         Ok(Statement::InsertValues {
             name,
             columns,
-            values: self.parse_parenthesized_list(Parser::parse_expression)?,
+            rows,
         })
     }
 
@@ -642,42 +654,7 @@ impl Parser {
                 if_exists,
             });
         }
-        if self.eat_words(&["MATERIALIZED", "VIEW"]) {
-            let (if_exists, name) = (
-                self.eat_words(&["IF", "EXISTS"]),
-                self.parse_name("a view name")?,
-            );
-            return Ok(Statement::DropView {
-                name,
-                if_exists,
-                delete_topic: self.eat_words(&["DELETE", "TOPIC"]),
-            });
-        }
-        let is_table = self.parse_is_table()?;
-        let if_exists = self.eat_words(&["IF", "EXISTS"]);
-        let name = self.parse_name("a name")?;
-        Ok(Statement::Drop {
-            name,
-            is_table,
-            if_exists,
-            delete_topic: self.eat_words(&["DELETE", "TOPIC"]),
-        })
-    }
-
-    fn parse_alter(&mut self) -> Result<Statement> {
-        let is_table = self.parse_is_table()?;
-        let name = self.parse_name("a name")?;
-        let mut columns = Vec::new();
-        while columns.is_empty() || self.eat_symbol(",") {
-            self.expect_word("ADD")?;
-            self.eat_word("COLUMN");
-            columns.push(self.parse_column_definition()?);
-        }
-        Ok(Statement::Alter {
-            name,
-            is_table,
-            columns,
-        })
+        self.parse_drop_relation()
     }
 
     fn parse_assert(&mut self) -> Result<Statement> {

@@ -322,7 +322,7 @@ impl Parser {
             self.advance();
             self.advance();
         }
-        let name = self.parse_name("a stream, table or topic")?;
+        let name = self.parse_relation_name("a stream, table or topic")?;
         if latest_window_only {
             self.expect_symbol(")")?;
         }

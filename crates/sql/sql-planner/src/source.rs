@@ -26,6 +26,9 @@ pub(crate) const PSEUDO_COLUMNS: [&str; 5] = [
     "WINDOWEND",
 ];
 
+/// The option that stores [`Source::owns_topic`]. Only a stored declaration can have it.
+const OWNS_TOPIC: &str = "OWNS_TOPIC";
+
 /// How windows are encoded in a topic's keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyWindowType {
@@ -78,6 +81,8 @@ pub struct Source {
     pub is_read_only: bool,
     /// Whether this was created with `CREATE MATERIALIZED VIEW`.
     pub is_view: bool,
+    /// Whether this is a materialized view whose topic was named after it, so that dropping it deletes the topic.
+    pub owns_topic: bool,
     pub(crate) view_columns: Option<Vec<ViewColumn>>,
     pub(crate) columns: Vec<DeclaredColumn>,
     pub(crate) key: SerdeLayout,
@@ -254,6 +259,10 @@ impl Source {
             (
                 VIEW_COLUMNS_OPTION,
                 self.view_columns().map(ViewColumn::format_all),
+            ),
+            (
+                OWNS_TOPIC,
+                self.is_view.then(|| self.owns_topic.to_string()),
             ),
         ]
         .into_iter()
@@ -794,11 +803,11 @@ pub(crate) fn build_declared_source(
     defaults: FormatDefaults,
 ) -> Result<Source> {
     let name = &create.name;
-    let (view_settings, settings): (Vec<WithOption>, Vec<WithOption>) = create
-        .settings
-        .iter()
-        .cloned()
-        .partition(|option| create.is_view && option.name.text == VIEW_COLUMNS_OPTION);
+    let (view_settings, settings): (Vec<WithOption>, Vec<WithOption>) =
+        create.settings.iter().cloned().partition(|option| {
+            create.is_view && [VIEW_COLUMNS_OPTION, OWNS_TOPIC].contains(&&*option.name.text)
+        });
+    let view_option = |name| view_settings.iter().find(|option| option.name.text == name);
     let options = WithClauseOptions::new(name.position, &settings)?;
     let Some(topic) = options.string_option("KAFKA_TOPIC") else {
         return error_at(
@@ -869,7 +878,7 @@ pub(crate) fn build_declared_source(
     }
 
     let mut view_columns = None;
-    if let Some(option) = view_settings.first() {
+    if let Some(option) = view_option(VIEW_COLUMNS_OPTION) {
         view_columns = ViewColumn::parse_all(&option.value, columns.len());
         if view_columns.is_none() {
             return error_at(
@@ -887,6 +896,10 @@ pub(crate) fn build_declared_source(
         is_read_only: create.read_only,
         is_view: create.is_view,
         view_columns,
+        owns_topic: match view_option(OWNS_TOPIC) {
+            Some(option) => option.value == "true",
+            None => create.is_view && topic == name.text,
+        },
         time: options.parse_time_column(&columns)?,
         columns,
         key,

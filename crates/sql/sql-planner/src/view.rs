@@ -4,6 +4,7 @@
 
 use crate::error::{FormatError, Result};
 use crate::formats::Format;
+use crate::named_relations::NamedRelations;
 use crate::planner::catalog::Catalog;
 use crate::source::Source;
 use crate::types::Type;
@@ -47,6 +48,9 @@ pub trait ViewDataflow: Debug + Send + Sync {
 
     /// Returns the streams and tables that the view reads.
     fn sources(&self) -> Vec<Arc<Source>>;
+
+    /// Returns the relations whose declarations [`ViewPlanner::load`] needs.
+    fn named_relations(&self) -> NamedRelations;
 
     /// Returns the plan in a versioned format that later builds can load.
     fn stored_plan(&self) -> String;

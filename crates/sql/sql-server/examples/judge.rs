@@ -223,6 +223,7 @@ fn execute(
     let reader = Arc::new(MemoryTopicReader::default());
     let context = StatementContext {
         sources: catalog.sources().cloned().collect(),
+        views: Vec::new(),
         reader: reader.clone(),
         memory_limit_bytes: MEMORY_LIMIT_BYTES,
         timeout: None,
@@ -288,24 +289,23 @@ fn run_case(case: &Case<'_>) -> CaseResult {
             }
             match outcome {
                 Ok(StatementOutcome::StartPersistentQuery(query)) => queries.push((at, query)),
-                Ok(StatementOutcome::Insert(InsertedRecord {
-                    topic,
-                    key,
-                    value,
-                    timestamp,
-                })) => {
-                    let timestamp = types::Timestamp(timestamp.unwrap_or(0));
-                    written.push(topic.clone());
-                    topics.push(
-                        &topic,
-                        at,
-                        TestRecord {
+                Ok(StatementOutcome::Insert(records)) => {
+                    for InsertedRecord {
+                        topic,
+                        key,
+                        value,
+                        timestamp,
+                    } in records
+                    {
+                        let record = TestRecord {
                             key,
                             value,
-                            timestamp,
+                            timestamp: types::Timestamp(timestamp.unwrap_or(0)),
                             ..TestRecord::default()
-                        },
-                    );
+                        };
+                        topics.push(&topic, at, record);
+                        written.push(topic);
+                    }
                 }
                 Ok(StatementOutcome::AssertRecord(record)) => expected.push((at, record)),
                 Ok(_) => {}

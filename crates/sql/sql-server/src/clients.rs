@@ -6,13 +6,14 @@
 //! Statements go to the client's [`Session`], as they do over HTTP. The exceptions are the statements that manage a
 //! Postgres session, and queries on the system catalogs.
 
-mod datums;
+mod changes;
 mod login;
 mod output;
 mod query_execution;
 mod relay;
 mod session_statements;
 mod system_catalogs;
+mod system_queries;
 
 use crate::engine::SessionFactory;
 use crate::error::Error;

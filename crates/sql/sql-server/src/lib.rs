@@ -9,6 +9,7 @@
 mod bounded;
 mod clients;
 mod copy;
+mod datums;
 mod engine;
 mod error;
 mod interrupt;
@@ -16,6 +17,7 @@ mod materialized;
 mod names;
 mod partitioning;
 mod permissions;
+mod plain_views;
 mod query_feed;
 mod query_resources;
 mod query_runner;

@@ -1,4 +1,4 @@
-//! Decides whose statements can refer to the name of a stream, table or type.
+//! Decides whose statements can refer to the name of a stream, table, view or type.
 //!
 //! An undeclared name refers to the topic of that name, so a declaration hides a topic, including one that is created
 //! later. A declaration is therefore shared only if its creator could also replace that topic. Any other declaration is
@@ -52,6 +52,13 @@ pub(crate) fn restrict_catalog(
             hidden.insert(format!("source/{}", source.name));
         }
     }
+
+    // A view reveals the columns of its inputs, and could not be queried without them.
+    let hidden_sources = hidden.iter().filter_map(|key| key.strip_prefix("source/"));
+    let dependents: Vec<String> = hidden_sources
+        .flat_map(|name| catalog.dependents_of(name))
+        .collect();
+    hidden.extend(dependents.iter().map(|name| format!("source/{name}")));
 
     for key in &hidden {
         match key.split_once('/') {

@@ -392,8 +392,8 @@ async fn run_statement(session: &mut Session, statement: &str) -> Result<Option<
         PlannedStatement::Change => {
             entities::command_entity(&session.submit_command(statement).await?, statement)
         }
-        PlannedStatement::Other(StatementOutcome::Insert(record)) => {
-            return session.insert(record).await.map(|()| None);
+        PlannedStatement::Other(StatementOutcome::Insert(records)) => {
+            return session.insert(&records).await.map(|()| None);
         }
         PlannedStatement::Other(outcome) => {
             entities::read_only_statement_entity(session, outcome, statement).await?

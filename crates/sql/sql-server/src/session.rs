@@ -378,37 +378,44 @@ impl Session {
         }
     }
 
-    /// Produces a record.
+    /// Produces the records of one `INSERT`, in order.
     ///
     /// # Errors
     ///
-    /// Fails if the user may not write to the topic, or the cluster rejects the record.
-    pub(crate) async fn insert(&self, record: InsertedRecord) -> Result<(), Error> {
-        let InsertedRecord {
-            topic,
-            key,
-            value,
-            timestamp,
-        } = record;
-        self.permissions.as_ref().map_or(Ok(()), |user| {
-            user.require(Operation::Write, Resource::topic(&topic))
-        })?;
+    /// Fails if the user may not write to the topic, or the cluster rejects a record. In that case, other records may
+    /// have been written.
+    pub(crate) async fn insert(&self, records: &[InsertedRecord]) -> Result<(), Error> {
+        let topic = &records.first().expect("an INSERT should have a row").topic;
+        assert!(
+            records.iter().all(|record| record.topic == *topic),
+            "an INSERT should write only to {topic}"
+        );
+        if let Some(permissions) = &self.permissions {
+            permissions.require(Operation::Write, Resource::topic(topic))?;
+        }
+
         let options = ProducerOptions {
             linger: Duration::ZERO,
             ..ProducerOptions::default()
         };
         let producer = Producer::new(self.client.clone(), options).await?;
-        let partition = None;
-        let record = ProducerRecord {
-            partition,
-            key: key.as_deref(),
-            value: value.as_deref(),
-            headers: &[],
-            timestamp_ms: timestamp,
-        };
-        let sent = producer.send(&topic, &record).await?;
+
+        let mut deliveries = Vec::new();
+        for record in records {
+            let record = ProducerRecord {
+                partition: None,
+                key: record.key.as_deref(),
+                value: record.value.as_deref(),
+                headers: &[],
+                timestamp_ms: record.timestamp,
+            };
+            deliveries.push(producer.send(topic, &record).await?);
+        }
+
         producer.flush().await?;
-        sent.wait().await?;
+        for delivery in deliveries {
+            delivery.wait().await?;
+        }
         Ok(())
     }
 

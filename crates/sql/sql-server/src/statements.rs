@@ -8,7 +8,9 @@
 //! Planning uses the client of the statement's user, which a quota can slow down without limit. A statement is
 //! therefore planned before it takes its turn to write, and is planned again only if the topic has grown since.
 
+mod dependencies;
 mod plan_change;
+mod topic_deletion;
 
 use crate::error::Error;
 use crate::registry::SchemaRegistrar;
@@ -170,9 +172,10 @@ impl CommandTopic {
             }
         };
 
-        if let Some(topic) = &change.topic_to_delete {
+        if !change.topic_deletion.topics.is_empty() {
             let client = self.user_clients.get(&request.user).await?;
-            Admin::new((*client).clone()).delete_topic(topic).await?;
+            let deletion = &change.topic_deletion;
+            deletion.run(self.log.client(), &client).await?;
         }
 
         Ok(change.result)
@@ -270,6 +273,7 @@ impl CommandTopic {
 
             let planner = ChangePlanner {
                 stored: &stored,
+                bounded: &self.shared.bounded,
                 client: &client,
                 permissions: permissions.as_ref(),
                 services: self.shared.planning_services(&request.user),

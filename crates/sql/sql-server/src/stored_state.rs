@@ -1,6 +1,6 @@
 //! The cluster's SQL state, built by replaying the command topic. The topic has these keys:
 //!
-//! - `source/NAME`: the statement that declares a stream or table.
+//! - `source/NAME`: the statement that declares a stream, table or view.
 //! - `type/NAME`: the statement that declares a type.
 //! - `query/ID`: a persistent query, with everything needed to rebuild its plan.
 //! - `owner/KEY`: the principal that created the stream, table or type stored under `KEY`.
@@ -44,7 +44,7 @@ pub struct StoredQuery {
     pub into: String,
     /// The output topic.
     pub topic: String,
-    /// The input streams and tables.
+    /// The input streams, tables and views.
     pub reads: Vec<String>,
     /// The application ID, which is also the consumer group that reports the query's lag.
     pub application: String,
@@ -117,14 +117,12 @@ impl StoredQuery {
                 "{COPY_DEAD_LETTERS} is '{value}', but must be 'true' or 'false'"
             )));
         }
-        let sources = query.sources();
+        let relations = query.named_relations();
         let mut declarations = catalog.referenced_types(statement);
-        declarations.extend(sources.iter().map(|source| source.to_create_statement()));
+        declarations.extend(relations.declarations());
         // Also store the declaration of the `INSERT INTO` target, because the target must exist when the stored
         // statement is planned again.
-        if query.kind == "INSERTQUERY"
-            && !sources.iter().any(|source| source.name == query.into.name)
-        {
+        if query.kind == "INSERTQUERY" && !relations.names().contains(&query.into.name) {
             declarations.push(query.into.to_create_statement());
         }
         Ok(StoredQuery {
@@ -132,7 +130,7 @@ impl StoredQuery {
             statement: statement.to_owned(),
             into: query.into.name.clone(),
             topic: query.into.topic.clone(),
-            reads: sources.iter().map(|source| source.name.clone()).collect(),
+            reads: relations.names(),
             application,
             begun_ms: now_millis(),
             is_paused: false,
@@ -309,7 +307,9 @@ impl StoredState {
     /// Returns whether a source, type or query is stored under the record `key`.
     pub(crate) fn contains(&self, key: &str) -> bool {
         match key.split_once('/') {
-            Some(("source", name)) => self.catalog.source(name).is_some(),
+            Some(("source", name)) => {
+                self.catalog.source(name).is_some() || self.catalog.plain_view(name).is_some()
+            }
             Some(("type", name)) => self.catalog.types().any(|(known, _)| known == name),
             Some(("query", id)) => self.queries.contains_key(id),
             _ => false,
@@ -447,7 +447,10 @@ pub(crate) fn catalog_diff_records(before: &Catalog, after: &Catalog) -> Vec<Com
                 source.to_create_statement(),
             )
         });
-        types.chain(sources).collect()
+        let views = catalog
+            .plain_views()
+            .map(|view| (format!("source/{}", view.name), view.to_create_statement()));
+        types.chain(sources).chain(views).collect()
     };
     let (before, after) = (all(before), all(after));
     let removed = before

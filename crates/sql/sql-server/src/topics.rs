@@ -96,7 +96,7 @@ impl TopicPreparer<'_> {
         resumed_group: Option<&str>,
     ) -> Result<(), Error> {
         let name = &query.into.topic;
-        if !query.into.is_view || *name != query.into.name {
+        if !query.into.owns_topic {
             return Ok(());
         }
         self.permissions

@@ -7,7 +7,9 @@ use crate::plan::{Plan, ResultKey};
 use crate::{lower, topology};
 use fair_share::Account;
 use sql_batch::{BatchEngine, BatchError, MemoryTopicReader, StatementContext, sql_type};
-use sql_planner::{Catalog, QueryColumn, Source, SqlError, ViewDataflow, ViewKey, ViewPlanner};
+use sql_planner::{
+    Catalog, NamedRelations, QueryColumn, Source, SqlError, ViewDataflow, ViewKey, ViewPlanner,
+};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use streams_dsl::StreamsBuilder;
@@ -36,9 +38,10 @@ impl ViewEngine {
         }
     }
 
-    fn context(&self, catalog: &Catalog) -> StatementContext {
+    fn context(&self, relations: NamedRelations) -> StatementContext {
         StatementContext {
-            sources: catalog.sources().cloned().collect(),
+            sources: relations.sources,
+            views: relations.plain_views,
             // Planning reads no topic.
             reader: Arc::new(MemoryTopicReader::default()),
             memory_limit_bytes: PLANNING_MEMORY_BYTES,
@@ -48,10 +51,10 @@ impl ViewEngine {
         }
     }
 
-    fn view(&self, plan: Plan, select: &str, catalog: &Catalog) -> PlanResult<View> {
+    fn view(&self, plan: Plan, select: &str, relations: NamedRelations) -> PlanResult<View> {
         let mut sources = Vec::new();
         for name in &plan.sources {
-            let Some(source) = catalog.source(name) else {
+            let Some(source) = relations.sources.iter().find(|source| source.name == *name) else {
                 return Err(BatchError::new(
                     "42P01",
                     format!("the view's source {name} is not declared"),
@@ -60,28 +63,25 @@ impl ViewEngine {
             sources.push(Arc::clone(source));
         }
 
-        // The view must not keep the rest of the catalog alive.
-        let context = StatementContext {
-            sources: sources.clone(),
-            ..self.context(catalog)
-        };
         Ok(View {
             plan,
             sources,
             select: select.to_owned(),
             engine: Arc::clone(&self.engine),
-            context,
+            context: self.context(relations),
             dataflow: OnceLock::new(),
         })
     }
 
     fn plan_view(&self, select: &str, catalog: &Catalog) -> PlanResult<View> {
-        let lowered =
-            self.engine
-                .with_logical_query(select, self.context(catalog), lower::lower)?;
+        // The view keeps only the relations that it names, so that it does not keep the rest of the catalog alive.
+        let context = self.context(all_relations(catalog));
+        let (lowered, relations) = self.engine.with_logical_query(select, context, |query| {
+            Ok((lower::lower(query)?, query.named_relations()))
+        })?;
 
         // The view runs from its stored plan, so whatever would keep that from loading must reject the statement.
-        let view = self.view(Plan::from_json(&lowered.to_json())?, select, catalog)?;
+        let view = self.view(Plan::from_json(&lowered.to_json())?, select, relations)?;
         view.compile()?;
         Ok(view)
     }
@@ -101,9 +101,18 @@ impl ViewPlanner for ViewEngine {
         catalog: &Catalog,
     ) -> Result<Arc<dyn ViewDataflow>, SqlError> {
         let plan = Plan::from_json(stored_plan).map_err(to_sql_error)?;
-        let view = self.view(plan, select, catalog).map_err(to_sql_error)?;
+        let view = self
+            .view(plan, select, all_relations(catalog))
+            .map_err(to_sql_error)?;
 
         Ok(Arc::new(SharedView(Arc::new(view))))
+    }
+}
+
+fn all_relations(catalog: &Catalog) -> NamedRelations {
+    NamedRelations {
+        sources: catalog.sources().cloned().collect(),
+        plain_views: catalog.plain_views().cloned().collect(),
     }
 }
 
@@ -184,6 +193,13 @@ impl ViewDataflow for SharedView {
 
     fn sources(&self) -> Vec<Arc<Source>> {
         self.0.sources.clone()
+    }
+
+    fn named_relations(&self) -> NamedRelations {
+        NamedRelations {
+            sources: self.0.context.sources.clone(),
+            plain_views: self.0.context.views.clone(),
+        }
     }
 
     fn stored_plan(&self) -> String {

@@ -233,6 +233,10 @@ pub(super) fn postgres_acls_apply(context: &ScenarioContext<'_>) -> Result<(), T
             &format!("{declare} INSERT INTO {name}_t VALUES (1, '{name} row');"),
         )?;
     }
+    for name in ["rides", "fares", "hidden"] {
+        let create = format!("CREATE VIEW {name}_v AS SELECT v FROM {name}_t;");
+        node.run_sql(200, ADMIN_CREDENTIALS, &create)?;
+    }
     node.run_as_admin("acl allow alice read --topic rides")?;
     node.run_as_admin("acl allow alice write --topic fares")?;
     let run_as_alice = |statement: &str| -> Result<String, TestError> {
@@ -289,13 +293,34 @@ pub(super) fn postgres_acls_apply(context: &ScenarioContext<'_>) -> Result<(), T
             "CREATE MATERIALIZED VIEW mine AS SELECT * FROM rides_t",
             DENIED,
         ),
-        ("DROP TABLE rides_t", DENIED),
+        ("DROP TABLE rides_t CASCADE", DENIED),
+        ("SELECT v FROM rides_v", "rides row"),
+        ("SELECT v FROM fares_v", DENIED),
+        ("SELECT v FROM hidden_v", "ERROR:  42P01"),
+        ("SELECT viewname FROM pg_views", "fares_v\nrides_v\n"),
+        ("CREATE VIEW mine AS SELECT v FROM fares_v", DENIED),
+        ("CREATE VIEW hidden_v AS SELECT 1", DENIED),
+        ("CREATE OR REPLACE VIEW rides_v AS SELECT 'x' AS v", DENIED),
+        ("ALTER VIEW rides_v RENAME TO mine", DENIED),
+        ("CREATE VIEW mine AS SELECT v FROM rides_v", "CREATE VIEW"),
+        ("ALTER VIEW mine RENAME TO hidden_t", DENIED),
+        ("ALTER VIEW mine RENAME TO own", "ALTER VIEW"),
     ] {
         let output = run_as_alice(statement)?;
         ensure(output.starts_with(expected), || {
             format!("{statement}: expected {expected:?}, got {output:?}")
         })?;
     }
+
+    // Alice's view is private, so only DROP shows it to an administrator.
+    node.run_sql(
+        403,
+        ADMIN_CREDENTIALS,
+        "ALTER VIEW rides_v RENAME TO other;",
+    )?;
+    node.run_sql(200, ADMIN_CREDENTIALS, "DROP VIEW rides_v CASCADE;")?;
+    await_output("SELECT v FROM own", "ERROR:  42P01")?;
+
     // The node now has a local copy of the table, which must not outlast the permission.
     node.run_as_admin("acl deny alice read --topic rides")?;
     await_output("SELECT v FROM rides_t WHERE id = 1", "ERROR")?;

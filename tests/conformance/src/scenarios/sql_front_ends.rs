@@ -351,8 +351,10 @@ pub(super) fn cluster_has_one_catalog(context: &ScenarioContext<'_>) -> Result<(
         format!("a key in two partitions: {rows}")
     })?;
 
-    let input = "SELECT v FROM t EMIT CHANGES;\nSELECT 'result of ' || 'the next statement';\n";
+    let input =
+        "help\nSELECT v FROM t EMIT CHANGES;\nSELECT 'result of ' || 'the next statement';\n";
     let shell = start_interactive_shell(context, &["-b", &plain.bootstrap], input)?;
+    await_output(&shell, "Create and change")?;
     await_output(&shell, "newer")?;
     let altered = plain.thalweg(&["topic", "alter", "t", "--partitions", "3"])?;
     ensure(altered.status.success(), || {

@@ -200,7 +200,7 @@ pub(super) fn postgres_port_runs_statements(
     let (node, _, postgres) = start_node(context)?;
     let (mut stream, _) = connect(&postgres)?;
     let table = "CREATE TABLE p (id INT PRIMARY KEY, v STRING) WITH (KAFKA_TOPIC = 'p', FORMAT = 'JSON', PARTITIONS = 1)";
-    let cases: [(&str, &[&str]); 18] = [
+    let cases: [(&str, &[&str]); 20] = [
         (
             "SELECT SUM(n) FROM t",
             &["4000000000", "WARNING", "SELECT 1"],
@@ -214,6 +214,11 @@ pub(super) fn postgres_port_runs_statements(
             &["SELECT 1"],
         ),
         ("SELECT 1 FROM pg_class, p", &["C0A000"]),
+        ("SELECT 1/0 AS version", &["C22012"]),
+        (
+            "SELECT EXTRACT(\"year\" FROM DATE '2031-01-01')",
+            &["2031", "SELECT 1"],
+        ),
         ("BEGIN; DROP TABLE p", &["C25001"]),
         ("ROLLBACK; DROP TABLE p", &["DROP TABLE"]),
         (
@@ -242,6 +247,12 @@ pub(super) fn postgres_port_runs_statements(
         ),
     ];
     for (statement, expected) in cases {
+        send_query(&mut stream, statement)?;
+        expect_response(&mut stream, statement, expected)?;
+    }
+
+    let (mut stream, _) = connect(&postgres)?;
+    for (statement, expected) in super::sql_dbt::DBT_RUN {
         send_query(&mut stream, statement)?;
         expect_response(&mut stream, statement, expected)?;
     }

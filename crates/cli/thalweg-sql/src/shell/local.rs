@@ -71,6 +71,11 @@ impl LocalSession {
             }
             result => result?,
         };
+        if let StatementResult::Local(StatementOutcome::Renamed { .. }) = result {
+            self.session.catalog = catalog_before;
+            return Err(Failure::msg("RENAME requires a SQL server"));
+        }
+
         self.terminate_queries_of_dropped_outputs().await?;
         match result {
             StatementResult::Done {
@@ -127,6 +132,12 @@ impl LocalSession {
             names.push(source.name.clone());
             names.extend(source.fields().map(|(name, ..)| name.to_owned()));
         }
+        names.extend(
+            self.session
+                .catalog
+                .plain_views()
+                .map(|view| view.name.clone()),
+        );
         names
     }
 
@@ -182,9 +193,13 @@ impl LocalSession {
                 );
                 Ok(())
             }
-            StatementOutcome::DeleteTopic(topic) => Ok(Admin::new(self.session.client.clone())
-                .delete_topic(&topic)
-                .await?),
+            StatementOutcome::DeleteTopics { topics, .. } => {
+                let admin = Admin::new(self.session.client.clone());
+                for topic in &topics {
+                    admin.delete_topic(topic).await?;
+                }
+                Ok(())
+            }
             StatementOutcome::StartPersistentQuery(query) => self.start_query(query).await,
             StatementOutcome::Queries => {
                 let row = |query: &sql_server::QuerySummary| {

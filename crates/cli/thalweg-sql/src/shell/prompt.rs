@@ -1,5 +1,6 @@
 //! Interactive SQL prompt with multi-line statements, history and completion.
 
+use super::help::is_help;
 use cli_common::output::Failure;
 use rustyline::completion::Completer;
 use rustyline::error::ReadlineError;
@@ -64,6 +65,7 @@ const KEYWORDS: &[&str] = &[
     "PRIMARY KEY",
     "PRINT",
     "QUERIES",
+    "RENAME TO",
     "REPLACE",
     "RESUME",
     "RIGHT",
@@ -83,6 +85,8 @@ const KEYWORDS: &[&str] = &[
     "UNION ALL",
     "UNSET",
     "VALUES",
+    "VIEW",
+    "VIEWS",
     "WHEN",
     "WHERE",
     "WINDOW",
@@ -236,7 +240,7 @@ impl Completer for CompletionWords {
 impl Validator for CompletionWords {
     fn validate(&self, context: &mut ValidationContext<'_>) -> rustyline::Result<ValidationResult> {
         let text = context.input().trim_end();
-        let is_complete = text.is_empty() || text.ends_with(';');
+        let is_complete = text.is_empty() || text.ends_with(';') || is_help(text);
         Ok(if is_complete {
             ValidationResult::Valid(None)
         } else {

@@ -216,6 +216,7 @@ const SCALAR_FUNCTIONS: &[FunctionDef] = &[
     ("pg_advisory_unlock_all", PgType::VOID, |_, _| some_text_datum("")),
     ("pg_encoding_to_char", PgType::NAME, |_, _| some_text_datum("UTF8")),
     ("pg_my_temp_schema", PgType::OID, always_zero),
+    ("pg_is_other_temp_schema", PgType::BOOL, |_, _| Some(Datum::Bool(false))),
     ("pg_is_in_recovery", PgType::BOOL, |_, _| Some(Datum::Bool(false))),
     ("format_type", PgType::TEXT, |a, _| some_text_datum(PgType(u32::try_from(a[0].as_int()?).ok()?).name())),
     ("pg_get_expr", PgType::TEXT, always_null),
@@ -224,7 +225,7 @@ const SCALAR_FUNCTIONS: &[FunctionDef] = &[
     ("pg_get_viewdef", PgType::TEXT, |a, data| {
         let Datum::NamedOid(_, name) = data.catalog.resolve_object(&a[0], PgType::REGCLASS)? else { return None };
         let relation = data.catalog.relations.iter().find(|relation| *relation.name == *name)?;
-        some_text_datum(relation.view.as_deref()?)
+        some_text_datum(relation.view.as_ref()?.definition.as_str())
     }),
     ("pg_get_ruledef", PgType::TEXT, always_null),
     ("pg_get_partkeydef", PgType::TEXT, always_null),
@@ -261,6 +262,7 @@ const SCALAR_FUNCTIONS: &[FunctionDef] = &[
     }),
     ("like_escape", PgType::TEXT, |a, _| Some(a[0].clone())),
     ("lower", PgType::TEXT, |a, _| some_text_datum(a[0].to_text().to_lowercase())),
+    ("upper", PgType::TEXT, |a, _| some_text_datum(a[0].to_text().to_uppercase())),
     ("btrim", PgType::TEXT, |a, _| trim(a, true, true)),
     ("ltrim", PgType::TEXT, |a, _| trim(a, true, false)),
     ("rtrim", PgType::TEXT, |a, _| trim(a, false, true)),

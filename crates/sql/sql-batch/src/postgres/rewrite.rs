@@ -322,7 +322,7 @@ fn rewrite_expr(expr: Expr) -> Result<Expr> {
         } => call("timezone", vec![*time_zone, *timestamp]),
         Expr::Extract { field, expr, .. } => call(
             "extract",
-            vec![text(field.to_string().trim_matches('\'')), *expr],
+            vec![text(field.to_string().trim_matches(['\'', '"'])), *expr],
         ),
         Expr::Ceil {
             expr,

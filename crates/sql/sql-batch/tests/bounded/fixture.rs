@@ -49,6 +49,7 @@ impl Fixture {
     pub fn context(&self) -> StatementContext {
         StatementContext {
             sources: self.catalog.sources().cloned().collect(),
+            views: self.catalog.plain_views().cloned().collect(),
             reader: self.reader.clone(),
             memory_limit_bytes: 256 << 20,
             timeout: None,

@@ -1,7 +1,7 @@
 //! Tests schema-based formats against the bytes that other applications write and read. Statement-level tests are in
 //! `testdata/schemas.sql`.
 
-use crate::{Catalog, InsertedRecord, SchemaToRegister, StatementOutcome, TestRegistry};
+use crate::{Catalog, SchemaToRegister, StatementOutcome, TestRegistry};
 use schema_formats::SchemaType;
 use std::sync::Arc;
 use streams_dsl::{TestDriver, TestRecord};
@@ -71,7 +71,7 @@ fn avro_decimal_is_decoded_with_schema_scale_not_column_scale() {
     else {
         panic!("expected an inserted record")
     };
-    assert_eq!(written.value.as_deref(), Some(&ENCODED_FARE_12_50[..]));
+    assert_eq!(written[0].value.as_deref(), Some(&ENCODED_FARE_12_50[..]));
 }
 
 #[test]
@@ -86,9 +86,7 @@ fn protobuf_decimals_and_times_use_kafka_connect_messages() {
         .register_if_absent(catalog.source("P").expect("declared"))
         .expect("the schema should register");
     let insert = "INSERT INTO p VALUES (12.5, '1970-02-03', '04:05:06', '1970-01-01T00:00:07')";
-    let StatementOutcome::Insert(InsertedRecord { value, .. }) =
-        execute_statement(&mut catalog, insert)
-    else {
+    let StatementOutcome::Insert(written) = execute_statement(&mut catalog, insert) else {
         panic!("expected an inserted record")
     };
     let expected: [&[u8]; 5] = [
@@ -98,7 +96,7 @@ fn protobuf_decimals_and_times_use_kafka_connect_messages() {
         &[0x1a, 6, 0x08, 4, 0x10, 5, 0x18, 6],
         &[0x22, 2, 0x08, 7],
     ];
-    assert_eq!(value, Some(expected.concat()));
+    assert_eq!(written[0].value, Some(expected.concat()));
     execute_statement(
         &mut catalog,
         "CREATE STREAM again WITH (KAFKA_TOPIC = 'p', VALUE_FORMAT = 'PROTOBUF')",

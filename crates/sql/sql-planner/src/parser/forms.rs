@@ -1,10 +1,11 @@
 //! The supported form of each statement, which is appended to its syntax errors.
 
 /// Each entry holds the first words of a statement and its form. The first entry that matches applies.
-const FORMS: [(&[&str], &str); 12] = [
+const FORMS: [(&[&str], &str); 13] = [
     (&["CREATE", "MATERIALIZED"], VIEW),
     (&["CREATE", "OR", "REPLACE", "MATERIALIZED"], VIEW),
-    (&["CREATE", "VIEW"], VIEW),
+    (&["CREATE", "VIEW"], PLAIN_VIEW),
+    (&["CREATE", "OR", "REPLACE", "VIEW"], PLAIN_VIEW),
     (
         &["CREATE", "TYPE"],
         "CREATE TYPE [IF NOT EXISTS] name AS type",
@@ -16,15 +17,16 @@ const FORMS: [(&[&str], &str); 12] = [
     ),
     (
         &["DROP"],
-        "DROP {STREAM | TABLE | MATERIALIZED VIEW | TYPE} [IF EXISTS] name [DELETE TOPIC]",
+        "DROP {STREAM | TABLE | [MATERIALIZED] VIEW | TYPE} [IF EXISTS] name [DELETE TOPIC] [CASCADE | RESTRICT]",
     ),
     (
         &["ALTER"],
-        "ALTER {STREAM | TABLE} name ADD [COLUMN] column type, ..",
+        "ALTER {STREAM | TABLE} name ADD [COLUMN] column type, .., or \
+         ALTER {STREAM | TABLE | [MATERIALIZED] VIEW} name RENAME TO name",
     ),
     (
         &["INSERT"],
-        "INSERT INTO name {[(column, ..)] VALUES (value, ..) | SELECT ..}",
+        "INSERT INTO name {[(column, ..)] VALUES (value, ..), .. | SELECT ..}",
     ),
     (&["WITH"], "WITH name AS (SELECT ..), .. SELECT .."),
     (&["SET"], "SET 'name' = 'value'"),
@@ -34,6 +36,8 @@ const FORMS: [(&[&str], &str); 12] = [
 
 const VIEW: &str =
     "CREATE MATERIALIZED VIEW [IF NOT EXISTS] name [WITH (option = 'value', ..)] AS SELECT ..";
+
+const PLAIN_VIEW: &str = "CREATE [OR REPLACE] VIEW name [(column, ..)] AS SELECT ..";
 
 const SELECT: &str = "SELECT value [AS name], .. FROM source [[LEFT | RIGHT | FULL] JOIN source [WITHIN n unit] ON ..] \
                       [WINDOW ..] [WHERE ..] [GROUP BY ..] [HAVING ..] [EMIT CHANGES] [LIMIT n]";

@@ -7,9 +7,6 @@ use crate::lexer::TokenType;
 use crate::names::Identifier;
 use crate::script::{ScriptToken, ScriptTokenKind, scan_tokens};
 
-/// The qualifiers that a name may have: the only database and the only schema.
-const QUALIFIERS: [&str; 2] = ["thalweg", "public"];
-
 /// `[EXPLAIN] CREATE MATERIALIZED VIEW [IF NOT EXISTS] name [(column, ..)] [WITH (..)] AS query [WITH DATA]`
 pub(crate) struct ViewStatement<'a> {
     pub(crate) is_explain: bool,
@@ -89,25 +86,7 @@ impl Parser {
         self.eat_words(&["MATERIALIZED", "VIEW"]);
         self.eat_words(&["IF", "NOT", "EXISTS"]);
 
-        let mut qualifiers = Vec::new();
-        let mut name = self.parse_name("a name")?;
-        while self.eat_symbol(".") {
-            qualifiers.push(name.text.to_lowercase());
-            name = self.parse_name("a name")?;
-        }
-
-        let qualifiers: Vec<&str> = qualifiers.iter().map(String::as_str).collect();
-        if !QUALIFIERS.ends_with(&qualifiers) {
-            let message = format!(
-                "schema {} does not exist; views are in the schema public",
-                qualifiers.join(".")
-            );
-            return Err(SqlError {
-                sqlstate: Some("3F000"),
-                ..SqlError::new(name.position, message)
-            });
-        }
-        Ok(name)
+        self.parse_relation_name("a name")
     }
 
     fn parse_view_column_names(&mut self) -> Result<Vec<String>> {

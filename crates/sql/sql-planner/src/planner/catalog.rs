@@ -10,7 +10,8 @@ use crate::expr::{Clock, Expr};
 use crate::formats::{Format, Registry, SchemaLookup};
 use crate::lexer::{TokenType as TokenKind, substitute_variables, tokenize};
 use crate::names::{Identifier, stored_name};
-use crate::parser::{Parser, ViewStatement};
+use crate::parser::{Parser, ViewStatement, parse_create_view};
+use crate::plain_view::{PlainView, ViewDefinition};
 use crate::planner::plan::{Plan, plan_query};
 use crate::planner::query::{PersistentQuery, TransientQuery};
 use crate::planner::relation::SourceResolver;
@@ -25,14 +26,17 @@ use std::sync::Arc;
 
 mod create_view;
 mod insert;
+mod relations;
 mod show;
 mod sinks;
-mod views;
 
 /// The streams, tables, types, settings and variables defined so far.
 #[derive(Clone, Debug)]
 pub struct Catalog {
     sources: BTreeMap<String, Arc<Source>>,
+    plain_views: BTreeMap<String, Arc<PlainView>>,
+    /// The relations that the query of each materialized view reads.
+    materialized_inputs: BTreeMap<String, Vec<String>>,
     types: UserDefinedTypes,
     settings: BTreeMap<String, String>,
     variables: BTreeMap<String, String>,
@@ -54,6 +58,8 @@ pub enum ListingKind {
     Streams,
     /// `SHOW TABLES`.
     Tables,
+    /// `SHOW VIEWS`.
+    Views,
     /// `SHOW TYPES`.
     Types,
     /// `SHOW PROPERTIES`.
@@ -64,6 +70,8 @@ pub enum ListingKind {
     Functions,
     /// `DESCRIBE`, with the name of the stream or table.
     Columns(String),
+    /// `DESCRIBE` of a plain view.
+    ViewColumns,
 }
 
 /// The action that the caller must take for an executed statement.
@@ -100,12 +108,26 @@ pub enum StatementOutcome {
     StartPersistentQuery(Arc<PersistentQuery>),
     /// Run a transient query and return its results to the client.
     RunTransientQuery(Arc<TransientQuery>),
-    /// Produce a record.
-    Insert(InsertedRecord),
+    /// Plan the query of a plain view, and pass the result to [`Catalog::create_plain_view`].
+    DefineView(ViewDefinition),
+    /// A stream, table or view was renamed. The caller must update the persistent queries that use it.
+    Renamed {
+        /// The old name.
+        from: String,
+        /// The new name.
+        to: String,
+    },
+    /// Produce these records, in order.
+    Insert(Vec<InsertedRecord>),
     /// Assert that the given record is the next record in its topic. Used only in tests.
     AssertRecord(InsertedRecord),
-    /// Delete a topic.
-    DeleteTopic(String),
+    /// Delete the topics of dropped streams, tables or materialized views.
+    DeleteTopics {
+        /// The topic names.
+        topics: Vec<String>,
+        /// The status message.
+        message: String,
+    },
     /// Print a topic's records.
     Print {
         /// The topic name.
@@ -130,10 +152,10 @@ pub struct InsertedRecord {
     pub timestamp: Option<i64>,
 }
 
-/// Returns whether a statement changes shared state: streams, tables, types or running queries.
+/// Returns whether a statement changes shared state: streams, tables, views, types or running queries.
 #[must_use]
 pub fn is_change(statement: &str) -> bool {
-    if ViewStatement::is_create(statement) {
+    if ViewStatement::is_create(statement) || matches!(parse_create_view(statement), Ok(Some(_))) {
         return true;
     }
 
@@ -144,8 +166,8 @@ pub fn is_change(statement: &str) -> bool {
             Statement::CreateSource(..)
                 | Statement::CreateAs(..)
                 | Statement::InsertSelect(..)
-                | Statement::Drop { .. }
-                | Statement::DropView { .. }
+                | Statement::Drop(..)
+                | Statement::Rename { .. }
                 | Statement::Alter { .. }
                 | Statement::CreateType { .. }
                 | Statement::DropType { .. }
@@ -160,6 +182,8 @@ impl Catalog {
     pub fn new(clock: fn() -> i64) -> Catalog {
         Catalog {
             sources: BTreeMap::new(),
+            plain_views: BTreeMap::new(),
+            materialized_inputs: BTreeMap::new(),
             types: BTreeMap::new(),
             settings: BTreeMap::new(),
             variables: BTreeMap::new(),
@@ -320,9 +344,11 @@ impl Catalog {
             .collect()
     }
 
-    /// Removes a stream or table from the catalog.
+    /// Removes a stream, table or view from the catalog.
     pub fn remove_source(&mut self, name: &str) {
         self.sources.remove(name);
+        self.plain_views.remove(name);
+        self.materialized_inputs.remove(name);
     }
 
     /// Removes a type from the catalog.
@@ -369,6 +395,9 @@ impl Catalog {
         if let Some(view) = ViewStatement::parse(&text)? {
             return self.create_view(&view);
         }
+        if let Some(definition) = parse_create_view(&text)? {
+            return Ok(StatementOutcome::DefineView(definition));
+        }
 
         let mut parser = Parser::new(&text)?;
         match parser.parse_next_statement()? {
@@ -402,21 +431,17 @@ impl Catalog {
             Statement::InsertValues {
                 name,
                 columns,
-                values,
+                rows,
             } => self
-                .build_insert_record(&name, &columns, &values)
+                .build_insert_records(&name, &columns, &rows)
                 .map(StatementOutcome::Insert),
-            Statement::Drop {
+            Statement::RestoreView(view) => self.restore_plain_view(view),
+            Statement::Drop(statement) => self.drop_relation(&statement),
+            Statement::Rename {
                 name,
-                is_table,
-                if_exists,
-                delete_topic,
-            } => self.drop_source(&name, is_table, if_exists, delete_topic),
-            Statement::DropView {
-                name,
-                if_exists,
-                delete_topic,
-            } => self.drop_view(&name, if_exists, delete_topic),
+                kind,
+                new_name,
+            } => self.rename_relation(&name, kind, &new_name),
             Statement::Alter {
                 name,
                 is_table,
@@ -499,6 +524,13 @@ impl Catalog {
                 "missing FROM clause; specify a stream, table or topic",
             );
         }
+        if let Some(view) = self.find_plain_view(&name.text) {
+            let message = format!(
+                "{} is a view, which only bounded queries and other views can read; make it a materialized view",
+                view.name
+            );
+            return error_at(name.position, message);
+        }
         match self.sources.get(&name.text) {
             Some(source) => Ok(source),
             None => {
@@ -550,6 +582,14 @@ impl Catalog {
     /// exists and the statement has neither `IF NOT EXISTS` nor `OR REPLACE`.
     fn should_keep_existing(&self, create: &CreateHeader) -> Result<bool> {
         let name = &create.name;
+        if let Some(view) = self.find_plain_view(&name.text) {
+            if create.if_not_exists {
+                return Ok(true);
+            }
+            let message = format!("{0} already exists; DROP VIEW {0} first", view.name);
+            return error_at(name.position, message);
+        }
+
         match self.sources.get(&name.text) {
             None => Ok(false),
             Some(_) if create.if_not_exists => Ok(true),
@@ -575,49 +615,6 @@ impl Catalog {
 
     fn plan(&self, select: &Select, is_persistent: bool) -> Result<Plan> {
         plan_query(self, select, is_persistent)
-    }
-
-    fn drop_source(
-        &mut self,
-        name: &Identifier,
-        is_table: bool,
-        if_exists: bool,
-        delete_topic: bool,
-    ) -> Result<StatementOutcome> {
-        let source = match self.lookup_source(name) {
-            Ok(source) => source.clone(),
-            Err(_) if if_exists => {
-                return Ok(StatementOutcome::Done(format!(
-                    "{} does not exist",
-                    name.text
-                )));
-            }
-            Err(error) => return Err(error),
-        };
-        if source.is_table != is_table {
-            let kind = if source.is_table { "TABLE" } else { "STREAM" };
-            return error_at(
-                name.position,
-                format!("{0} is a {kind}; use DROP {kind} {0}", name.text),
-            );
-        }
-        if delete_topic && source.is_read_only {
-            return error_at(
-                name.position,
-                format!(
-                    "cannot delete the topic of {}, because it was declared as a read-only SOURCE",
-                    name.text
-                ),
-            );
-        }
-        self.sources.remove(&name.text);
-        Ok(match delete_topic {
-            true => StatementOutcome::DeleteTopic(source.topic.clone()),
-            false => StatementOutcome::Done(format!(
-                "dropped {}; its topic {} was not deleted",
-                name.text, source.topic
-            )),
-        })
     }
 
     fn execute_alter(

@@ -4,6 +4,7 @@
 use crate::aggregates::EXACT_SUMS_LAYOUT;
 use crate::expr::Expr;
 use crate::formats::SerdeLayout;
+use crate::named_relations::NamedRelations;
 use crate::planner::build::{
     MaybeWindowedKey, Partitioning, ResultSink, SerializedKey, add_plan_to_topology, append_window,
 };
@@ -170,6 +171,18 @@ impl PersistentQuery {
         };
 
         self.into.time.is_some() || self.sources().iter().any(supplies_time)
+    }
+
+    /// Returns the relations that the query's statement depends on.
+    #[must_use]
+    pub fn named_relations(&self) -> NamedRelations {
+        match &self.body {
+            QueryBody::Continuous { plan, .. } => NamedRelations {
+                sources: plan.relation.sources(),
+                plain_views: Vec::new(),
+            },
+            QueryBody::View(dataflow) => dataflow.named_relations(),
+        }
     }
 
     /// Returns the input streams and tables.

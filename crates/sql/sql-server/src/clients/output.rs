@@ -1,6 +1,6 @@
 //! Delivers rows to a Postgres client, at the rate at which the client reads them.
 
-use super::datums::batch_to_rows;
+use crate::datums::batch_to_rows;
 use crate::error::Error;
 use crate::query_feed::RowSink;
 use crate::session::rows_to_batch;

@@ -1,11 +1,12 @@
 //! Runs and describes the statements of a Postgres client.
 
 use super::PostgresClient;
-use super::datums::{batch_to_rows, pg_type_of};
+use super::changes::check_object_is_supported;
 use super::output::{ContinuousRows, RowTarget, RowWriter};
 use super::session_statements::{SessionStatement, cursor_not_found};
-use super::system_catalogs::mentions_system_names;
+use super::system_queries::is_system_query;
 use crate::copy::{CopyStatement, OutputFormat};
+use crate::datums::{batch_to_rows, pg_type_of};
 use crate::error::Error;
 use crate::routing::Tokens;
 use crate::session::{Query, StatementResult};
@@ -71,7 +72,7 @@ fn result_rows(result: StatementResult) -> Result<(Vec<Column>, Rows), Error> {
     }
 }
 
-fn needs_service() -> Error {
+pub(super) fn needs_service() -> Error {
     Error::query(
         "25006",
         "this server is read-only and runs no persistent queries; use a node's SQL service",
@@ -177,16 +178,34 @@ impl PostgresClient {
     async fn run_command(&mut self, text: &str) -> Result<String, Error> {
         let resolved = self.session.catalog.substitute_variables(text)?;
         let tokens = Tokens::new(&resolved);
-        let is_change =
-            sql_planner::is_change(&resolved) || tokens.next_is_any(&["INSERT", "COPY"]);
+        check_object_is_supported(&tokens)?;
+
+        // PostgreSQL's forms of CREATE TABLE do not parse, so they count as changes by their first words.
+        let is_change = sql_planner::is_change(&resolved)
+            || tokens.clone().eat_any(&["INSERT", "COPY", "CREATE TABLE"]);
         if is_change {
-            self.check_change_allowed()?;
+            self.check_change_allowed(&tokens)?;
         }
+
+        // The change is counted first, because it can take effect even if the client cancels the statement.
+        let mut transaction = self.transaction.as_mut().filter(|_| is_change);
+        if let Some(transaction) = &mut transaction {
+            transaction.change_count += 1;
+        }
+        let result = self.session.execute(text).await;
+        let is_rejected = matches!(
+            result,
+            Err(Error::InvalidStatement(_) | Error::Query { .. })
+        );
+        if let Some(transaction) = transaction.filter(|_| is_rejected) {
+            transaction.change_count -= 1;
+        }
+
         let StatementResult::Done {
             tag,
             message,
             warnings,
-        } = self.session.execute(text).await?
+        } = result?
         else {
             return Err(Error::query(
                 "0A000",
@@ -201,26 +220,6 @@ impl PostgresClient {
             self.wire.connection.send_notice("NOTICE", &message);
         }
         Ok(tag)
-    }
-
-    fn check_change_allowed(&self) -> Result<(), Error> {
-        if self.session.catalog_version().is_none() {
-            return Err(needs_service());
-        }
-        if self.settings.get("default_transaction_read_only") == Some("on") {
-            return Err(Error::query(
-                "25006",
-                "cannot make changes in a read-only session",
-            ));
-        }
-        if self.transaction.is_some() {
-            let reason = "this statement cannot run inside a transaction block, because it cannot be rolled back";
-            return Err(Error::query(
-                "25001",
-                format!("{reason}; end the transaction, or enable autocommit"),
-            ));
-        }
-        Ok(())
     }
 
     async fn run_copy(&mut self, copy: &CopyStatement, text: &str) -> Result<String, Error> {
@@ -309,7 +308,7 @@ impl PostgresClient {
             _ => text,
         };
         let tokens = Tokens::new(text);
-        if mentions_system_names(&tokens) {
+        if is_system_query(&tokens) {
             let catalog = self.catalog().await;
             if let Ok(limits) = self.catalog_query_limits()
                 && let Ok(types) =
@@ -376,7 +375,7 @@ fn rewrite_for_inference<'a>(tokens: &Tokens<'a>) -> (String, Vec<&'a str>) {
     (text, arrays)
 }
 
-/// Gives each parameter that is a whole value of `INSERT INTO name [(columns)] VALUES (..)` the type of its column.
+/// Gives each parameter that is a whole value of `INSERT INTO name [(columns)] VALUES (..), ..` the type of its column.
 fn insert_parameter_types(
     catalog: &Catalog,
     mut tokens: Tokens<'_>,
@@ -389,7 +388,12 @@ fn insert_parameter_types(
         word.or_else(|| tokens.eat_kind(ScriptTokenKind::QuotedName))
     };
     tokens.eat("INSERT INTO").then_some(())?;
-    let source = catalog.source(&stored_name(&mut tokens)?)?;
+    let mut name = stored_name(&mut tokens)?;
+    while tokens.eat(".") {
+        name = stored_name(&mut tokens)?.to_uppercase();
+    }
+    let source = catalog.source(&name)?;
+
     let names: Vec<String> = match tokens.eat_parenthesized().map(Tokens::new) {
         Some(mut list) => std::iter::from_fn(|| {
             stored_name(&mut list).filter(|_| list.eat(",") || list.is_at_end())
@@ -398,24 +402,26 @@ fn insert_parameter_types(
         None => source.fields().map(|(name, ..)| name.to_owned()).collect(),
     };
     tokens.eat("VALUES").then_some(())?;
-    let (values, mut types, mut depth) = (
-        Tokens::new(tokens.eat_parenthesized()?),
-        vec![PgType::TEXT; count],
-        0,
-    );
-    let items = values.rest().split(|token| {
-        depth +=
-            i32::from(token.is("(") || token.is("[")) - i32::from(token.is(")") || token.is("]"));
-        depth == 0 && token.is(",")
-    });
-    for (item, name) in items.zip(names) {
-        if let [parameter] = item
-            && parameter.kind == ScriptTokenKind::Parameter
-            && let Some((_, ty, _)) = source.fields().find(|(known, ..)| *known == name)
-        {
-            let at = parameter.text[1..].parse::<usize>().ok()?.checked_sub(1)?;
-            *types.get_mut(at)? = pg_type_of(&sql_batch::arrow_type(ty));
+
+    let mut types = vec![PgType::TEXT; count];
+    while let Some(row) = tokens.eat_parenthesized().map(Tokens::new) {
+        let mut depth = 0;
+        let items = row.rest().split(|token| {
+            depth += i32::from(token.is("(") || token.is("["))
+                - i32::from(token.is(")") || token.is("]"));
+            depth == 0 && token.is(",")
+        });
+
+        for (item, name) in items.zip(&names) {
+            if let [parameter] = item
+                && parameter.kind == ScriptTokenKind::Parameter
+                && let Some((_, ty, _)) = source.fields().find(|(known, ..)| known == name)
+            {
+                let at = parameter.text[1..].parse::<usize>().ok()?.checked_sub(1)?;
+                *types.get_mut(at)? = pg_type_of(&sql_batch::arrow_type(ty));
+            }
         }
+        tokens.eat(",");
     }
     Some(types)
 }
@@ -443,7 +449,9 @@ mod tests {
         catalog
             .execute("CREATE STREAM s (a STRING, b BIGINT, c DOUBLE) WITH (KAFKA_TOPIC = 's', FORMAT = 'JSON')")
             .unwrap();
-        let tokens = Tokens::new("INSERT INTO s (c, a, b) VALUES ($2, CONCAT('x', $3), $1)");
+        let tokens = Tokens::new(
+            "INSERT INTO public.s (c, a, b) VALUES ($2, CONCAT('x', $3), 1), (1, 'y', $1)",
+        );
         assert_eq!(
             insert_parameter_types(&catalog, tokens, 3),
             Some(vec![PgType::INT8, PgType::FLOAT8, PgType::TEXT])

@@ -1,8 +1,9 @@
 //! The statements that exist only on the Postgres port: transactions, cursors and PostgreSQL's settings.
 //!
-//! A transaction block holds only settings and cursors. Statements that change anything else are rejected inside one.
+//! A transaction block holds only settings and cursors. See `changes` for the statements that change anything else.
 
 use super::PostgresClient;
+use super::changes::cannot_roll_back;
 use super::output::RowTarget;
 use super::query_execution::Rows;
 use crate::error::Error;
@@ -272,10 +273,21 @@ pub(super) struct SavedSettings {
     limits: [Option<String>; 2],
 }
 
+#[derive(Clone)]
+struct Savepoint {
+    name: String,
+    settings: SavedSettings,
+    /// The [`Transaction::change_count`] when the savepoint was created.
+    change_count: usize,
+}
+
 /// An open transaction block.
 pub(super) struct Transaction {
     at_begin: SavedSettings,
-    savepoints: Vec<(String, SavedSettings)>,
+    savepoints: Vec<Savepoint>,
+    pub(super) is_read_only: bool,
+    /// The number of statements in the block that may have changed a view.
+    pub(super) change_count: usize,
     /// The value that each setting had before `SET LOCAL` changed it.
     before_local: BTreeMap<String, Option<String>>,
 }
@@ -347,6 +359,8 @@ impl PostgresClient {
                 self.transaction.get_or_insert(Transaction {
                     at_begin,
                     savepoints: Vec::new(),
+                    is_read_only: false,
+                    change_count: 0,
                     before_local: BTreeMap::new(),
                 });
                 self.wire.connection.begin_transaction();
@@ -358,7 +372,11 @@ impl PostgresClient {
             } => self.apply_modes(&modes, is_session_default).map(|()| "SET"),
             SessionStatement::End { commits } => self.end_transaction(commits),
             SessionStatement::Savepoint(name) => {
-                let saved = self.save_settings();
+                let savepoint = Savepoint {
+                    name,
+                    settings: self.save_settings(),
+                    change_count: self.open_transaction()?.change_count,
+                };
                 let savepoints = &mut self.open_transaction()?.savepoints;
                 if savepoints.len() == MAX_SAVEPOINTS {
                     return Err(Error::query(
@@ -366,17 +384,11 @@ impl PostgresClient {
                         format!("too many savepoints (limit: {MAX_SAVEPOINTS}); release some"),
                     ));
                 }
-                savepoints.push((name, saved));
+                savepoints.push(savepoint);
                 Ok("SAVEPOINT")
             }
             SessionStatement::Release(name) => self.release_savepoint(&name).map(|_| "RELEASE"),
-            SessionStatement::RollbackTo(name) => {
-                let saved = self.release_savepoint(&name)?;
-                self.open_transaction()?
-                    .savepoints
-                    .push((name, saved.clone()));
-                self.restore_settings(saved).map(|()| "ROLLBACK")
-            }
+            SessionStatement::RollbackTo(name) => self.roll_back_to(&name).map(|()| "ROLLBACK"),
             SessionStatement::Set(assignment) => self.assign(assignment),
             SessionStatement::ResetAll => self
                 .restore_settings(self.startup_settings.clone())
@@ -421,7 +433,7 @@ impl PostgresClient {
         }
     }
 
-    /// Applies transaction modes. Every transaction block is read-only, so that mode matters only as a default.
+    /// Applies transaction modes to the open transaction block, or to the session.
     fn apply_modes(
         &mut self,
         modes: &TransactionModes,
@@ -432,6 +444,9 @@ impl PostgresClient {
                 "the isolation level is READ COMMITTED: each statement reads the latest records"
                     .to_owned(),
             ]);
+        }
+        if let Some(transaction) = self.transaction.as_mut().filter(|_| !is_session_default) {
+            transaction.is_read_only = modes.is_read_only.unwrap_or(transaction.is_read_only);
         }
         match modes.is_read_only.filter(|_| is_session_default) {
             Some(is_on) => self.set(
@@ -460,20 +475,42 @@ impl PostgresClient {
                     .iter()
                     .try_for_each(|(name, value)| self.set(name, value.as_deref()))?;
             }
-            Some(transaction) => self.restore_settings(transaction.at_begin)?,
+            Some(transaction) => {
+                self.restore_settings(transaction.at_begin)?;
+
+                if transaction.change_count > 0 {
+                    let outcome = "the transaction has ended";
+                    return Err(cannot_roll_back(transaction.change_count, outcome));
+                }
+            }
             None => self.send_warnings(&["there is no transaction in progress".to_owned()]),
         }
         Ok(if commits { "COMMIT" } else { "ROLLBACK" })
     }
 
-    /// Removes a savepoint and all later ones, and returns its settings.
-    fn release_savepoint(&mut self, name: &str) -> Result<SavedSettings, Error> {
+    fn roll_back_to(&mut self, name: &str) -> Result<(), Error> {
+        let savepoint = self.release_savepoint(name)?;
+
+        let transaction = self.open_transaction()?;
+        let later_change_count = transaction.change_count - savepoint.change_count;
+        transaction.savepoints.push(savepoint.clone());
+        self.restore_settings(savepoint.settings)?;
+
+        if later_change_count > 0 {
+            let outcome = "only the settings were restored";
+            return Err(cannot_roll_back(later_change_count, outcome));
+        }
+        Ok(())
+    }
+
+    /// Removes a savepoint and all later ones, and returns it.
+    fn release_savepoint(&mut self, name: &str) -> Result<Savepoint, Error> {
         let savepoints = &mut self.open_transaction()?.savepoints;
-        let at = savepoints.iter().rposition(|(known, _)| known == name);
+        let at = savepoints.iter().rposition(|known| known.name == name);
         let at = at
             .ok_or_else(|| Error::query("3B001", format!("savepoint \"{name}\" does not exist")))?;
         savepoints.truncate(at + 1);
-        Ok(savepoints.remove(at).1)
+        Ok(savepoints.remove(at))
     }
 
     fn assign(

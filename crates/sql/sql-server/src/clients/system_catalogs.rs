@@ -1,75 +1,24 @@
-//! Recognizes and runs the queries on PostgreSQL's system catalogs, which `pgwire` evaluates.
+//! Runs the queries on PostgreSQL's system catalogs, which `pgwire` evaluates.
 
 use super::PostgresClient;
-use super::datums::pg_type_of;
+use super::system_queries::{is_system_query, reads_system_table};
+use crate::datums::pg_type_of;
 use crate::error::Error;
 use crate::routing::Tokens;
 use crate::settings::STATEMENT_TIMEOUT;
+use crate::stored_state::StoredQuery;
 use fair_share::Reservation;
 use parking_lot::Mutex;
-use pgwire::{Catalog, Column, Datum, FixedMemoryLimit, PgError, Query, QueryLimits, Relation};
+use pgwire::{
+    Catalog, Column, Datum, FixedMemoryLimit, PgError, PgType, Query, QueryLimits, Relation, View,
+};
 use sql_batch::batch_name;
-use sql_planner::{ScriptToken, ScriptTokenKind, Source};
+use sql_planner::{PlainView, Source, ViewColumn};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The system information functions and OID types whose names start with neither `pg_` nor `has_`.
-const SYSTEM_NAMES: [&str; 23] = [
-    "col_description",
-    "current_catalog",
-    "current_database",
-    "current_role",
-    "current_schema",
-    "current_schemas",
-    "current_setting",
-    "current_user",
-    "format_type",
-    "information_schema",
-    "obj_description",
-    "oid",
-    "parse_ident",
-    "regclass",
-    "regnamespace",
-    "regproc",
-    "regtype",
-    "session_user",
-    "set_config",
-    "to_regclass",
-    "to_regtype",
-    "user",
-    "version",
-];
-
 /// The time limit of a query on the system catalogs, unless `statement_timeout` is lower.
 const MAX_QUERY_TIME: Duration = Duration::from_secs(60);
-
-fn name_of(token: &ScriptToken<'_>) -> Option<String> {
-    matches!(
-        token.kind,
-        ScriptTokenKind::Word | ScriptTokenKind::QuotedName
-    )
-    .then(|| token.unquoted().to_lowercase())
-}
-
-/// Returns whether a query may use the system catalogs or system information functions.
-pub(super) fn mentions_system_names(tokens: &Tokens<'_>) -> bool {
-    let is_system = |name: String| {
-        name.starts_with("pg_") || name.starts_with("has_") || SYSTEM_NAMES.contains(&name.as_str())
-    };
-    tokens.is_query() && tokens.rest().iter().filter_map(name_of).any(is_system)
-}
-
-/// Returns whether a query reads a table of the system catalogs.
-fn reads_system_table(tokens: &Tokens<'_>) -> bool {
-    tokens.rest().windows(2).any(|pair| {
-        let follows_from = ["FROM", "JOIN", ",", "."]
-            .iter()
-            .any(|word| pair[0].is(word));
-        follows_from
-            && name_of(&pair[1])
-                .is_some_and(|name| name == "information_schema" || pgwire::is_system_table(&name))
-    })
-}
 
 /// Identifies the declarations from which the cached Postgres catalog was built.
 #[derive(PartialEq)]
@@ -131,25 +80,20 @@ impl PostgresClient {
         {
             return Arc::clone(catalog);
         }
-        let views = self.session.queries().await;
-        let relation = |source: &Arc<Source>| {
-            let view = views.iter().find(|(query, _)| query.into == source.name);
-            let columns = source
-                .fields()
-                .map(|(name, ty, _)| (batch_name(name), pg_type_of(&sql_batch::arrow_type(ty))));
-            Relation {
-                name: batch_name(&source.name),
-                columns: columns.collect(),
-                // Report no primary key for a windowed table, because its record key includes the window, which is not
-                // one of the table's columns.
-                keys: match source.is_table && source.windowing().is_none() {
-                    true => source.fields().filter(|(.., is_key)| *is_key).count(),
-                    false => 0,
-                },
-                view: view.map(|(query, _)| query.statement.clone()),
-            }
-        };
-        let relations = self.session.catalog.sources().map(relation).collect();
+
+        let queries = self.session.queries().await;
+        let mut relations = Vec::new();
+        for source in self.session.catalog.sources() {
+            let writer = queries.iter().find(|(query, _)| query.into == source.name);
+            relations.push(source_relation(source, writer.map(|(query, _)| &**query)));
+        }
+        relations.extend(
+            self.session
+                .catalog
+                .plain_views()
+                .map(|view| view_relation(view)),
+        );
+
         let catalog = Arc::new(Catalog::new(
             relations,
             sql_batch::DATABASE,
@@ -165,7 +109,7 @@ impl PostgresClient {
         text: &str,
     ) -> Result<Option<Vec<Column>>, Error> {
         let tokens = Tokens::new(text);
-        if !mentions_system_names(&tokens) {
+        if !is_system_query(&tokens) {
             return Ok(None);
         }
         let catalog = self.catalog().await;
@@ -208,9 +152,73 @@ impl PostgresClient {
     }
 }
 
+/// Describes a stream or table. It is a view if it has a `writer`, the persistent query that writes to it.
+fn source_relation(source: &Source, writer: Option<&StoredQuery>) -> Relation {
+    // The record key of a windowed table includes the window, which is not one of the table's columns.
+    let has_primary_key = source.is_table && source.windowing().is_none();
+    let keys = source.fields().filter(|(.., is_key)| *is_key).count();
+
+    let view = (source.is_view || writer.is_some()).then(|| View {
+        definition: writer
+            .map(|query| query.statement.clone())
+            .unwrap_or_default(),
+        is_materialized: source.is_view,
+        inputs: (writer.iter().flat_map(|query| &query.reads))
+            .map(|name| batch_name(name))
+            .collect(),
+    });
+
+    Relation {
+        name: batch_name(&source.name),
+        columns: source_columns(source),
+        keys: if has_primary_key { keys } else { 0 },
+        view,
+    }
+}
+
+/// Returns the columns of a materialized view as its query has them, and otherwise the declared ones.
+fn source_columns(source: &Source) -> Vec<(String, PgType)> {
+    let Some(columns) = source.view_columns() else {
+        let declared = source.fields();
+        return declared
+            .map(|(name, ty, _)| (batch_name(name), pg_type_of(&sql_batch::arrow_type(ty))))
+            .collect();
+    };
+
+    // A type from a later version must not make the whole catalog unreadable. Querying that view reports the error.
+    let type_of = |column: &ViewColumn| {
+        let exact_type = column.exact_type.parse();
+        exact_type.map_or(PgType::UNKNOWN, |ty| pg_type_of(&ty))
+    };
+    columns
+        .iter()
+        .map(|column| (column.name.clone(), type_of(column)))
+        .collect()
+}
+
+fn view_relation(view: &PlainView) -> Relation {
+    let mut columns = Vec::new();
+    for column in &view.columns {
+        let ty = PgType::from_name(&column.type_name).unwrap_or(PgType::TEXT);
+        columns.push((batch_name(&column.name), ty));
+    }
+
+    let inputs = view.inputs.iter().map(|input| batch_name(&input.name));
+    Relation {
+        name: batch_name(&view.name),
+        columns,
+        keys: 0,
+        view: Some(View {
+            definition: view.query.clone(),
+            is_materialized: false,
+            inputs: inputs.collect(),
+        }),
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::{Tokens, mentions_system_names, reads_system_table};
+    use super::{Tokens, reads_system_table};
 
     #[test]
     fn version_function_agrees_with_the_server_version_setting() {
@@ -228,30 +236,6 @@ mod tests {
             assert!(
                 super::Query::new(text, &catalog, &super::FixedMemoryLimit(1 << 20)).is_err()
                     && !reads_system_table(&Tokens::new(text)),
-                "{text}"
-            );
-        }
-    }
-
-    #[test]
-    fn system_names_are_found_outside_strings() {
-        for (text, expected) in [
-            (
-                "SELECT * FROM \"rides\" WHERE area = 'pg_class'",
-                (false, false),
-            ),
-            ("select pg_catalog.version()", (true, false)),
-            ("SELECT pg_type FROM rides", (true, false)),
-            (
-                "SELECT 1 FROM rides JOIN pg_catalog.pg_class ON true",
-                (true, true),
-            ),
-            ("SELECT * FROM information_schema.tables", (true, true)),
-        ] {
-            let tokens = Tokens::new(text);
-            assert_eq!(
-                (mentions_system_names(&tokens), reads_system_table(&tokens)),
-                expected,
                 "{text}"
             );
         }

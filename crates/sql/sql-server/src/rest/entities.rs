@@ -163,6 +163,18 @@ async fn listing_entity(
     Ok(match listing_kind {
         ListingKind::Streams => json!({ "@type": "streams", "streams": sources(false) }),
         ListingKind::Tables => json!({ "@type": "tables", "tables": sources(true) }),
+        ListingKind::Views => {
+            let views = rows
+                .iter()
+                .map(|row| json!({ "name": row[0], "type": row[1], "topic": row[2] }));
+            json!({ "@type": "views", "views": views.collect::<Vec<Json>>() })
+        }
+        ListingKind::ViewColumns => {
+            let columns = rows
+                .iter()
+                .map(|row| json!({ "name": row[0], "type": row[1] }));
+            json!({ "@type": "viewDescription", "columns": columns.collect::<Vec<Json>>() })
+        }
         ListingKind::Types => {
             let types = rows
                 .iter()

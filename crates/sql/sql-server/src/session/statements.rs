@@ -5,6 +5,7 @@ use super::{Session, infer_stream};
 use crate::copy::CopyStatement;
 use crate::error::Error;
 use crate::interrupt::check_interrupt;
+use crate::plain_views::create_plain_view;
 use crate::query_runner::{QueryState, query_not_found};
 use crate::routing::Tokens;
 use crate::settings::{Assignment, Deadline, LIMIT_SETTINGS};
@@ -153,6 +154,15 @@ impl Session {
             StatementOutcome::Done(plan) if tokens.next_is_any(&["EXPLAIN"]) => {
                 Query::from_plan_text(&plan)?
             }
+            StatementOutcome::DefineView(definition) => {
+                assert!(self.engine.is_none(), "the engine should store a new view");
+
+                let context = self.statement_context(&self.catalog, deadline)?;
+                let engine = &self.bounded.engine;
+                let message =
+                    create_plain_view(&mut self.catalog, definition, engine, context, None).await?;
+                return Ok(PlannedStatement::Other(StatementOutcome::Done(message)));
+            }
             outcome => return Ok(PlannedStatement::Other(outcome)),
         };
         Ok(PlannedStatement::Rows(query))
@@ -245,17 +255,7 @@ impl Session {
     ) -> Result<BoundedQuery, Error> {
         let mut catalog = self.catalog.clone();
         loop {
-            let context = StatementContext {
-                sources: catalog.sources().cloned().collect(),
-                reader: Arc::new(KafkaTopicReader::new(
-                    self.client.clone(),
-                    self.timeouts.stall_timeout,
-                )),
-                memory_limit_bytes: self.memory_limit_bytes()?,
-                timeout: deadline.remaining(),
-                user: self.user_name.clone(),
-                account: self.account(),
-            };
+            let context = self.statement_context(&catalog, deadline)?;
             let error = match self.bounded.engine.plan(text, context).await {
                 Ok(query) => return self.require_read(&query.topics()).map(|()| query),
                 Err(error) => error,
@@ -271,6 +271,24 @@ impl Session {
                 return Err(error.into());
             }
         }
+    }
+
+    fn statement_context(
+        &self,
+        catalog: &Catalog,
+        deadline: Deadline,
+    ) -> Result<StatementContext, Error> {
+        let reader = KafkaTopicReader::new(self.client.clone(), self.timeouts.stall_timeout);
+
+        Ok(StatementContext {
+            sources: catalog.sources().cloned().collect(),
+            views: catalog.plain_views().cloned().collect(),
+            reader: Arc::new(reader),
+            memory_limit_bytes: self.memory_limit_bytes()?,
+            timeout: deadline.remaining(),
+            user: self.user_name.clone(),
+            account: self.account(),
+        })
     }
 
     /// Authorizes a continuous query. `catalog` supplies its properties.
@@ -310,9 +328,9 @@ impl Session {
             StatementOutcome::Table { columns, rows, .. } => {
                 StatementResult::listing(&columns, rows)
             }
-            StatementOutcome::Insert(record) => {
-                self.insert(record).await?;
-                StatementResult::done("INSERT 0 1", String::new())
+            StatementOutcome::Insert(records) => {
+                self.insert(&records).await?;
+                StatementResult::done(format!("INSERT 0 {}", records.len()), String::new())
             }
             StatementOutcome::Topics => {
                 let topics = self.visible_topics().await?.into_iter();

@@ -1,9 +1,13 @@
 //! Validates a statement against the current state and computes the records that apply it.
 
+use super::dependencies;
+use super::topic_deletion::TopicDeletion;
+use crate::bounded::BoundedResources;
 use crate::error::Error;
 use crate::names::{self, ForeignPrivateNames, Visibility};
 use crate::partitioning::{check_internal_topic_names, choose_partitioning};
 use crate::permissions::Permissions;
+use crate::plain_views::create_plain_view;
 use crate::query_resources;
 use crate::query_runner::query_not_found;
 use crate::registry::SchemaRegistrar;
@@ -18,7 +22,10 @@ use crate::topics::TopicPreparer;
 use crate::user_clients::UserClient;
 use authorizer::{Operation, Resource};
 use fair_share::Account;
-use sql_planner::{Catalog, PersistentQuery, QueryControl, SqlError, StatementOutcome};
+use sql_batch::{MemoryTopicReader, StatementContext};
+use sql_planner::{
+    Catalog, PersistentQuery, QueryControl, SqlError, StatementOutcome, ViewDefinition,
+};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -30,8 +37,8 @@ const USER_BYTES_MAX: usize = 4 << 20;
 pub(super) struct PlannedChange {
     pub(super) records: Vec<CommandRecord>,
     pub(super) result: CommandResult,
-    /// A topic to delete after the records are written.
-    pub(super) topic_to_delete: Option<String>,
+    /// The topics to delete after the records are written.
+    pub(super) topic_deletion: TopicDeletion,
 }
 
 impl PlannedChange {
@@ -49,7 +56,7 @@ impl PlannedChange {
                 query: None,
                 sequence_number,
             },
-            topic_to_delete: None,
+            topic_deletion: TopicDeletion::default(),
         }
     }
 }
@@ -78,6 +85,7 @@ async fn execute_for_user(
 /// Plans one user's statement. It has that user's client, and no access to the engine's.
 pub(super) struct ChangePlanner<'a> {
     pub(super) stored: &'a StoredState,
+    pub(super) bounded: &'a BoundedResources,
     pub(super) client: &'a UserClient,
     /// `None` if the cluster has no ACLs.
     pub(super) permissions: Option<&'a Permissions>,
@@ -95,15 +103,26 @@ impl ChangePlanner<'_> {
         let mut catalog = self.stored.catalog.with_session_settings(&request.session);
         let statement = catalog.substitute_variables(&request.statement)?;
         let hidden = self.restrict_catalog(&mut catalog, &statement);
+        dependencies::load_materialized_inputs(&mut catalog, self.stored);
 
         let account = request.user.account();
         let (before, outcome) = self.execute(&mut catalog, &statement, &account).await?;
+        let outcome = match outcome {
+            StatementOutcome::DefineView(definition) => {
+                StatementOutcome::Done(self.create_view(&mut catalog, definition, request).await?)
+            }
+            outcome => outcome,
+        };
+
         let records = catalog_diff_records(&before, &catalog);
         if let Some((key, _)) = records.iter().find(|(key, _)| hidden.contains(key)) {
             return Err(names::name_is_taken(key));
         }
 
-        check_sources_of_views(self.stored, &records)?;
+        // A rename rewrites the plain views that read the relation, but does not change their rows.
+        if !matches!(outcome, StatementOutcome::Renamed { .. }) {
+            check_sources_of_views(self.stored, &records)?;
+        }
 
         let outcome = self.with_partitioning(&before, &statement, outcome).await?;
         let mut change = match &outcome {
@@ -124,25 +143,23 @@ impl ChangePlanner<'_> {
                 records,
                 self.number,
                 text.clone(),
-                None,
+                Vec::new(),
             )?,
-            StatementOutcome::DeleteTopic(topic) => {
-                let text = format!("deleted topic {topic}");
-                plan_alter_or_drop(
-                    self.stored,
-                    &before,
-                    records,
-                    self.number,
-                    text,
-                    Some(topic.clone()),
-                )?
-            }
+            StatementOutcome::DeleteTopics { topics, message } => plan_alter_or_drop(
+                self.stored,
+                &before,
+                records,
+                self.number,
+                message.clone(),
+                topics.clone(),
+            )?,
+            StatementOutcome::Renamed { from, to } => self.plan_rename(records, from, to)?,
             _ => return Err(Error::other("this statement changes nothing")),
         };
 
         if let Some(permissions) = self.permissions {
             authorize_change(self.stored, permissions, &change)?;
-            self.record_new_names(permissions, &mut change)?;
+            self.record_new_names(permissions, &outcome, &mut change)?;
         }
         change
             .records
@@ -234,6 +251,50 @@ impl ChangePlanner<'_> {
                 return Err(error.into());
             }
         }
+    }
+
+    async fn create_view(
+        &self,
+        catalog: &mut Catalog,
+        definition: ViewDefinition,
+        request: &EngineRequest,
+    ) -> Result<String, Error> {
+        let account = request.user.account();
+        let _admission = self.bounded.admit_query(&account)?;
+
+        let context = StatementContext {
+            sources: catalog.sources().cloned().collect(),
+            views: catalog.plain_views().cloned().collect(),
+            // The query is never run.
+            reader: Arc::new(MemoryTopicReader::default()),
+            memory_limit_bytes: self.bounded.max_statement_bytes(&account),
+            // The caller stops waiting at the statement's deadline, which interrupts the planner.
+            timeout: None,
+            user: request.user.name().to_owned(),
+            account,
+        };
+
+        let engine = &self.bounded.engine;
+        create_plain_view(catalog, definition, engine, context, self.permissions).await
+    }
+
+    /// Completes `records`, which rename a declaration, with those that update the queries that use it.
+    fn plan_rename(
+        &self,
+        mut records: Vec<CommandRecord>,
+        from: &str,
+        to: &str,
+    ) -> Result<PlannedChange, Error> {
+        records.extend(dependencies::rename_in_queries(
+            self.stored,
+            &records,
+            from,
+            to,
+        )?);
+
+        let command = format!("catalog/{from}/rename");
+        let message = format!("renamed {from} to {to}");
+        Ok(PlannedChange::new(records, self.number, command, message))
     }
 
     /// Returns the stored query that `query` replaces, if any.
@@ -335,9 +396,16 @@ impl ChangePlanner<'_> {
     fn record_new_names(
         &self,
         permissions: &Permissions,
+        outcome: &StatementOutcome,
         change: &mut PlannedChange,
     ) -> Result<(), Error> {
-        let owner = &permissions.user.principal;
+        let previous_owner = match outcome {
+            StatementOutcome::Renamed { from, .. } => {
+                self.stored.owners.get(&format!("source/{from}"))
+            }
+            _ => None,
+        };
+        let owner = previous_owner.unwrap_or(&permissions.user.principal);
 
         let mut added = Vec::new();
         for (key, value) in &change.records {
@@ -372,6 +440,7 @@ impl ChangePlanner<'_> {
             StatementOutcome::SourceDeclared(source) => topics.prepare_source_topic(source).await,
             StatementOutcome::StartPersistentQuery(query) => {
                 if self.stored.catalog.source(&query.into.name).is_none() {
+                    dependencies::check_topic_is_unowned(self.stored, &query.into)?;
                     topics.check_topic_of_new_view(query, None).await?;
                 }
                 topics.prepare_result_topic(query).await
@@ -381,7 +450,7 @@ impl ChangePlanner<'_> {
     }
 }
 
-/// Rejects a change of a stream or table that a materialized view reads. Another column or type changes which records
+/// Rejects a change of a relation that a materialized view reads. Another column or type changes which records
 /// are readable, even old ones, so the view would no longer equal its query.
 fn check_sources_of_views(stored: &StoredState, records: &[CommandRecord]) -> Result<(), Error> {
     for (key, _) in records
@@ -403,8 +472,8 @@ fn check_sources_of_views(stored: &StoredState, records: &[CommandRecord]) -> Re
             return Err(Error::query(
                 "2BP01",
                 format!(
-                    "cannot change {name}, because materialized view {} reads it; declare its topic again under another \
-                 name, or DROP the view first",
+                    "cannot change {name}, because materialized view {} reads it; declare it again under another \
+                     name, or DROP the view first",
                     view.into
                 ),
             ));
@@ -436,22 +505,25 @@ fn authorize_change(
             .map_err(denied)?;
     }
 
-    let Some(topic) = &decision.topic_to_delete else {
-        return Ok(());
-    };
-
     // The owner of a private name chose its topic, which an administrator's script may not expect.
     for (key, _) in &decision.records {
         let name = names::name_in(key);
-        if stored.is_private_to_another(key, &permissions.user.principal) && name != topic {
+        if stored.is_private_to_another(key, &permissions.user.principal)
+            && let Some(topic) = stored.catalog.source(name).map(|source| &source.topic)
+            && decision.topic_deletion.topics.contains(topic)
+            && name != topic
+        {
             return Err(Error::Forbidden(format!(
-                "{name} is a private name of another user; DROP it without DELETE TOPIC, and then delete topic \
-                 {topic} if you intend to"
+                "{name} is a private name of another user; DROP it as a STREAM or TABLE without DELETE TOPIC, and \
+                 then delete topic {topic} if you intend to"
             )));
         }
     }
 
-    permissions.require(Operation::Delete, Resource::topic(topic))
+    for topic in &decision.topic_deletion.topics {
+        permissions.require(Operation::Delete, Resource::topic(topic))?;
+    }
+    Ok(())
 }
 
 /// Rejects a change that would make the total size of the user's stored definitions exceed [`USER_BYTES_MAX`]. Users
@@ -494,7 +566,7 @@ fn is_create_as_select(query: &PersistentQuery) -> bool {
 }
 
 impl StoredQuery {
-    fn creates_output(&self, name: &str) -> bool {
+    pub(super) fn creates_output(&self, name: &str) -> bool {
         self.into == name && !self.id.starts_with("INSERTQUERY")
     }
 }
@@ -574,7 +646,7 @@ fn plan_alter_or_drop(
     mut records: Vec<CommandRecord>,
     number: i64,
     text: String,
-    topic_to_delete: Option<String>,
+    topics_to_delete: Vec<String>,
 ) -> Result<PlannedChange, Error> {
     let mut command = "catalog/-/change".to_owned();
     let changed = records
@@ -582,52 +654,22 @@ fn plan_alter_or_drop(
         .and_then(|(key, value)| Some((key.split_once('/')?, value.is_some())));
     if let Some(((object_type, name), exists)) = changed {
         let is_table = before.source(name).is_some_and(|source| source.is_table);
-        let object_type = if object_type == "source" {
-            source_kind(is_table)
-        } else {
-            object_type
+        let object_type = match object_type {
+            "source" if before.source(name).is_none() => "view",
+            "source" => source_kind(is_table),
+            other => other,
         };
         command = format!(
             "{object_type}/{name}/{}",
             if exists { "alter" } else { "drop" }
         );
     }
-    let dropped: Vec<String> = records
-        .iter()
-        .filter(|(_, value)| value.is_none())
-        .filter_map(|(key, _)| key.strip_prefix("source/").map(str::to_owned))
-        .collect();
-    for name in &dropped {
-        let key = format!("source/{name}");
-        let uses = |query: &&Arc<StoredQuery>| {
-            // In another user's query, a private name refers to the topic of that name.
-            let author = query.author.as_ref();
-            if author.is_some_and(|author| stored.is_private_to_another(&key, &author.principal)) {
-                return false;
-            }
 
-            query.reads.contains(name) || query.into == *name && !query.creates_output(name)
-        };
-        let users: Vec<&str> = stored
-            .queries
-            .values()
-            .filter(uses)
-            .map(|query| query.id.as_str())
-            .collect();
-        if !users.is_empty() {
-            let users = users.join(", ");
-            return Err(Error::other(format!(
-                "{name} is used by {users}; first TERMINATE those queries, or DROP the views that they maintain"
-            )));
-        }
-        let makers = stored
-            .queries
-            .values()
-            .filter(|query| query.creates_output(name));
-        records.extend(makers.map(|query| (format!("query/{}", query.id), None)));
-    }
+    records.extend(dependencies::terminate_queries_of_dropped(
+        stored, &records,
+    )?);
     Ok(PlannedChange {
-        topic_to_delete,
+        topic_deletion: TopicDeletion::new(stored, &records, topics_to_delete),
         ..PlannedChange::new(records, number, command, text)
     })
 }

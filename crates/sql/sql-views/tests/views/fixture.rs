@@ -185,6 +185,7 @@ impl Fixture {
     async fn run(&self, query: &str) -> Result<Output, BatchError> {
         let context = StatementContext {
             sources: self.catalog.sources().cloned().collect(),
+            views: self.catalog.plain_views().cloned().collect(),
             reader: self.topics.clone(),
             memory_limit_bytes: 256 << 20,
             timeout: None,

@@ -75,7 +75,7 @@ impl Catalog {
             return error_at(name.position, message);
         }
 
-        if self.is_name_taken(&name.text) {
+        if self.find_relation(&name.text).is_some() {
             if statement.header.if_not_exists {
                 return Ok(StatementOutcome::Done(format!(
                     "{} already exists",
@@ -114,6 +114,8 @@ impl Catalog {
         }
 
         self.sources.insert(view.name.clone(), Arc::clone(&view));
+        self.set_materialized_inputs(&view.name, dataflow.named_relations().names());
+
         let query = PersistentQuery::for_view(dataflow, view);
         Ok(StatementOutcome::StartPersistentQuery(Arc::new(query)))
     }
@@ -122,17 +124,6 @@ impl Catalog {
         let missing = || SqlError::unsupported(0, "materialized views need a SQL session");
 
         self.view_planner.clone().ok_or_else(missing)
-    }
-
-    /// Returns whether bounded queries, for which `V` and `"v"` are the same name, already know `name`.
-    fn is_name_taken(&self, name: &str) -> bool {
-        let has_mixed_case = name.contains(char::is_lowercase) && name.contains(char::is_uppercase);
-        if has_mixed_case {
-            return self.sources.contains_key(name);
-        }
-
-        self.sources.contains_key(&name.to_lowercase())
-            || self.sources.contains_key(&name.to_uppercase())
     }
 
     fn declare_view(
@@ -151,13 +142,14 @@ impl Catalog {
             crate::limits::check_type(name.position, &column.data_type)?;
         }
 
-        let topic = match options.string_option("KAFKA_TOPIC") {
+        let prefix = self.setting_value("ksql.output.topic.name.prefix");
+        let prefix = prefix.unwrap_or_default();
+        let chosen_topic = options.string_option("KAFKA_TOPIC");
+        let topic = match chosen_topic {
             Some(topic) => topic.to_owned(),
-            None => {
-                let prefix = self.setting_value("ksql.output.topic.name.prefix");
-                format!("{}{}", prefix.unwrap_or_default(), name.text)
-            }
+            None => self.unused_view_topic(&format!("{prefix}{}", name.text)),
         };
+        let owns_topic = topic == name.text || chosen_topic.is_none() && prefix.is_empty();
 
         let mut defaults = self.format_defaults()?;
         defaults.wraps_single_value = true;
@@ -202,6 +194,7 @@ impl Catalog {
             topic_settings,
             is_read_only: false,
             is_view: true,
+            owns_topic,
             view_columns: Some(declared.view_columns),
             columns: declared.fields,
             key,

@@ -12,6 +12,9 @@ use crate::types::Type;
 use crate::value::Value;
 use std::sync::Arc;
 
+/// Maximum size in bytes of the records of one statement, not counting the last one.
+const INSERT_BYTES_MAX: usize = 16 << 20;
+
 impl Catalog {
     pub(super) fn lookup_writable_source(&self, name: &Identifier) -> Result<Arc<Source>> {
         let source = self.lookup_source(name)?;
@@ -31,6 +34,36 @@ impl Catalog {
         source.key.check_writable(name.position)?;
         source.value.check_writable(name.position)?;
         Ok(source.clone())
+    }
+
+    /// Builds the records of all rows, so that none is written if one is invalid.
+    pub(super) fn build_insert_records(
+        &self,
+        name: &Identifier,
+        columns: &[Identifier],
+        rows: &[Vec<Expression>],
+    ) -> Result<Vec<InsertedRecord>> {
+        let mut records = Vec::new();
+        let mut total_bytes = 0;
+
+        for values in rows {
+            if crate::is_interrupted() {
+                return error_at(name.position, "the statement was canceled");
+            }
+            if total_bytes > INSERT_BYTES_MAX {
+                let message = format!(
+                    "the rows exceed {INSERT_BYTES_MAX} bytes; split them into several statements"
+                );
+                return error_at(name.position, message);
+            }
+
+            let record = self.build_insert_record(name, columns, values)?;
+            total_bytes += record.key.as_ref().map_or(0, Vec::len);
+            total_bytes += record.value.as_ref().map_or(0, Vec::len);
+            records.push(record);
+        }
+
+        Ok(records)
     }
 
     /// Builds a record from the given values. Columns that are not listed are `NULL`.

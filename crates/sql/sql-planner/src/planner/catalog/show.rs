@@ -54,6 +54,7 @@ impl Catalog {
         match object_type.text.as_str() {
             "STREAMS" => sources(false),
             "TABLES" => sources(true),
+            "VIEWS" => Ok(self.show_views()),
             "TOPICS" => Ok(StatementOutcome::Topics),
             "QUERIES" => Ok(StatementOutcome::Queries),
             "TYPES" => {
@@ -99,7 +100,7 @@ impl Catalog {
             other => error_at(
                 object_type.position,
                 format!(
-                    "SHOW {other} is not supported; use STREAMS, TABLES, QUERIES, TOPICS, FUNCTIONS or TYPES"
+                    "SHOW {other} is not supported; use STREAMS, TABLES, VIEWS, QUERIES, TOPICS, FUNCTIONS or TYPES"
                 ),
             ),
         }
@@ -123,6 +124,10 @@ impl Catalog {
                 function.description
             )));
         }
+        if let Some(view) = self.find_plain_view(&name.text) {
+            return Ok(super::relations::describe_plain_view(view));
+        }
+
         let source = self.lookup_source(name)?;
         let row = |column: &DeclaredColumn| {
             let role = match &column.role {
@@ -148,10 +153,8 @@ impl Catalog {
     }
 
     /// Describes a query's plan and topology without running it.
-    pub(super) fn explain(&mut self, statement: Statement, text: &str) -> Result<StatementOutcome> {
-        let (sources, types) = (self.sources.clone(), self.types.clone());
-        let explained = self.execute_parsed(statement, text);
-        (self.sources, self.types) = (sources, types);
+    pub(super) fn explain(&self, statement: Statement, text: &str) -> Result<StatementOutcome> {
+        let explained = self.clone().execute_parsed(statement, text);
         let (plan, topology) = match explained? {
             StatementOutcome::StartPersistentQuery(query) => {
                 (query.describe_plan(), query.topology("explained"))

@@ -174,6 +174,7 @@ impl Catalog {
         let source = Source {
             name: name.text.clone(),
             is_table: create.is_table,
+            owns_topic: false,
             topic,
             topic_settings,
             is_read_only: false,

@@ -13,7 +13,7 @@ use sql_planner::Value;
 use std::sync::Arc;
 
 /// Returns the Postgres type of a column. A list of scalars is an array, and any other nested value is `json`.
-pub(super) fn pg_type_of(ty: &DataType) -> PgType {
+pub(crate) fn pg_type_of(ty: &DataType) -> PgType {
     match ty {
         DataType::Boolean => PgType::BOOL,
         DataType::Int8 | DataType::Int16 | DataType::UInt8 => PgType::INT2,
@@ -47,7 +47,7 @@ pub(super) fn pg_type_of(ty: &DataType) -> PgType {
 
 /// Converts a batch to rows whose values have the types that [`pg_type_of`] returns. `is_iso_8601` selects the text
 /// format of intervals.
-pub(super) fn batch_to_rows(
+pub(crate) fn batch_to_rows(
     batch: &RecordBatch,
     is_iso_8601: bool,
 ) -> Result<Vec<Vec<Datum>>, Error> {

@@ -1,0 +1,140 @@
+//! Keeps the stored queries and views consistent with a statement that drops or renames a relation.
+//!
+//! The catalog in which the statement ran has only what its user may see. The checks here cover all users.
+
+use crate::error::Error;
+use crate::stored_state::{CommandRecord, StoredQuery, StoredState};
+use sql_planner::{Catalog, Source};
+use std::collections::BTreeSet;
+
+/// Adds the inputs of the materialized views in `catalog`, which only their stored queries know.
+pub(super) fn load_materialized_inputs(catalog: &mut Catalog, stored: &StoredState) {
+    for query in stored.queries.values() {
+        let is_view = catalog.source(&query.into).is_some_and(|into| into.is_view);
+        if !is_view || !query.creates_output(&query.into) {
+            continue;
+        }
+
+        let inputs = query.reads.iter().filter(|name| reads(stored, query, name));
+        catalog.set_materialized_inputs(&query.into, inputs.cloned().collect());
+    }
+}
+
+/// Fails if a new query would write to the topic of a materialized view, which dropping that view deletes.
+pub(super) fn check_topic_is_unowned(stored: &StoredState, into: &Source) -> Result<(), Error> {
+    let mut sources = stored.catalog.sources();
+    if !sources.any(|source| source.owns_topic && source.topic == into.topic) {
+        return Ok(());
+    }
+
+    Err(Error::other(format!(
+        "topic {} belongs to a materialized view; choose another with WITH (KAFKA_TOPIC = '..')",
+        into.topic
+    )))
+}
+
+/// Returns whether `query` reads the relation that is declared as `name`.
+fn reads(stored: &StoredState, query: &StoredQuery, name: &str) -> bool {
+    query.reads.iter().any(|input| input == name) && can_refer_to(stored, query, name)
+}
+
+/// In the query of another user, a private name refers to the topic of that name instead of the declaration.
+fn can_refer_to(stored: &StoredState, query: &StoredQuery, name: &str) -> bool {
+    let key = format!("source/{name}");
+
+    let author = query.author.as_ref();
+    author.is_none_or(|author| !stored.is_private_to_another(&key, &author.principal))
+}
+
+/// Returns the tombstones of the queries that created the relations which `records` drop.
+///
+/// # Errors
+///
+/// Fails if a remaining query or view uses one of those relations.
+pub(super) fn terminate_queries_of_dropped(
+    stored: &StoredState,
+    records: &[CommandRecord],
+) -> Result<Vec<CommandRecord>, Error> {
+    let tombstones = records.iter().filter(|(_, value)| value.is_none());
+    let dropped: BTreeSet<&str> = tombstones
+        .filter_map(|(key, _)| key.strip_prefix("source/"))
+        .collect();
+
+    let is_terminated =
+        |query: &StoredQuery| dropped.contains(&*query.into) && query.creates_output(&query.into);
+
+    for name in &dropped {
+        check_views_are_changed(stored, records, name)?;
+
+        let mut users = Vec::new();
+        for query in stored.queries.values() {
+            let inserts = query.into == *name && can_refer_to(stored, query, name);
+            if !is_terminated(query) && (inserts || reads(stored, query, name)) {
+                users.push(query.id.as_str());
+            }
+        }
+        if !users.is_empty() {
+            let users = users.join(", ");
+            return Err(Error::other(format!(
+                "{name} is used by {users}; first TERMINATE those queries, or DROP the views that they maintain"
+            )));
+        }
+    }
+
+    let terminated = stored.queries.values().filter(|query| is_terminated(query));
+    Ok(terminated
+        .map(|query| (format!("query/{}", query.id), None))
+        .collect())
+}
+
+/// Returns the records that update the queries which read or write a renamed relation.
+///
+/// # Errors
+///
+/// Fails if the relation is read by a view that `records` do not update.
+pub(super) fn rename_in_queries(
+    stored: &StoredState,
+    records: &[CommandRecord],
+    from: &str,
+    to: &str,
+) -> Result<Vec<CommandRecord>, Error> {
+    check_views_are_changed(stored, records, from)?;
+
+    let mut updates = Vec::new();
+    for query in stored.queries.values() {
+        if !can_refer_to(stored, query, from) {
+            continue;
+        }
+
+        let mut renamed = StoredQuery::clone(query);
+        let names = renamed.reads.iter_mut().chain([&mut renamed.into]);
+        for name in names.filter(|name| *name == from) {
+            to.clone_into(name);
+        }
+
+        if renamed != **query {
+            updates.push(renamed.to_record());
+        }
+    }
+
+    Ok(updates)
+}
+
+/// Fails if `name` is read by a plain view that `records` leave as it is, because the user cannot see it.
+fn check_views_are_changed(
+    stored: &StoredState,
+    records: &[CommandRecord],
+    name: &str,
+) -> Result<(), Error> {
+    for view in stored.catalog.plain_views().filter(|view| view.reads(name)) {
+        let key = format!("source/{}", view.name);
+
+        if !records.iter().any(|(changed, _)| *changed == key) {
+            return Err(Error::Forbidden(format!(
+                "{name} is used by a view that you may not see; have an administrator DROP {name} with CASCADE"
+            )));
+        }
+    }
+
+    Ok(())
+}

@@ -1,0 +1,1 @@
+select * from {{ source('kafka', 'orders') }} where price > {{ var('min_price', 0) }}
