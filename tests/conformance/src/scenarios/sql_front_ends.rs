@@ -234,11 +234,10 @@ fn check_local_views(node: &Node<'_>) -> Result<(), TestError> {
     let args = ["--local", "-b", &node.bootstrap];
     let create = |name: &str| format!("CREATE MATERIALIZED VIEW {name} AS SELECT item FROM items;");
     let declare = "CREATE STREAM items (item STRING KEY, eur DOUBLE) WITH (KAFKA_TOPIC = 'prices', VALUE_FORMAT = 'JSON');";
-    let input = format!(
-        "{declare}\n{}\nDROP MATERIALIZED VIEW `prices`;\n",
-        create("`prices`")
-    );
-    let shell = start_interactive_shell(node.context, &args, &input)?;
+    let input = "CREATE STREAM others (item STRING) WITH (KAFKA_TOPIC = 'others', FORMAT = 'JSON', PARTITIONS = 1);\n\
+        CREATE MATERIALIZED VIEW `prices` AS SELECT item FROM others;\n\
+        DROP MATERIALIZED VIEW `prices`;\n";
+    let shell = start_interactive_shell(node.context, &args, input)?;
     await_output(&shell, "topic prices already has records")?;
     await_output(&shell, "materialized view prices does not exist")?;
     shell.kill()?;
