@@ -96,7 +96,8 @@ fn protobuf_decimals_and_times_use_kafka_connect_messages() {
         &[0x1a, 6, 0x08, 4, 0x10, 5, 0x18, 6],
         &[0x22, 2, 0x08, 7],
     ];
-    assert_eq!(written[0].value, Some(expected.concat()));
+    let value = written[0].value.clone();
+    assert_eq!(value, Some(expected.concat()));
     execute_statement(
         &mut catalog,
         "CREATE STREAM again WITH (KAFKA_TOPIC = 'p', VALUE_FORMAT = 'PROTOBUF')",
