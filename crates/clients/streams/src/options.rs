@@ -124,6 +124,8 @@ pub struct StreamsOptions {
     /// The maximum size in bytes of the results that one input record may produce. A record that exceeds it is handled
     /// according to [`StreamsOptions::failed`]. `None` sets no limit.
     pub results_bytes_max: Option<usize>,
+    /// `max.request.size`: the maximum size in bytes of a produce request, and thereby of a record. Default: 1 MiB.
+    pub request_bytes_max: usize,
     /// `store.queries.enable`: whether an instance answers the state store queries that other instances send with
     /// [`crate::Handle::query`].
     pub serve_remote_queries: bool,
@@ -164,6 +166,7 @@ impl Default for StreamsOptions {
             dead_letters: DeadLetterOptions::default(),
             skip_counters: None,
             results_bytes_max: None,
+            request_bytes_max: client::ProducerOptions::default().request_bytes_max,
             serve_remote_queries: false,
             standby_replicas: 0,
             accepts_future_timestamps: false,
@@ -317,6 +320,9 @@ impl StreamsOptions {
             }
             "memory.max.bytes" => {
                 self.memory_bytes_max = value.parse().map_err(|_| invalid("a number of bytes"))?
+            }
+            "max.request.size" => {
+                self.request_bytes_max = value.parse().map_err(|_| invalid("a number of bytes"))?
             }
             "num.standby.replicas" => {
                 self.standby_replicas =

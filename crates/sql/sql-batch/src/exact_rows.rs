@@ -9,6 +9,7 @@ use datafusion::arrow::array::{Array, ArrayRef, AsArray, new_null_array};
 use datafusion::arrow::compute::interleave;
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Int64Type, TimeUnit};
 use datafusion::arrow::error::ArrowError;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The name of the header. Its value is [`FORMAT_VERSION`], followed by the row in the format of [`crate::rows`].
@@ -44,7 +45,14 @@ impl Preserved {
 fn is_plain(ty: &DataType) -> bool {
     match ty {
         DataType::List(element) => is_plain(element.data_type()),
-        DataType::Struct(fields) => fields.iter().all(|field| is_plain(field.data_type())),
+        DataType::Struct(fields) => {
+            // A record's fields are matched regardless of case.
+            let names: BTreeSet<String> = fields
+                .iter()
+                .map(|field| field.name().to_uppercase())
+                .collect();
+            names.len() == fields.len() && fields.iter().all(|field| is_plain(field.data_type()))
+        }
         // The catalog sorts the entries of a map.
         DataType::Map(..) | DataType::Timestamp(..) | DataType::Time64(_) => false,
         _ => arrow_type(&sql_type(ty)) == *ty,

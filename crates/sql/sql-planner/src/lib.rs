@@ -52,6 +52,7 @@ mod time;
 mod types;
 mod value;
 mod view;
+mod view_column;
 
 pub use ast::QueryControl;
 pub use error::FormatError;
@@ -77,7 +78,8 @@ pub use streams_dsl::Headers;
 pub use time::MONTH_NAMES;
 pub use types::Type;
 pub use value::{Row, Value};
-pub use view::{QueryColumn, ViewColumn, ViewDataflow, ViewKey, ViewPlanner};
+pub use view::{QueryColumn, ViewDataflow, ViewKey, ViewPlanner};
+pub use view_column::ViewColumn;
 
 /// Formats a value as JSON. Dates and times are written as numbers, as in topics.
 #[must_use]

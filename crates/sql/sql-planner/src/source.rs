@@ -6,7 +6,7 @@ use crate::error::{Result, error_at};
 use crate::formats::{Format, KeyOrValue, Registry, SerdeLayout};
 use crate::time::DateTimePattern;
 use crate::types::{Type, quote_identifier};
-use crate::view::ViewColumn;
+use crate::view_column::ViewColumn;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;

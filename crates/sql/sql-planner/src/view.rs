@@ -5,24 +5,24 @@
 use crate::error::{FormatError, Result};
 use crate::formats::Format;
 use crate::named_relations::NamedRelations;
-use crate::planner::catalog::Catalog;
 use crate::source::Source;
 use crate::types::Type;
 use crate::value::Value;
+use crate::view_column::ViewColumn;
 use std::fmt::Debug;
 use std::sync::Arc;
 use streams_dsl::StreamsBuilder;
 
 /// Plans the queries of materialized views. Its methods block the thread.
 pub trait ViewPlanner: Debug + Send + Sync {
-    /// Plans the bounded query `select` over the streams and tables of `catalog`.
+    /// Plans the bounded query `select` over `relations`.
     ///
     /// # Errors
     ///
     /// Fails if the query is invalid, or if a view could not always equal its result.
-    fn plan(&self, select: &str, catalog: &Catalog) -> Result<Arc<dyn ViewDataflow>>;
+    fn plan(&self, select: &str, relations: NamedRelations) -> Result<Arc<dyn ViewDataflow>>;
 
-    /// Loads the [`ViewDataflow::stored_plan`] of `select`. `catalog` has the declarations that it was planned with.
+    /// Loads the [`ViewDataflow::stored_plan`] of `select`. `relations` are the declarations that it was planned with.
     ///
     /// # Errors
     ///
@@ -31,7 +31,7 @@ pub trait ViewPlanner: Debug + Send + Sync {
         &self,
         stored_plan: &str,
         select: &str,
-        catalog: &Catalog,
+        relations: NamedRelations,
     ) -> Result<Arc<dyn ViewDataflow>>;
 }
 
@@ -82,47 +82,6 @@ pub enum ViewKey {
     Columns(Vec<usize>),
     /// The view is a table whose key is an opaque string that is not one of its columns.
     Generated,
-}
-
-/// A column of a view as bounded queries see it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ViewColumn {
-    /// The name as PostgreSQL spells it. It need not be unique.
-    pub name: String,
-    /// The position in [`Source::fields`] of the column that holds the value in a record.
-    pub field: usize,
-    /// The Arrow type, as text.
-    pub exact_type: String,
-}
-
-impl ViewColumn {
-    /// Formats columns as the value of the option `VIEW_COLUMNS`: a JSON array of `[name, field, type]`.
-    pub(crate) fn format_all(columns: &[ViewColumn]) -> String {
-        let triples: Vec<_> = columns
-            .iter()
-            .map(|column| (&column.name, column.field, &column.exact_type))
-            .collect();
-
-        serde_json::to_string(&triples).expect("strings and numbers should serialize to JSON")
-    }
-
-    /// Reverses [`ViewColumn::format_all`] for a source with `field_count` declared columns.
-    pub(crate) fn parse_all(text: &str, field_count: usize) -> Option<Vec<ViewColumn>> {
-        let triples: Vec<(String, usize, String)> = serde_json::from_str(text).ok()?;
-
-        let mut columns = Vec::new();
-        for (name, field, exact_type) in triples {
-            if field >= field_count {
-                return None;
-            }
-            columns.push(ViewColumn {
-                name,
-                field,
-                exact_type,
-            });
-        }
-        Some(columns)
-    }
 }
 
 impl Source {

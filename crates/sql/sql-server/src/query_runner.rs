@@ -298,7 +298,9 @@ impl QueryRunner {
         let replicas = query.into.topic_settings.replicas;
 
         let mut topic_configs = self.options.topic_configs.clone();
+        let mut request_bytes_max = self.options.request_bytes_max;
         if query.into.is_view {
+            request_bytes_max = request_bytes_max.max(VIEW_INTERNAL_RECORD_BYTES_MAX);
             topic_configs.insert(
                 "max.message.bytes".to_owned(),
                 VIEW_INTERNAL_RECORD_BYTES_MAX.to_string(),
@@ -307,6 +309,7 @@ impl QueryRunner {
 
         StreamsOptions {
             topic_configs,
+            request_bytes_max,
             on_decode_error: DEAD_LETTER_POLICY,
             on_late_record: Some(DEAD_LETTER_POLICY),
             dead_letters: DeadLetterOptions {

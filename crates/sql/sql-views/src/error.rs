@@ -30,9 +30,17 @@ pub(crate) enum ViewError {
     #[error("the view's internal topic has a record that this version cannot read")]
     UnknownChange,
     #[error(
-        "{0} has more than {1} rows, which is the limit of a view; create the view again with a narrower query"
+        "{subject} has more than {rows_max} rows or {bytes_max} bytes; create the view again with a narrower query"
     )]
-    TooManyRows(&'static str, usize),
+    TooManyRows {
+        subject: &'static str,
+        rows_max: usize,
+        bytes_max: usize,
+    },
+    #[error(
+        "a join has more than 2^63 copies of a row; create the view again with a narrower query"
+    )]
+    TooManyCopies,
     #[error(
         "one batch of records changes more than {0} bytes of the view; create it again with a narrower query"
     )]

@@ -18,6 +18,7 @@ mod lower;
 mod plan;
 mod planner;
 mod topology;
+mod view;
 
 pub use planner::ViewEngine;
 pub use topology::changes_topic;

@@ -1,16 +1,15 @@
 //! Connects the catalog to the lowering and the topology.
 
-use crate::dataflow::Dataflow;
-use crate::error::{PlanResult, RunResult};
-use crate::functions::Functions;
+use crate::error::PlanResult;
 use crate::plan::{Plan, ResultKey};
+use crate::view::View;
 use crate::{lower, topology};
 use fair_share::Account;
 use sql_batch::{BatchEngine, BatchError, MemoryTopicReader, StatementContext, sql_type};
 use sql_planner::{
-    Catalog, NamedRelations, QueryColumn, Source, SqlError, ViewDataflow, ViewKey, ViewPlanner,
+    NamedRelations, QueryColumn, Source, SqlError, ViewDataflow, ViewKey, ViewPlanner,
 };
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 use streams_dsl::StreamsBuilder;
 
@@ -52,30 +51,17 @@ impl ViewEngine {
     }
 
     fn view(&self, plan: Plan, select: &str, relations: NamedRelations) -> PlanResult<View> {
-        let mut sources = Vec::new();
-        for name in &plan.sources {
-            let Some(source) = relations.sources.iter().find(|source| source.name == *name) else {
-                return Err(BatchError::new(
-                    "42P01",
-                    format!("the view's source {name} is not declared"),
-                ));
-            };
-            sources.push(Arc::clone(source));
-        }
-
-        Ok(View {
+        View::new(
             plan,
-            sources,
-            select: select.to_owned(),
-            engine: Arc::clone(&self.engine),
-            context: self.context(relations),
-            dataflow: OnceLock::new(),
-        })
+            select,
+            Arc::clone(&self.engine),
+            self.context(relations),
+        )
     }
 
-    fn plan_view(&self, select: &str, catalog: &Catalog) -> PlanResult<View> {
+    fn plan_view(&self, select: &str, declared: NamedRelations) -> PlanResult<View> {
         // The view keeps only the relations that it names, so that it does not keep the rest of the catalog alive.
-        let context = self.context(all_relations(catalog));
+        let context = self.context(declared);
         let (lowered, relations) = self.engine.with_logical_query(select, context, |query| {
             Ok((lower::lower(query)?, query.named_relations()))
         })?;
@@ -88,8 +74,12 @@ impl ViewEngine {
 }
 
 impl ViewPlanner for ViewEngine {
-    fn plan(&self, select: &str, catalog: &Catalog) -> Result<Arc<dyn ViewDataflow>, SqlError> {
-        let view = self.plan_view(select, catalog).map_err(to_sql_error)?;
+    fn plan(
+        &self,
+        select: &str,
+        relations: NamedRelations,
+    ) -> Result<Arc<dyn ViewDataflow>, SqlError> {
+        let view = self.plan_view(select, relations).map_err(to_sql_error)?;
 
         Ok(Arc::new(SharedView(Arc::new(view))))
     }
@@ -98,21 +88,12 @@ impl ViewPlanner for ViewEngine {
         &self,
         stored_plan: &str,
         select: &str,
-        catalog: &Catalog,
+        relations: NamedRelations,
     ) -> Result<Arc<dyn ViewDataflow>, SqlError> {
         let plan = Plan::from_json(stored_plan).map_err(to_sql_error)?;
-        let view = self
-            .view(plan, select, all_relations(catalog))
-            .map_err(to_sql_error)?;
+        let view = self.view(plan, select, relations).map_err(to_sql_error)?;
 
         Ok(Arc::new(SharedView(Arc::new(view))))
-    }
-}
-
-fn all_relations(catalog: &Catalog) -> NamedRelations {
-    NamedRelations {
-        sources: catalog.sources().cloned().collect(),
-        plain_views: catalog.plain_views().cloned().collect(),
     }
 }
 
@@ -121,40 +102,6 @@ fn to_sql_error(error: BatchError) -> SqlError {
         sqlstate: Some(error.sqlstate),
         missing_source_name: error.missing_table,
         ..SqlError::new(0, error.message)
-    }
-}
-
-/// A planned view.
-pub(crate) struct View {
-    pub(crate) plan: Plan,
-    /// The streams and tables of [`Plan::sources`].
-    pub(crate) sources: Vec<Arc<Source>>,
-    select: String,
-    engine: Arc<BatchEngine>,
-    context: StatementContext,
-    dataflow: OnceLock<Arc<Dataflow>>,
-}
-
-impl View {
-    /// Returns the operators. The first call compiles them, so a node that runs no task of the view does not.
-    pub(crate) fn dataflow(&self) -> RunResult<Arc<Dataflow>> {
-        if let Some(dataflow) = self.dataflow.get() {
-            return Ok(Arc::clone(dataflow));
-        }
-
-        let compiled = Arc::new(self.compile()?);
-        Ok(Arc::clone(self.dataflow.get_or_init(|| compiled)))
-    }
-
-    fn compile(&self) -> PlanResult<Dataflow> {
-        let plan = self.plan.clone();
-        let sources = self.sources.clone();
-
-        self.engine
-            .with_logical_query(&self.select, self.context.clone(), move |query| {
-                let functions = Functions::of(&query.analyze()?)?;
-                Dataflow::compile(&plan, &sources, &functions)
-            })
     }
 }
 

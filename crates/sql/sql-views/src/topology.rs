@@ -16,7 +16,7 @@ mod source_stage;
 mod stateful_stage;
 
 use crate::dataflow::Rejects;
-use crate::planner::View;
+use crate::view::View;
 use source_stage::SourceStage;
 use sql_planner::Source;
 use stateful_stage::StatefulStage;

@@ -41,6 +41,7 @@ impl SharedAppState {
         let options = ProducerOptions {
             transactional,
             buffer_bytes,
+            request_bytes_max: self.options.request_bytes_max,
             on_failure: FailurePolicy::Stop,
             auto_create_topics: !self.topology.has_dynamic_sink(),
             ..ProducerOptions::default()

@@ -410,7 +410,7 @@ fn pair_up(
     for (changed_row, stored_row) in changed_rows.iter().zip(stored_rows) {
         let weight = change.delta.weights[*changed_row as usize]
             .checked_mul(stored.weights[*stored_row as usize]);
-        weights.push(weight.ok_or(ViewError::TooManyRows("a join", i64::MAX as usize))?);
+        weights.push(weight.ok_or(ViewError::TooManyCopies)?);
     }
 
     let changed_columns = take_rows(&change.delta.columns, changed_rows)?;

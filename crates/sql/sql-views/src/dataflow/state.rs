@@ -12,8 +12,8 @@ use crate::error::{RunResult, ViewError};
 use crate::plan::SortKey;
 use datafusion::arrow::array::BooleanArray;
 use ring::digest::{SHA256, digest};
-use sql_batch::BatchError;
 use sql_batch::rows::{read_integer, write_integer};
+use sql_batch::{BatchError, widest_row_bytes};
 use std::borrow::Cow;
 use std::ops::{Bound, ControlFlow};
 
@@ -29,6 +29,16 @@ const DIGEST_BYTES: usize = 20;
 /// The longest sort key. It must be part of a key in full, and the store limits those to 64 KiB.
 const SORT_KEY_BYTES_MAX: usize = 32 << 10;
 
+/// The size of the longest row or aggregate that a view may compute. A value of the state can hold a few of them.
+pub(super) const ROW_BYTES_MAX: usize = 8 << 20;
+
+/// The maximum number and size of the rows that an operator computes a result from at once.
+const EXPANDED_ROWS_MAX: usize = 1_000_000;
+const EXPANDED_BYTES_MAX: usize = 256 << 20;
+
+/// Receives a key and its value.
+pub(crate) type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
+
 /// The task's state store. Reads see the changes that have not been committed yet.
 pub(crate) trait Store {
     fn get(&self, key: &[u8]) -> Option<Cow<'_, [u8]>>;
@@ -40,7 +50,7 @@ pub(crate) trait Store {
     fn written_bytes(&self) -> usize;
 
     /// Calls `visit` with the keys and values in key order, starting at `from`, until it breaks.
-    fn scan(&self, from: Bound<&[u8]>, visit: &mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>);
+    fn scan(&self, from: Bound<&[u8]>, visit: Visit<'_>);
 }
 
 /// The position of an operator in the plan.
@@ -124,6 +134,37 @@ impl Transition {
     }
 }
 
+/// The number and size of stored rows once each copy is a row of its own.
+#[derive(Default)]
+pub(super) struct ExpandedSize {
+    pub(super) rows: usize,
+    bytes: usize,
+}
+
+impl ExpandedSize {
+    pub(super) fn add(&mut self, row: &[u8], copies: usize) {
+        self.rows = self.rows.saturating_add(copies);
+        self.bytes = self.bytes.saturating_add(copies.saturating_mul(row.len()));
+    }
+
+    pub(super) fn fits(&self) -> bool {
+        self.rows <= EXPANDED_ROWS_MAX && self.bytes <= EXPANDED_BYTES_MAX
+    }
+
+    /// Fails unless the rows fit. `subject` tells the user which rows they are.
+    pub(super) fn check(&self, subject: &'static str) -> RunResult<()> {
+        if self.fits() {
+            return Ok(());
+        }
+
+        Err(ViewError::TooManyRows {
+            subject,
+            rows_max: EXPANDED_ROWS_MAX,
+            bytes_max: EXPANDED_BYTES_MAX,
+        })
+    }
+}
+
 impl Multiset {
     /// Returns the key of `row`.
     pub(super) fn key(&self, sort_key: &[u8], row: &[u8]) -> Vec<u8> {
@@ -190,13 +231,24 @@ impl Multiset {
     }
 
     /// Returns the first rows, which have at least `copies` copies together unless the group has fewer.
-    pub(super) fn first_copies(&self, store: &dyn Store, copies: usize) -> RunResult<Vec<Entry>> {
-        let mut found = 0;
+    ///
+    /// Fails, naming `subject`, if that many copies are too large to compute with.
+    pub(super) fn first_copies(
+        &self,
+        store: &dyn Store,
+        copies: usize,
+        subject: &'static str,
+    ) -> RunResult<Vec<Entry>> {
+        let mut size = ExpandedSize::default();
 
-        self.scan(store, Bound::Unbounded, |entry| {
-            found += entry.counts.copies as usize;
-            found < copies
-        })
+        let entries = self.scan(store, Bound::Unbounded, |entry| {
+            let missing = copies - size.rows;
+            size.add(&entry.row, missing.min(entry.counts.copies as usize));
+            size.rows < copies && size.fits()
+        })?;
+
+        size.check(subject)?;
+        Ok(entries)
     }
 }
 
@@ -258,15 +310,51 @@ pub(super) fn reject_long_sort_keys(
         return Ok(delta);
     }
 
-    let sort_keys: EncodedRows = delta.sort_keys(order)?;
-    let fits: Vec<bool> = sort_keys
+    let sort_keys = delta.sort_keys(order)?;
+    let message = format!("a view cannot order values of more than {SORT_KEY_BYTES_MAX} bytes");
+    reject_long(delta, &sort_keys, SORT_KEY_BYTES_MAX, message, rejects)
+}
+
+/// Rejects the rows of `delta` that are too long to be stored.
+pub(super) fn reject_long_rows(delta: Delta, rejects: &mut Rejects) -> RunResult<Delta> {
+    // The encoding of a value is at most a few times as long as the value in a column.
+    const ENCODING_FACTOR_MAX: usize = 16;
+
+    // The size of a nested value is only estimated, but a row must be rejected in every batch or in none.
+    let is_nested = delta
+        .columns
         .iter()
-        .map(|key| key.len() <= SORT_KEY_BYTES_MAX)
+        .any(|column| column.data_type().is_nested());
+    let row_bytes_max = if is_nested {
+        delta.bytes()
+    } else {
+        widest_row_bytes(&delta.columns)
+    };
+    if row_bytes_max <= ROW_BYTES_MAX / ENCODING_FACTOR_MAX {
+        return Ok(delta);
+    }
+
+    let rows = EncodedRows::of(&delta.columns, delta.len())?;
+    let message = format!("a view cannot compute a row of more than {ROW_BYTES_MAX} bytes");
+    reject_long(delta, &rows, ROW_BYTES_MAX, message, rejects)
+}
+
+/// Rejects the rows of `delta` whose `encodings` have more than `bytes_max` bytes.
+fn reject_long(
+    delta: Delta,
+    encodings: &EncodedRows,
+    bytes_max: usize,
+    message: String,
+    rejects: &mut Rejects,
+) -> RunResult<Delta> {
+    let fits: Vec<bool> = encodings
+        .iter()
+        .map(|bytes| bytes.len() <= bytes_max)
         .collect();
 
-    for (row, _) in fits.iter().enumerate().filter(|(_, fits)| !**fits) {
-        let message = format!("a view cannot order values of more than {SORT_KEY_BYTES_MAX} bytes");
-        rejects.add(&delta, row, BatchError::new("54000", message))?;
+    let error = BatchError::new("54000", message);
+    for row in (0..delta.len()).filter(|row| !fits[*row]) {
+        rejects.add(&delta, row, error.clone())?;
     }
     Ok(delta.filter(&BooleanArray::from(fits))?)
 }

@@ -2,6 +2,7 @@
 
 use super::delta::{rows_to_emit, take_rows};
 use super::expressions::{Expressions, InputSchema};
+use super::state::reject_long_rows;
 use super::{Context, Delta, Emit, Operator, Rejects};
 use crate::error::{PlanResult, RunResult};
 use crate::functions::Functions;
@@ -102,7 +103,10 @@ impl CompiledStep {
                 let mask = condition.test(&rows, rejects)?;
                 Ok(rows.filter(&mask)?)
             }
-            Kind::Project(expressions) => project(expressions, rows, rejects),
+            Kind::Project(expressions) => {
+                let results = project(expressions, rows, rejects)?;
+                reject_long_rows(results, rejects)
+            }
             Kind::Repeat(constants) => repeat(&rows, constants),
             Kind::Unnest {
                 columns,

@@ -6,18 +6,23 @@
 use super::delta::EMIT_ROWS;
 use super::expressions::{Expressions, InputSchema};
 use super::state::{Multiset, NodeId, add_copies, reject_long_sort_keys};
-use super::{Context, Delta, DeltaBuilder, Emit, Operator};
+use super::{Context, Delta, DeltaBuilder, Emit, Operator, Store};
 use crate::error::{PlanResult, RunResult, unsupported};
 use crate::functions::Functions;
 use crate::plan::{self, Comparison, Scalar, SortKey};
 use datafusion::arrow::array::{ArrayRef, BooleanArray, TimestampMillisecondArray};
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::logical_expr::ExprSchemable;
-use std::ops::{Bound, Range};
+use std::ops::{Bound, ControlFlow, Range};
 use std::sync::Arc;
 
 const ROWS_TABLE: u16 = 0;
 const BOUNDARY_TABLE: u16 = 1;
+
+/// The size of the rows that cross the boundary in one batch. If more are due, the next batches continue.
+const CROSSING_BYTES_MAX: usize = 32 << 20;
+/// The size that a row counts for besides its key and value.
+const ROW_OVERHEAD_BYTES: usize = 128;
 
 /// Sorts after every row that has the same value, because no row starts with this byte.
 const AFTER_EQUAL_ROWS: u8 = 0xff;
@@ -119,34 +124,36 @@ impl TimeFilter {
         Ok(boundary)
     }
 
-    /// Emits the rows that have crossed the threshold, and returns the current boundary.
+    /// Moves the boundary toward the threshold, past rows of about `bytes_max` at most. Emits those rows, and returns
+    /// the new boundary.
     ///
     /// The boundary is stored only if a row has crossed it. Otherwise the stored one still separates the same rows.
-    fn move_boundary(&self, context: &mut Context<'_>, emit: Emit<'_>) -> RunResult<Vec<u8>> {
+    fn move_boundary(
+        &self,
+        bytes_max: usize,
+        context: &mut Context<'_>,
+        emit: Emit<'_>,
+    ) -> RunResult<Vec<u8>> {
         let boundary_key = self.id.key(BOUNDARY_TABLE, &[]);
-        let new = self.boundary_at(context.now_ms)?;
+        let target = self.boundary_at(context.now_ms)?;
         let Some(old) = context.store.get(&boundary_key).map(|old| old.into_owned()) else {
-            return Ok(new);
+            return Ok(target);
         };
 
-        // The clock of this node is behind, or has been set back. The rows below the boundary are gone.
-        if new < old && self.plan.is_monotonic {
+        let weight_of_rising = if self.keeps_rows_above() { -1 } else { 1 };
+        let new;
+        let crossed_rows = if target >= old {
+            new = end_of_first_rows(&old..&target, bytes_max, context.store);
+            self.emit_rows(&old..&new, weight_of_rising, context, emit)?
+        } else if self.plan.is_monotonic {
+            // The clock of this node is behind, or has been set back. The rows below the boundary are gone.
             return Ok(old);
-        }
-
-        let is_rising = new > old;
-        let weight = if is_rising == self.keeps_rows_above() {
-            -1
         } else {
-            1
-        };
-        let crossed = if is_rising {
-            &old[..]..&new[..]
-        } else {
-            &new[..]..&old[..]
+            new = start_of_last_rows(&target..&old, bytes_max, context.store);
+            self.emit_rows(&new..&old, -weight_of_rising, context, emit)?
         };
 
-        if self.emit_rows(crossed, weight, context, emit)? > 0 {
+        if crossed_rows > 0 {
             context.store.put(&boundary_key, Some(&new));
         }
         Ok(new)
@@ -191,9 +198,48 @@ impl TimeFilter {
     }
 }
 
+/// Returns the end of the longest part at the start of `keys` whose rows have about `bytes_max` at most.
+fn end_of_first_rows(keys: Range<&[u8]>, bytes_max: usize, store: &dyn Store) -> Vec<u8> {
+    let mut end = keys.end.to_vec();
+    let mut bytes = 0;
+
+    store.scan(Bound::Included(keys.start), &mut |key, value| {
+        if key >= keys.end {
+            return ControlFlow::Break(());
+        }
+        if bytes >= bytes_max {
+            end = key.to_vec();
+            return ControlFlow::Break(());
+        }
+
+        bytes += key.len() + value.len() + ROW_OVERHEAD_BYTES;
+        ControlFlow::Continue(())
+    });
+    end
+}
+
+/// Returns the start of the longest part at the end of `keys` whose rows have about `bytes_max` at most.
+fn start_of_last_rows(keys: Range<&[u8]>, bytes_max: usize, store: &dyn Store) -> Vec<u8> {
+    let mut total_bytes = 0;
+    store.scan(Bound::Included(keys.start), &mut |key, value| {
+        if key >= keys.end {
+            return ControlFlow::Break(());
+        }
+
+        total_bytes += key.len() + value.len() + ROW_OVERHEAD_BYTES;
+        ControlFlow::Continue(())
+    });
+
+    match total_bytes.checked_sub(bytes_max) {
+        Some(excess_bytes @ 1..) => end_of_first_rows(keys, excess_bytes, store),
+        _ => keys.start.to_vec(),
+    }
+}
+
 impl Operator for TimeFilter {
     fn advance_time(&self, context: &mut Context<'_>, emit: Emit<'_>) -> RunResult<()> {
-        self.move_boundary(context, emit).map(drop)
+        self.move_boundary(CROSSING_BYTES_MAX, context, emit)
+            .map(drop)
     }
 
     fn apply(
@@ -203,7 +249,8 @@ impl Operator for TimeFilter {
         context: &mut Context<'_>,
         emit: Emit<'_>,
     ) -> RunResult<()> {
-        let boundary = self.move_boundary(context, emit)?;
+        // Rows cross only once in a batch, when time advances.
+        let boundary = self.move_boundary(0, context, emit)?;
         context
             .store
             .put(&self.id.key(BOUNDARY_TABLE, &[]), Some(&boundary));

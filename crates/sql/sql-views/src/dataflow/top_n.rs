@@ -3,17 +3,19 @@
 //! The rows of each partition are stored in order. A change costs time in proportion to the limit. If no row is ever
 //! removed, a row that has dropped below the limit cannot return, and is not stored.
 
-use super::state::{Counts, Entry, Multiset, NodeId, add_copies, put_entry, reject_long_sort_keys};
+use super::state::{
+    Counts, Entry, ExpandedSize, Multiset, NodeId, add_copies, put_entry, reject_long_sort_keys,
+};
 use super::{Context, Delta, DeltaBuilder, Emit, Groups, Operator, Store};
-use crate::error::{RunResult, ViewError};
+use crate::error::RunResult;
 use crate::plan;
 use datafusion::arrow::datatypes::DataType;
 use sql_batch::rows::write_integer;
+use std::collections::BTreeMap;
 
 const ROWS_TABLE: u16 = 0;
 
-/// The maximum number of rows of a partition that are read for a change.
-const SLICE_ROWS_MAX: usize = 1_000_000;
+const SLICE_SUBJECT: &str = "the result of LIMIT or OFFSET";
 
 pub(super) struct TopN {
     id: NodeId,
@@ -30,6 +32,14 @@ struct ChangedRow<'a> {
     weight: i64,
 }
 
+/// A row that competes for the places of a partition from which no row is ever removed.
+#[derive(Default)]
+struct Candidate<'a> {
+    row: &'a [u8],
+    stored_copies: i64,
+    added_copies: i64,
+}
+
 impl TopN {
     pub(super) fn new(id: NodeId, plan: &plan::TopN, types: Vec<DataType>) -> TopN {
         TopN {
@@ -42,7 +52,7 @@ impl TopN {
 
     /// Returns the stored rows up to the end of the slice.
     fn read_slice(&self, partition: &Multiset, store: &dyn Store) -> RunResult<Vec<Entry>> {
-        partition.first_copies(store, self.end.min(SLICE_ROWS_MAX + 1))
+        partition.first_copies(store, self.end, SLICE_SUBJECT)
     }
 
     /// Merges added rows into `old`, which are all stored rows of a partition, and stores those that are in the slice.
@@ -51,64 +61,52 @@ impl TopN {
         old: &[Entry],
         added: Vec<ChangedRow<'_>>,
         store: &mut dyn Store,
-    ) -> Vec<Entry> {
-        let old_keys = old.iter().map(|entry| {
-            (
-                &entry.key,
-                &entry.row[..],
-                entry.counts.copies,
-                entry.counts.copies,
-            )
-        });
-        let added_keys = added
-            .iter()
-            .map(|change| (&change.key, change.row, 0, change.weight));
-        let mut all: Vec<_> = old_keys.chain(added_keys).collect();
-        all.sort_by_key(|(key, ..)| *key);
+    ) -> RunResult<Vec<Entry>> {
+        let mut candidates: BTreeMap<&[u8], Candidate<'_>> = BTreeMap::new();
+        for entry in old {
+            let candidate = Candidate {
+                row: &entry.row,
+                stored_copies: entry.counts.copies,
+                added_copies: 0,
+            };
+            candidates.insert(&entry.key, candidate);
+        }
+        for change in &added {
+            let candidate = candidates.entry(&change.key).or_default();
+            candidate.row = change.row;
+            candidate.added_copies = change.weight;
+        }
 
         let mut best = Vec::new();
-        let mut free_places = i64::try_from(self.end).unwrap_or(i64::MAX);
-        for versions in all.chunk_by(|(key, ..), (next, ..)| key == next) {
-            let (key, row, stored_copies, _) = versions[0];
-            let copies = versions
-                .iter()
-                .map(|(.., copies)| copies)
-                .sum::<i64>()
-                .min(free_places);
-            free_places -= copies;
+        let mut size = ExpandedSize::default();
+        for (key, candidate) in candidates {
+            let free_places = i64::try_from(self.end - size.rows).unwrap_or(i64::MAX);
+            let copies = free_places.min(candidate.stored_copies + candidate.added_copies);
+            size.add(candidate.row, copies as usize);
 
             let counts = Counts { copies, matches: 0 };
-            if copies != stored_copies {
-                put_entry(store, key, counts, row);
+            if copies != candidate.stored_copies {
+                put_entry(store, key, counts, candidate.row);
             }
             if copies > 0 {
                 best.push(Entry {
-                    key: key.clone(),
+                    key: key.to_vec(),
                     counts,
-                    row: row.to_vec(),
+                    row: candidate.row.to_vec(),
                 });
             }
         }
-        best
+
+        size.check(SLICE_SUBJECT)?;
+        Ok(best)
     }
 
     /// Returns the row at each position up to the end of the slice.
-    fn positions<'a>(&self, entries: &'a [Entry]) -> RunResult<Vec<&'a [u8]>> {
+    fn positions<'a>(&self, entries: &'a [Entry]) -> Vec<&'a [u8]> {
         let copies =
             |entry: &'a Entry| std::iter::repeat_n(&entry.row[..], entry.counts.copies as usize);
-        let rows: Vec<&[u8]> = entries
-            .iter()
-            .flat_map(copies)
-            .take(self.end.min(SLICE_ROWS_MAX + 1))
-            .collect();
 
-        if rows.len() > SLICE_ROWS_MAX {
-            return Err(ViewError::TooManyRows(
-                "the result of LIMIT or OFFSET",
-                SLICE_ROWS_MAX,
-            ));
-        }
-        Ok(rows)
+        entries.iter().flat_map(copies).take(self.end).collect()
     }
 
     /// Adds the positions of the slice at which `old` and `new` differ to `changes`.
@@ -118,8 +116,8 @@ impl TopN {
         new: &[Entry],
         changes: &mut DeltaBuilder<'_>,
     ) -> RunResult<()> {
-        let old = self.positions(old)?;
-        let new = self.positions(new)?;
+        let old = self.positions(old);
+        let new = self.positions(new);
 
         let mut numbered = Vec::new();
         for position in self.plan.offset..old.len().max(new.len()) {
@@ -164,7 +162,7 @@ impl Operator for TopN {
 
             let old = self.read_slice(&partition, context.store)?;
             let new = if self.plan.is_append_only {
-                self.keep_best(&old, changed_rows.collect(), context.store)
+                self.keep_best(&old, changed_rows.collect(), context.store)?
             } else {
                 for change in changed_rows {
                     add_copies(context.store, &change.key, change.row, change.weight)?;

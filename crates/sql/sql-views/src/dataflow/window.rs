@@ -8,23 +8,18 @@
 mod call;
 
 use super::delta::{EMIT_ROWS, concat_rows};
-use super::expressions::{InputSchema, conform, record_batch};
-use super::state::{Entry, Multiset, NodeId, add_copies, reject_long_sort_keys};
+use super::expressions::{InputSchema, record_batch};
+use super::state::{Entry, ExpandedSize, Multiset, NodeId, add_copies, reject_long_sort_keys};
 use super::{Context, Delta, DeltaBuilder, Emit, Groups, Operator, Store};
-use crate::error::{PlanResult, RunResult, ViewError};
+use crate::error::{PlanResult, RunResult};
 use crate::functions::Functions;
 use crate::plan::{self, SortKey};
 use call::{Call, Reach};
-use datafusion::arrow::array::{ArrayRef, BooleanArray, RecordBatch, new_null_array};
+use datafusion::arrow::array::{ArrayRef, BooleanArray};
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
-use datafusion::error::DataFusionError;
-use sql_batch::BatchError;
 use std::ops::{Bound, Range};
 
 const ROWS_TABLE: u16 = 0;
-
-/// The maximum number of rows of a partition that are read for a change.
-const PARTITION_ROWS_MAX: usize = 1_000_000;
 
 pub(super) struct Window {
     id: NodeId,
@@ -61,10 +56,13 @@ impl Window {
             .map(|call| Call::new(call, &window.order, &input));
         let calls: Vec<Call> = calls.collect::<PlanResult<_>>()?;
 
-        // A change affects the rows whose frames reach it, and those need the rest of their frames.
+        // A change affects the rows whose frames reach it, and those need the frames of all calls.
         let reaches: Option<Vec<Reach>> = calls.iter().map(Call::reach).collect();
-        let rows_before_change =
-            reaches.and_then(|all| all.iter().map(|reach| reach.before + reach.after).max());
+        let rows_before_change = reaches.map(|reaches| {
+            let before = reaches.iter().map(|reach| reach.before).max();
+            let after = reaches.iter().map(|reach| reach.after).max();
+            before.unwrap_or(0) + after.unwrap_or(0)
+        });
 
         let reverse = |key: &SortKey| SortKey {
             column: key.column,
@@ -93,27 +91,23 @@ impl Window {
         earliest_change: &[u8],
         store: &dyn Store,
     ) -> RunResult<Vec<Entry>> {
-        let mut row_count = 0;
-        let mut rows_before = 0;
+        let mut size = ExpandedSize::default();
+        let mut rows_before: usize = 0;
 
         let entries = partition.scan(store, Bound::Unbounded, |entry| {
-            row_count += entry.counts.copies as usize;
+            let copies = entry.counts.copies as usize;
+            size.add(&entry.row, copies);
             if *entry.key > *earliest_change {
-                rows_before += entry.counts.copies as usize;
+                rows_before = rows_before.saturating_add(copies);
             }
 
             let has_enough = self
                 .rows_before_change
                 .is_some_and(|needed| rows_before > needed);
-            !has_enough && row_count <= PARTITION_ROWS_MAX
+            !has_enough && size.fits()
         })?;
 
-        if row_count > PARTITION_ROWS_MAX {
-            return Err(ViewError::TooManyRows(
-                "a partition of a window function",
-                PARTITION_ROWS_MAX,
-            ));
-        }
+        size.check("a partition of a window function")?;
         Ok(entries)
     }
 
@@ -135,22 +129,22 @@ impl Window {
         let mut is_kept = vec![true; rows.len()];
 
         for range in ranges {
-            match self.evaluate(&batch.slice(range.start, range.len())) {
-                Ok(columns) => results.push(columns),
-                Err(error) => {
-                    let error = BatchError::from(error);
-                    for row in range.clone() {
-                        context.rejects.add(&rows, row, error.clone())?;
+            let partition = batch.slice(range.start, range.len());
+
+            let mut columns = Vec::new();
+            for (call, ty) in self.calls.iter().zip(&self.result_types) {
+                let evaluated = call.evaluate(&partition, ty)?;
+                columns.push(evaluated.values);
+
+                for (position, error) in evaluated.failures {
+                    let row = range.start + position;
+                    if is_kept[row] {
+                        context.rejects.add(&rows, row, error)?;
                         is_kept[row] = false;
                     }
-                    results.push(
-                        self.result_types
-                            .iter()
-                            .map(|ty| new_null_array(ty, range.len()))
-                            .collect(),
-                    );
                 }
             }
+            results.push(columns);
         }
 
         let results: Vec<&[ArrayRef]> = results.iter().map(Vec::as_slice).collect();
@@ -158,15 +152,6 @@ impl Window {
 
         let (changes, _) = rows.filter(&BooleanArray::from(is_kept))?.consolidate()?;
         emit(changes, context)
-    }
-
-    fn evaluate(&self, partition: &RecordBatch) -> Result<Vec<ArrayRef>, DataFusionError> {
-        let mut columns = Vec::new();
-
-        for (call, ty) in self.calls.iter().zip(&self.result_types) {
-            columns.push(conform(call.evaluate(partition)?, ty)?);
-        }
-        Ok(columns)
     }
 }
 

@@ -263,7 +263,7 @@ impl Lowering<'_> {
             let value = self.scalar_subquery(&subquery)?;
 
             scope.subqueries.push((subquery, input.width()));
-            input = self.add_join(input, value, Join::without_keys(JoinKind::Left, None));
+            input = self.add_join(input, value, Join::without_keys(JoinKind::Inner, None));
         }
 
         Ok(input)

@@ -11,6 +11,8 @@ const FORMAT_VERSION: u8 = 1;
 
 /// The size from which a record takes no further row. It is far below the default `max.message.bytes`.
 const RECORD_BYTES_MAX: usize = 256 << 10;
+/// The second stage applies the rows of a record in one batch.
+const RECORD_ROWS_MAX: usize = 1_000;
 
 const HEADER_BYTES: usize = 2 * size_of::<u32>();
 
@@ -32,7 +34,7 @@ pub(super) fn encode(input: usize, rows: &Delta) -> RunResult<Vec<Vec<u8>>> {
         let first_row = next_row;
         let mut value = vec![0; HEADER_BYTES];
 
-        while next_row < rows.len() {
+        while next_row < rows.len().min(first_row + RECORD_ROWS_MAX) {
             let length = value.len();
             writer.write_row(next_row, &mut value);
 

@@ -91,18 +91,13 @@ impl<'a> ResultWriter<'a> {
         let key_writer = changes.writer(key_columns)?;
         let keys = EncodedRows::build(changes.len(), |row, bytes| key_writer.write_row(row, bytes));
 
-        // Each key has at most one removed and one added row, and only one of them is written.
+        let rejects_null_keys =
+            matches!(self.plan.key, ResultKey::Columns(_)) && !self.view.has_nullable_key();
         let mut written = Vec::new();
         for rows in Groups::of(&keys).members().iter() {
-            let mut added = rows.iter().filter(|row| changes.weights[**row] > 0);
-            let row = *added.next().unwrap_or(&rows[0]);
-            assert!(
-                added.next().is_none() && changes.weights[row] <= 1,
-                "the view's key should be unique"
-            );
+            let row = final_row(rows, &changes.weights);
 
-            let has_record_key = matches!(self.plan.key, ResultKey::Columns(_));
-            if has_record_key && !self.view.has_nullable_key() && key_writer.has_null(row) {
+            if rejects_null_keys && key_writer.has_null(row) {
                 let error = BatchError::new(
                     "23502",
                     "the view's key format cannot represent NULL; use JSON",
@@ -114,7 +109,7 @@ impl<'a> ResultWriter<'a> {
         }
 
         let rows = changes.take(&written)?;
-        let mut key_values = match self.plan.key {
+        let key_values = match self.plan.key {
             ResultKey::Columns(_) => {
                 to_values(key_columns.iter().map(|column| &rows.columns[*column]))?
             }
@@ -125,7 +120,18 @@ impl<'a> ResultWriter<'a> {
                     .collect(),
             ],
         };
-        let mut values = self.value_encoder(&rows)?;
+        self.write_keyed(&rows, key_values, rejects, context)
+    }
+
+    /// Writes a record for each added row, and a tombstone for each removed one. `key_values` has the key's columns.
+    fn write_keyed(
+        &self,
+        rows: &Delta,
+        mut key_values: Vec<Vec<Value>>,
+        rejects: &mut Rejects,
+        context: &mut StageContext<'_, '_>,
+    ) -> RunResult<()> {
+        let mut values = self.value_encoder(rows)?;
 
         let now = context.wall_clock_time();
         let mut key_parts = Vec::new();
@@ -138,7 +144,7 @@ impl<'a> ResultWriter<'a> {
             if *weight > 0 {
                 content = values.encode(row, key_bytes)?;
                 if content.is_none() {
-                    rejects.add(&rows, row, too_large())?;
+                    rejects.add(rows, row, too_large())?;
                 }
             }
 
@@ -193,6 +199,16 @@ impl ValueEncoder<'_> {
             headers: Headers(Vec::from_iter(header)),
         }))
     }
+}
+
+/// Returns the change that decides a key's record, among the `rows` of that key: the added row, or else the removed one.
+fn final_row(rows: &[usize], weights: &[i64]) -> usize {
+    let mut added = rows.iter().filter(|row| weights[**row] > 0);
+    let row = *added.next().unwrap_or(&rows[0]);
+
+    let is_unique = added.next().is_none() && weights[row] <= 1;
+    assert!(is_unique, "the view's key should be unique");
+    row
 }
 
 fn too_large() -> BatchError {

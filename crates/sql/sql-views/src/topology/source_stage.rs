@@ -4,7 +4,7 @@ use super::result_writer::ResultWriter;
 use super::{Bytes, StageContext, changes, report_rejects};
 use crate::dataflow::{Delta, Rejects};
 use crate::error::{RunResult, ViewError};
-use crate::planner::View;
+use crate::view::View;
 use datafusion::arrow::array::BooleanArray;
 use sql_batch::{AppendError, EXACT_ROW_HEADER, RecordFacts, SourceBatchBuilder};
 use sql_planner::{DecodeError, RecordDecoder, Source};

@@ -7,7 +7,7 @@ use crate::dataflow::{
     BATCH_OUTPUT_BYTES_MAX, Context, Dataflow, Delta, DeltaBuilder, Emit, Rejects, Store,
 };
 use crate::error::{RunResult, ViewError};
-use crate::planner::View;
+use crate::view::View;
 use sql_planner::Source;
 use std::borrow::Cow;
 use std::collections::BTreeMap;

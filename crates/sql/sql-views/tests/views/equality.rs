@@ -73,6 +73,8 @@ fn ordered_results_follow_changes() {
         "SELECT id, rank() OVER (ORDER BY n), sum(x) OVER (PARTITION BY g ORDER BY id ROWS 1 PRECEDING) FROM t",
         "SELECT lag(n, 2) OVER w, sum(n / 4::float8) OVER w, max(s) OVER w FROM e \
          WINDOW w AS (ORDER BY rowtime ROWS BETWEEN 1 PRECEDING AND 1 FOLLOWING)",
+        "SELECT sum(n) OVER (ORDER BY id ROWS 2 PRECEDING) AS a, \
+         sum(n) OVER (ORDER BY id ROWS BETWEEN CURRENT ROW AND 2 FOLLOWING) AS b FROM t",
         "SELECT DISTINCT ON (g) g, id FROM t ORDER BY g, n DESC, id",
         "SELECT g, windowend, count(*) FROM e WINDOW SESSION (4 SECONDS) GROUP BY g",
     ]);
@@ -82,6 +84,7 @@ fn ordered_results_follow_changes() {
 fn view_can_read_another_view() {
     assert_views_equal_queries(&[
         "SELECT at + INTERVAL '1 second' / 3 AS late, count(*) AS n FROM t GROUP BY 1",
+        "WITH unused AS (SELECT * FROM u) SELECT named_struct('a', id, 'A', n) FROM t",
         "SELECT n, max(late) FROM v0 GROUP BY n",
     ]);
 }
@@ -129,4 +132,26 @@ fn rows_enter_and_expire_with_the_clock() {
     // The row has expired before it is deleted.
     fixture.write("t", "1", None);
     assert_eq!(rows_after(&mut fixture, 19), ["3"]);
+}
+
+#[test]
+fn rows_that_expire_together_leave_in_several_batches() {
+    let mut fixture = Fixture::new();
+    fixture.create("v AS SELECT count(s) FROM e WHERE to_timestamp(n) >= now()");
+
+    let wide_text = "x".repeat(7_000_000);
+    for index in 0..6 {
+        let row = format!(r#"{{"s": "{index}{wide_text}", "n": 0}}"#);
+        fixture.write("e", "0", Some(&row));
+    }
+
+    for remaining in ["1", "0"] {
+        let driver = &mut fixture.view("V").driver;
+        driver
+            .advance_wall_clock(std::time::Duration::from_secs(1))
+            .unwrap();
+        fixture.collect_results();
+
+        assert_eq!(fixture.select("SELECT * FROM v").rows, [remaining]);
+    }
 }

@@ -38,6 +38,10 @@ fn view_that_could_differ_from_its_query_is_refused() {
             "v WITH (KAFKA_TOPIC = 'e') AS SELECT n FROM e",
             "which it reads",
         ),
+        (
+            "v WITH (KEY_FORMAT = 'DELIMITED') AS SELECT s, count(*) FROM e GROUP BY s",
+            "cannot tell NULL",
+        ),
         ("other.v AS SELECT n FROM e", "schema other does not exist"),
         ("\"t\" AS SELECT n FROM e", "already exists"),
     ] {
@@ -118,4 +122,58 @@ fn row_that_is_too_large_for_a_record_replaces_the_previous_one_with_none() {
 
     assert_eq!(fixture.select("SELECT count(*) FROM v").rows, ["0"]);
     assert_eq!(fixture.view("V").driver.read_rejected_rows().len(), 1);
+}
+
+#[test]
+fn row_that_is_too_large_for_the_state_is_rejected() {
+    let mut fixture = Fixture::new();
+    fixture.create("v AS SELECT count(DISTINCT repeat('x', n)) FROM t");
+
+    fixture.write("t", "1", Some(r#"{"n": 1}"#));
+    fixture.write("t", "2", Some(r#"{"n": 9000000}"#));
+
+    assert_eq!(fixture.select("SELECT * FROM v").rows, ["1"]);
+    assert_eq!(fixture.view("V").driver.read_rejected_rows().len(), 1);
+}
+
+#[test]
+fn rows_are_left_out_while_their_scalar_subquery_has_several_rows() {
+    let mut fixture = Fixture::new();
+    fixture.create("v AS SELECT id, (SELECT g FROM u) FROM t");
+    fixture.write("t", "1", Some("{}"));
+
+    for key in ["1", "2"] {
+        fixture.write("u", key, Some(r#"{"g": 7}"#));
+    }
+    assert_eq!(fixture.select("SELECT count(*) FROM v").rows, ["0"]);
+
+    fixture.write("u", "2", None);
+    assert_eq!(fixture.select("SELECT * FROM v").rows, ["1|7"]);
+}
+
+#[test]
+fn moving_aggregate_fails_only_for_the_frames_that_overflow() {
+    let mut fixture = Fixture::new();
+    fixture.create(
+        "v AS SELECT id, sum(s::numeric(38, 0)) OVER (ORDER BY id ROWS 1 PRECEDING) FROM t",
+    );
+    let row_with = |digits: &str| format!(r#"{{"s": "{digits}"}}"#);
+    let large = "9".repeat(38);
+
+    for (key, digits) in [
+        ("1", "0"),
+        ("2", &large),
+        ("3", &large),
+        ("4", "0"),
+        ("5", "1"),
+    ] {
+        fixture.write("t", key, Some(&row_with(digits)));
+    }
+    assert_eq!(
+        fixture.select("SELECT id FROM v").rows,
+        ["1", "2", "4", "5"]
+    );
+
+    fixture.write("t", "2", Some(&row_with("0")));
+    assert_eq!(fixture.select("SELECT count(*) FROM v").rows, ["5"]);
 }

@@ -4,11 +4,13 @@ use super::{Catalog, StatementOutcome};
 use crate::ast::{CreateHeader, DeclaredColumnRole};
 use crate::error::{Result, SqlError, error_at};
 use crate::formats::{Format, KeyOrValue};
+use crate::named_relations::NamedRelations;
 use crate::parser::ViewStatement;
 use crate::planner::query::PersistentQuery;
 use crate::source::{DeclaredColumn, PSEUDO_COLUMNS, SchemaSubject, Source, WithClauseOptions};
 use crate::types::Type;
-use crate::view::{QueryColumn, ViewColumn, ViewDataflow, ViewKey, ViewPlanner};
+use crate::view::{QueryColumn, ViewDataflow, ViewKey, ViewPlanner};
+use crate::view_column::ViewColumn;
 use std::sync::Arc;
 
 /// The name of the key column of a table whose key is not among its query's columns.
@@ -51,9 +53,9 @@ impl Catalog {
         let Some(parsed) = ViewStatement::parse(statement)? else {
             return error_at(0, "the statement does not create a materialized view");
         };
-        let dataflow = self
-            .require_view_planner()?
-            .load(stored_plan, parsed.select, self)?;
+        let dataflow =
+            self.require_view_planner()?
+                .load(stored_plan, parsed.select, self.all_relations())?;
 
         let StatementOutcome::SourceDeclared(view) = self.restore(declaration)? else {
             return error_at(0, "the view's declaration is damaged");
@@ -91,7 +93,9 @@ impl Catalog {
             });
         }
 
-        let planned = self.require_view_planner()?.plan(statement.select, self);
+        let planned = self
+            .require_view_planner()?
+            .plan(statement.select, self.all_relations());
         let dataflow = planned.map_err(|error| SqlError {
             pos: statement.select_position,
             ..error
@@ -118,6 +122,13 @@ impl Catalog {
 
         let query = PersistentQuery::for_view(dataflow, view);
         Ok(StatementOutcome::StartPersistentQuery(Arc::new(query)))
+    }
+
+    fn all_relations(&self) -> NamedRelations {
+        NamedRelations {
+            sources: self.sources().cloned().collect(),
+            plain_views: self.plain_views().cloned().collect(),
+        }
     }
 
     fn require_view_planner(&self) -> Result<Arc<dyn ViewPlanner>> {
@@ -230,6 +241,11 @@ fn view_key_format(options: &WithClauseOptions, key: &ViewKey) -> Result<Format>
     }
 
     match options.parse_format(true)? {
+        Some(format) if format.name() == "DELIMITED" => {
+            let message =
+                "format DELIMITED cannot tell NULL from an empty string; use JSON for the key";
+            error_at(options.position_of("KEY_FORMAT"), message)
+        }
         Some(format) => Ok(format),
         None => options.apply_delimiter(Format::Json, "KEY_DELIMITER"),
     }

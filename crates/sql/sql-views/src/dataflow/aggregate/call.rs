@@ -9,9 +9,11 @@
 
 use crate::dataflow::accumulators::{Accumulator, Addends, Chosen, Spread};
 use crate::dataflow::expressions::{InputSchema, conform, record_batch, sort_exprs};
-use crate::dataflow::state::{Entry, Multiset, NodeId, add_copies, append_digest, counts_of};
+use crate::dataflow::state::{
+    Entry, Multiset, NodeId, ROW_BYTES_MAX, add_copies, append_digest, counts_of,
+};
 use crate::dataflow::{Delta, DeltaBuilder, EncodedRows, Groups, Store};
-use crate::error::{PlanResult, RunResult, ViewError};
+use crate::error::{PlanResult, RunResult};
 use crate::functions::{Functions, aggregate_function};
 use crate::plan::{self, AggregateCall, Method, SortKey};
 use datafusion::arrow::array::{Array, ArrayRef, AsArray};
@@ -25,9 +27,6 @@ use datafusion::physical_expr::aggregate::{AggregateFunctionExpr, LoweredAggrega
 use sql_batch::BatchError;
 use sql_batch::rows::RowWriter;
 use std::sync::Arc;
-
-/// The maximum number of rows in a group whose aggregate is computed from all of them at once.
-const RECOMPUTED_ROWS_MAX: usize = 1_000_000;
 
 /// The rows of a delta, with their groups.
 pub(super) struct GroupedRows<'a> {
@@ -327,10 +326,13 @@ impl Call {
         for group in (0..accumulators.len()).filter(|group| has_lost_first[*group]) {
             let stored = self.values_of(rows, group);
 
-            let first = stored.first_copies(store, 1)?.pop().map(|entry| Chosen {
-                position: stored.position(&entry.key).to_vec(),
-                value: entry.row,
-            });
+            let first = stored
+                .first_copies(store, 1, "a group")?
+                .pop()
+                .map(|entry| Chosen {
+                    position: stored.position(&entry.key).to_vec(),
+                    value: entry.row,
+                });
             *accumulators[group] = Accumulator::First(first);
         }
         Ok(())
@@ -356,20 +358,12 @@ impl Call {
         }
 
         for group in (0..accumulators.len()).filter(|group| is_changed[*group]) {
-            let entries = self
-                .values_of(rows, group)
-                .first_copies(store, RECOMPUTED_ROWS_MAX + 1)?;
-            if entries
-                .iter()
-                .map(|entry| entry.counts.copies as usize)
-                .sum::<usize>()
-                > RECOMPUTED_ROWS_MAX
-            {
-                return Err(ViewError::TooManyRows(
-                    "a group of an aggregate such as array_agg",
-                    RECOMPUTED_ROWS_MAX,
-                ));
-            }
+            let stored = self.values_of(rows, group);
+            let entries = stored.first_copies(
+                store,
+                usize::MAX,
+                "a group of an aggregate such as array_agg",
+            )?;
 
             *accumulators[group] = Accumulator::Recomputed(recomputation.evaluate(&entries)?);
         }
@@ -440,7 +434,7 @@ impl Recomputation {
         })
     }
 
-    /// Returns the encoded result for the rows of a group, or no bytes if the function fails for them.
+    /// Returns the encoded result for the rows of a group, or no bytes if the function fails or the result is too long.
     fn evaluate(&self, entries: &[Entry]) -> Result<Vec<u8>, DataFusionError> {
         let mut rows = DeltaBuilder::new(&self.types)?;
         for entry in entries {
@@ -453,6 +447,9 @@ impl Recomputation {
         let mut result = Vec::new();
         if let Ok(value) = self.accumulate(rows) {
             RowWriter::new([&conform(value, &self.result_type)?])?.write_row(0, &mut result);
+        }
+        if result.len() > ROW_BYTES_MAX {
+            return Ok(Vec::new());
         }
         Ok(result)
     }

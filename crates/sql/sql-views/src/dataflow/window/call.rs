@@ -1,10 +1,10 @@
 //! Computes one window function for the rows of a partition.
 
-use crate::dataflow::expressions::{InputSchema, column, sort_exprs};
-use crate::error::PlanResult;
+use crate::dataflow::expressions::{InputSchema, column, conform, sort_exprs};
+use crate::error::{PlanResult, RunResult};
 use crate::functions::{aggregate_function, window_function};
 use crate::plan::{FrameBound, FrameUnits, SortKey, Term, WindowCall};
-use datafusion::arrow::array::{ArrayRef, RecordBatch};
+use datafusion::arrow::array::{ArrayRef, RecordBatch, new_null_array};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 use datafusion::error::DataFusionError;
@@ -18,6 +18,7 @@ use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
 use datafusion::physical_expr::window::SlidingAggregateWindowExpr;
 use datafusion::physical_plan::WindowExpr;
 use datafusion::physical_planner::create_window_expr;
+use sql_batch::BatchError;
 use std::sync::Arc;
 
 /// The longest distance of a frame's bound for which the frame counts as near its row.
@@ -42,6 +43,13 @@ struct Frame {
 pub(super) struct Reach {
     pub(super) before: usize,
     pub(super) after: usize,
+}
+
+/// The results of a call for some rows.
+pub(super) struct Evaluated {
+    pub(super) values: ArrayRef,
+    /// The positions of the rows that have no result, with the reasons.
+    pub(super) failures: Vec<(usize, BatchError)>,
 }
 
 impl Call {
@@ -83,21 +91,48 @@ impl Call {
         self.reach
     }
 
-    /// Returns the result of each of `rows`, which are consecutive rows of a partition.
-    pub(super) fn evaluate(&self, rows: &RecordBatch) -> Result<ArrayRef, DataFusionError> {
+    /// Computes the result of each of `rows`, which are consecutive rows of a partition.
+    pub(super) fn evaluate(&self, rows: &RecordBatch, ty: &DataType) -> RunResult<Evaluated> {
+        let near_aggregate = self.near_aggregate();
+
         // DataFusion slides a frame by subtracting the rows that leave it. The rounding of floats would then depend on
         // the rows before the frame, and thereby on where `rows` starts.
-        if let Some(frame) = self.frame
-            && let Some(sliding) = self
-                .expr
-                .as_any()
-                .downcast_ref::<SlidingAggregateWindowExpr>()
-            && self.expr.field()?.data_type().is_floating()
+        if let Some((function, frame)) = near_aggregate
+            && ty.is_floating()
         {
-            return aggregate_each_frame(sliding.get_aggregate_expr(), frame, rows);
+            return aggregate_each_frame(function, frame, rows, ty);
         }
 
-        self.expr.evaluate(rows)
+        let error = match self
+            .expr
+            .evaluate(rows)
+            .and_then(|values| Ok(conform(values, ty)?))
+        {
+            Ok(values) => {
+                return Ok(Evaluated {
+                    values,
+                    failures: Vec::new(),
+                });
+            }
+            Err(error) => BatchError::from(error),
+        };
+
+        // Whether a row fails must not depend on where `rows` starts either.
+        match near_aggregate {
+            Some((function, frame)) => aggregate_each_frame(function, frame, rows, ty),
+            None => Ok(Evaluated {
+                values: new_null_array(ty, rows.num_rows()),
+                failures: (0..rows.num_rows())
+                    .map(|row| (row, error.clone()))
+                    .collect(),
+            }),
+        }
+    }
+
+    fn near_aggregate(&self) -> Option<(&AggregateFunctionExpr, Frame)> {
+        let sliding: &SlidingAggregateWindowExpr = self.expr.as_any().downcast_ref()?;
+
+        Some((sliding.get_aggregate_expr(), self.frame?))
     }
 }
 
@@ -105,30 +140,53 @@ fn aggregate_each_frame(
     function: &AggregateFunctionExpr,
     frame: Frame,
     rows: &RecordBatch,
-) -> Result<ArrayRef, DataFusionError> {
+    ty: &DataType,
+) -> RunResult<Evaluated> {
     let row_count = rows.num_rows();
 
-    let mut arguments = Vec::new();
-    for argument in function.expressions() {
-        arguments.push(argument.evaluate(rows)?.into_array_of_size(row_count)?);
-    }
-
     let mut results = Vec::with_capacity(row_count);
+    let mut failures = Vec::new();
     for row in 0..row_count {
         let start = row.saturating_add_signed(frame.start).min(row_count);
         let end = row
             .saturating_add_signed(frame.end + 1)
             .clamp(start, row_count);
-        let framed: Vec<ArrayRef> = arguments
-            .iter()
-            .map(|values| values.slice(start, end - start))
-            .collect();
 
-        let mut accumulator = function.create_accumulator()?;
-        accumulator.update_batch(&framed)?;
-        results.push(accumulator.evaluate()?);
+        match aggregate(function, &rows.slice(start, end - start), ty) {
+            Ok(result) => results.push(result),
+            Err(error) => {
+                results.push(ScalarValue::try_new_null(ty)?);
+                failures.push((row, BatchError::from(error)));
+            }
+        }
     }
-    ScalarValue::iter_to_array(results)
+
+    let values = ScalarValue::iter_to_array(results)?;
+    Ok(Evaluated { values, failures })
+}
+
+fn aggregate(
+    function: &AggregateFunctionExpr,
+    rows: &RecordBatch,
+    ty: &DataType,
+) -> Result<ScalarValue, DataFusionError> {
+    let mut arguments = Vec::new();
+    for argument in function.expressions() {
+        arguments.push(
+            argument
+                .evaluate(rows)?
+                .into_array_of_size(rows.num_rows())?,
+        );
+    }
+
+    let mut accumulator = function.create_accumulator()?;
+    accumulator.update_batch(&arguments)?;
+
+    let result = accumulator.evaluate()?;
+    if result.data_type() == *ty {
+        return Ok(result);
+    }
+    ScalarValue::try_from_array(&conform(result.to_array()?, ty)?, 0)
 }
 
 fn near_frame(call: &WindowCall) -> PlanResult<Option<Frame>> {
