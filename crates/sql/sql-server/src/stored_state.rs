@@ -437,32 +437,43 @@ impl StoredState {
 
 /// Returns the records that turn the declarations of `before` into those of `after`.
 pub(crate) fn catalog_diff_records(before: &Catalog, after: &Catalog) -> Vec<CommandRecord> {
-    let all = |catalog: &Catalog| -> BTreeMap<String, String> {
-        let types = catalog
-            .types()
-            .map(|(name, declaration)| (format!("type/{name}"), declaration));
-        let sources = catalog.sources().map(|source| {
-            (
+    let old = unshared_records(before, after);
+    let new = unshared_records(after, before);
+
+    let removed = old.keys().filter(|key| !new.contains_key(*key));
+    let mut records: Vec<CommandRecord> = removed.map(|key| (key.clone(), None)).collect();
+
+    for (key, declaration) in new {
+        if old.get(&key) != Some(&declaration) {
+            records.push((key, Some(declaration)));
+        }
+    }
+    records
+}
+
+/// Returns the stored declarations of `catalog` by key, without the streams and tables that it shares with `other`.
+fn unshared_records(catalog: &Catalog, other: &Catalog) -> BTreeMap<String, String> {
+    let mut records = BTreeMap::new();
+
+    for (name, declaration) in catalog.types() {
+        records.insert(format!("type/{name}"), declaration);
+    }
+    for source in catalog.sources() {
+        let is_shared = other
+            .source(&source.name)
+            .is_some_and(|same| Arc::ptr_eq(source, same));
+        if !is_shared {
+            records.insert(
                 format!("source/{}", source.name),
                 source.to_create_statement(),
-            )
-        });
-        let views = catalog
-            .plain_views()
-            .map(|view| (format!("source/{}", view.name), view.to_create_statement()));
-        types.chain(sources).chain(views).collect()
-    };
-    let (before, after) = (all(before), all(after));
-    let removed = before
-        .keys()
-        .filter(|key| !after.contains_key(*key))
-        .map(|key| (key.clone(), None));
-    let new = after
-        .iter()
-        .filter(|(key, value)| before.get(*key) != Some(value));
-    removed
-        .chain(new.map(|(key, value)| (key.clone(), Some(value.clone()))))
-        .collect()
+            );
+        }
+    }
+    for view in catalog.plain_views() {
+        records.insert(format!("source/{}", view.name), view.to_create_statement());
+    }
+
+    records
 }
 
 #[cfg(test)]

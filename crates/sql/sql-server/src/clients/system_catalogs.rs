@@ -154,8 +154,9 @@ impl PostgresClient {
 
 /// Describes a stream or table. It is a view if it has a `writer`, the persistent query that writes to it.
 fn source_relation(source: &Source, writer: Option<&StoredQuery>) -> Relation {
-    // The record key of a windowed table includes the window, which is not one of the table's columns.
-    let has_primary_key = source.is_table && source.windowing().is_none();
+    // The record key of a windowed table includes the window, which is not one of the table's columns. As in
+    // PostgreSQL, a materialized view has no primary key.
+    let has_primary_key = source.is_table && !source.is_view && source.windowing().is_none();
     let keys = source.fields().filter(|(.., is_key)| *is_key).count();
 
     let view = (source.is_view || writer.is_some()).then(|| View {
