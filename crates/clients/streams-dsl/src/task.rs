@@ -244,6 +244,12 @@ impl Task {
         )
     }
 
+    /// Returns whether the task has a processor that [works in batches](crate::Processor::end_batch).
+    #[must_use]
+    pub fn works_in_batches(&self) -> bool {
+        !self.batch_nodes.is_empty()
+    }
+
     /// Lets the processors that [work in batches](crate::Processor::end_batch) process the records that they have
     /// collected. [`Task::flush`] also does this.
     ///

@@ -302,6 +302,14 @@ impl ActiveTask {
         self.is_dirty || self.inputs.iter().any(|input| input.buffered_records > 0)
     }
 
+    /// Returns whether the task works in batches and knows of more records, so that its batch can still grow.
+    pub(crate) fn is_filling_batch(&self) -> bool {
+        let mut inputs = self.inputs.iter();
+        let is_behind = inputs.any(|input| input.buffered_records > 0 || !input.is_fully_fetched);
+
+        self.task.works_in_batches() && self.is_dirty && is_behind
+    }
+
     /// Processes up to `limit` records and returns how many it processed.
     pub(crate) fn process(
         &mut self,
@@ -365,11 +373,13 @@ impl ActiveTask {
             count += 1;
         }
 
-        self.task
-            .end_batch(globals, now)
-            .map_err(|error| self.task_error(error))?;
-
         self.is_dirty |= count > 0;
+
+        if !self.is_filling_batch() {
+            self.task
+                .end_batch(globals, now)
+                .map_err(|error| self.task_error(error))?;
+        }
         Ok(count)
     }
 

@@ -36,7 +36,7 @@ pub trait Processor<K, V>: Send + 'static {
     /// Whether the task calls [`Processor::end_batch`].
     const WORKS_IN_BATCHES: bool = false;
 
-    /// Called when the task starts, when it has passed on the records that it has at hand, and before every commit.
+    /// Called when the task starts, when it has caught up with its input, and before every commit.
     ///
     /// A processor can therefore collect records in its own fields, and process them together here. It must not keep
     /// any of them afterward. Kafka Streams has no equivalent.

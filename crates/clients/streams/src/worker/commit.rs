@@ -22,6 +22,8 @@ use types::Timestamp;
 /// The producer's `transaction.timeout.ms`, which has the same value as in Kafka Streams. If a thread dies in the
 /// middle of a transaction and never restarts, that transaction blocks other clients for at most this long.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// The shortest commit interval while a task that works in batches is behind its input. A commit ends each batch.
+const CATCH_UP_COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 
 impl SharedAppState {
     /// Creates a producer with this transactional ID, fencing the previous one.
@@ -255,7 +257,11 @@ impl Worker {
     /// Returns whether there is something to commit and either the commit interval has elapsed or a limit on
     /// uncommitted work is reached.
     pub(super) fn is_commit_due(&self) -> bool {
-        let interval = self.shared.options.commit_interval;
+        let mut interval = self.shared.options.commit_interval;
+        if self.tasks.values().any(|task| task.is_filling_batch()) {
+            interval = interval.max(CATCH_UP_COMMIT_INTERVAL);
+        }
+
         let bytes: usize = self
             .tasks
             .values()

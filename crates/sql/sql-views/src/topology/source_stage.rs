@@ -13,7 +13,7 @@ use std::sync::Arc;
 use streams_dsl::{Headers, Offset, Processor, Record, TaskError, Timestamp};
 
 /// The size of the records from which a batch is processed before the task ends it.
-const BATCH_BYTES_MAX: usize = 4 << 20;
+const BATCH_BYTES_MAX: usize = 512 << 10;
 
 type SourceRecord<'a> = Record<'a, Vec<u8>, Bytes>;
 
