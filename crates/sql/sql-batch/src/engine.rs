@@ -5,7 +5,7 @@ use crate::error::{BatchError, Result};
 use crate::logical::LogicalQuery;
 use crate::query::{BoundedQuery, PlannedQuery};
 use crate::resolve::{self, DATABASE, Names, SCHEMA};
-use crate::scan::{ScanWarnings, TopicReader, TopicTable};
+use crate::scan::{ScanWarnings, TableRows, TopicReader, TopicTable};
 use crate::threads::{until, user_threads};
 use crate::{functions, postgres, syntax};
 use datafusion::catalog::{
@@ -227,9 +227,13 @@ impl Planner {
         handle: &Handle,
     ) -> Result<LogicalQuery> {
         let warnings = Arc::new(ScanWarnings::default());
-        let open_table = |source: Arc<Source>| -> Result<Arc<dyn TableProvider>> {
-            let table =
-                TopicTable::new(source, Arc::clone(&context.reader), Arc::clone(&warnings))?;
+        let open_table = |source: Arc<Source>, rows: TableRows| -> Result<Arc<dyn TableProvider>> {
+            let table = TopicTable::new(
+                source,
+                Arc::clone(&context.reader),
+                Arc::clone(&warnings),
+                rows,
+            )?;
             Ok(Arc::new(table))
         };
         let mut statement = syntax::parse(text)?;

@@ -43,5 +43,5 @@ pub use query::{BoundedQuery, ResultColumn, RunningQuery};
 pub use resolve::{DATABASE, VERSION};
 pub use scan::{
     AppendError, FetchedBatches, KafkaTopicReader, MemoryTopicReader, PartitionRange, RecordFacts,
-    ScanWarnings, SourceBatchBuilder, TopicReader, visible_fields,
+    ScanWarnings, SourceBatchBuilder, TableRows, TopicReader, extra_table_fields, visible_fields,
 };

@@ -4,7 +4,7 @@ use crate::budget::Interrupt;
 use crate::error::{BatchError, Result};
 use crate::query::PlannedQuery;
 use crate::resolve::Names;
-use crate::scan::ScanWarnings;
+use crate::scan::{ScanWarnings, TableRows};
 use datafusion::arrow::array::RecordBatch;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::{LogicalPlan, TableScan};
@@ -38,7 +38,9 @@ impl LogicalQuery {
     /// Returns the relations that the query names, even in a `WITH` query that it does not use.
     #[must_use]
     pub fn named_relations(&self) -> NamedRelations {
-        let tables = self.names.tables.values();
+        // The history of a table is a second entry for it.
+        let all = self.names.tables.values();
+        let tables = all.filter(|table| table.rows == TableRows::Current);
 
         NamedRelations {
             sources: tables.map(|table| Arc::clone(&table.source)).collect(),
@@ -53,6 +55,14 @@ impl LogicalQuery {
 
         let is_same_table = Arc::ptr_eq(&scan.source.schema(), &table.provider.schema());
         is_same_table.then_some(&table.source)
+    }
+
+    /// Returns which rows of its stream or table `scan` reads.
+    #[must_use]
+    pub fn rows_of(&self, scan: &TableScan) -> TableRows {
+        let table = self.names.tables.get(scan.table_name.table());
+
+        table.map_or(TableRows::Current, |table| table.rows)
     }
 
     /// Returns the plan with all types resolved and all corrections applied.

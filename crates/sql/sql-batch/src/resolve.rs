@@ -7,11 +7,13 @@
 mod calls;
 mod scope;
 mod template;
+mod temporal;
 mod views;
 mod windows;
 
 use crate::columns::{batch_name, original_name, quoted};
 use crate::error::{BatchError, Result};
+use crate::scan::TableRows;
 use crate::syntax::{self, MAX_RELATIONS, flow, item_name, simple_name};
 use datafusion::catalog::TableProvider;
 use datafusion::sql::sqlparser::ast::{
@@ -37,6 +39,7 @@ pub(crate) const SCHEMA: &str = "public";
 pub(crate) struct Table {
     pub(crate) source: Arc<Source>,
     pub(crate) provider: Arc<dyn TableProvider>,
+    pub(crate) rows: TableRows,
 }
 
 impl Table {
@@ -49,7 +52,8 @@ impl Table {
 }
 
 /// Creates the provider of a stream or table.
-pub(crate) type OpenTable<'a> = &'a dyn Fn(Arc<Source>) -> Result<Arc<dyn TableProvider>>;
+pub(crate) type OpenTable<'a> =
+    &'a dyn Fn(Arc<Source>, TableRows) -> Result<Arc<dyn TableProvider>>;
 
 /// The names that a statement uses.
 #[derive(Default)]
@@ -242,6 +246,11 @@ impl Resolver<'_> {
     fn resolve_joins(&mut self, tables: &mut TableWithJoins) -> Result<Scope> {
         let mut scope = self.resolve_factor(&mut tables.relation)?;
         for join in &mut tables.joins {
+            if let Some(time) = temporal::take_time(&mut join.relation) {
+                self.resolve_temporal_join(join, &time, &mut scope)?;
+                continue;
+            }
+
             let right = self.resolve_factor(&mut join.relation)?;
             if let Some(condition) = scope.join(right, &mut join.join_operator)? {
                 windows::apply_within(condition, &mut scope)?;
@@ -253,6 +262,9 @@ impl Resolver<'_> {
 
     fn resolve_factor(&mut self, factor: &mut TableFactor) -> Result<Scope> {
         self.count_relations(1)?;
+        if temporal::take_time(factor).is_some() {
+            return Err(temporal::misplaced_clause());
+        }
         if let Some(relation) = self.resolve_latest(factor)? {
             return Ok(Scope::of(relation));
         }
@@ -394,7 +406,8 @@ impl Resolver<'_> {
         if !self.names.tables.contains_key(&table.value) {
             let opened = Table {
                 source: Arc::clone(source),
-                provider: (self.open_table)(Arc::clone(source))?,
+                provider: (self.open_table)(Arc::clone(source), TableRows::Current)?,
+                rows: TableRows::Current,
             };
             self.names.tables.insert(table.value.clone(), opened);
         }

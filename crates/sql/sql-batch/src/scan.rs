@@ -44,10 +44,20 @@ pub(crate) struct TopicTable {
     source: Arc<Source>,
     reader: Arc<dyn TopicReader>,
     warnings: Arc<ScanWarnings>,
+    rows: TableRows,
     columns: Vec<ScanColumn>,
     schema: SchemaRef,
     /// The offsets of the topic's partitions. All scans share them, so both sides of a self-join read the same records.
     snapshot: OnceCell<Vec<PartitionRange>>,
+}
+
+/// The rows that a scan of a table returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TableRows {
+    /// The latest row of each key. A stream also has this value.
+    Current,
+    /// A row for each record, with the extra columns that [`SourceBatchBuilder::new`] describes.
+    History,
 }
 
 /// A column that a scan can produce.
@@ -107,14 +117,19 @@ impl TopicTable {
         source: Arc<Source>,
         reader: Arc<dyn TopicReader>,
         warnings: Arc<ScanWarnings>,
+        rows: TableRows,
     ) -> Result<TopicTable> {
-        let columns = SourceColumns::of(&source)?.columns;
+        let mut columns = SourceColumns::of(&source)?.columns;
+        if rows == TableRows::History {
+            columns.extend(latest::extra_columns());
+        }
 
         Ok(TopicTable {
             schema: schema_of(&columns),
             source,
             reader,
             warnings,
+            rows,
             columns,
             snapshot: OnceCell::new(),
         })
@@ -181,8 +196,8 @@ impl TableProvider for TopicTable {
                 .collect(),
             None => self.columns.clone(),
         };
-        let is_table = self.source.is_table;
-        if is_table {
+        let keeps_latest = self.source.is_table && self.rows == TableRows::Current;
+        if keeps_latest {
             columns.extend(latest::extra_columns());
         }
         let spec = ScanSpec {
@@ -192,12 +207,12 @@ impl TableProvider for TopicTable {
             schema: schema_of(&columns),
             columns,
             filter,
-            limit: limit.filter(|_| !is_table && filters.is_empty()),
+            limit: limit.filter(|_| !keeps_latest && filters.is_empty()),
         };
         let scan = TopicScanExec::new(spec, ranges, state.config().target_partitions());
         let record_count = scan.record_count();
         let scan: Arc<dyn ExecutionPlan> = Arc::new(scan);
-        if is_table {
+        if keeps_latest {
             latest::plan(scan, record_count)
         } else {
             Ok(scan)
@@ -259,6 +274,12 @@ pub fn visible_fields(source: &Source) -> Result<Vec<Field>, ArrowError> {
         .iter()
         .map(field_of)
         .collect())
+}
+
+/// Returns the extra columns that the batches of a table have. [`SourceBatchBuilder::new`] describes them.
+#[must_use]
+pub fn extra_table_fields() -> Vec<Field> {
+    latest::extra_columns().iter().map(field_of).collect()
 }
 
 fn fields_in_order(source: &Source) -> Vec<ScanColumn> {

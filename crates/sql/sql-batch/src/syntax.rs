@@ -7,7 +7,7 @@ mod check;
 mod tokens;
 
 pub(crate) use check::{MAX_RELATIONS, check_call_modifiers};
-pub(crate) use tokens::MARKER_QUOTE;
+pub(crate) use tokens::{AS_OF_MARKER, MARKER_QUOTE};
 
 use crate::columns::{DUPLICATE_SEPARATOR, batch_name, original_name, quoted};
 use crate::error::{BatchError, Result};

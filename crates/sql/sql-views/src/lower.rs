@@ -14,13 +14,13 @@ use crate::dataflow::EncodedRows;
 use crate::error::{PlanResult, unsupported};
 use crate::functions::Functions;
 use crate::plan::{Encoded, Input, Node, Operator, Plan, Step, VERSION, column_types};
-use datafusion::arrow::datatypes::DataType;
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Fields};
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{DFSchema, NullHandling};
 use datafusion::logical_expr::{LogicalPlan, Projection, TableScan, Union, Unnest};
 use expressions::{any_expression, is_clock, is_volatile};
 use relation::{Place, Relation};
-use sql_batch::{LogicalQuery, batch_name};
+use sql_batch::{LogicalQuery, TableRows, batch_name, extra_table_fields};
 use sql_planner::{Source, Type};
 use std::sync::Arc;
 
@@ -205,9 +205,14 @@ impl Lowering<'_> {
         let types = types_of(&scan.projected_schema);
         let key = table_key(&source, &columns);
 
+        let position = position.expect("the optimizer should add no source");
+        if self.query.rows_of(scan) == TableRows::History {
+            return Ok(self.history(position, scan.projected_schema.fields()));
+        }
+
         let input = self.inputs.len();
         self.inputs.push(Input {
-            source: position.expect("the optimizer should add no source"),
+            source: position,
             columns,
             steps: Vec::new(),
         });
@@ -218,6 +223,40 @@ impl Lowering<'_> {
                 .with_key(key));
         }
         Ok(Relation::new(Place::Streams(vec![input]), types).append_only_if(true))
+    }
+
+    /// Reads every record of the table at `source` in the plan's sources, as a row with these `fields`.
+    fn history(&mut self, source: usize, fields: &Fields) -> Relation {
+        // The rows of a table's input have its columns, followed by all extra ones.
+        let extra = extra_table_fields();
+        let is_extra = |field: &&Field| extra.iter().any(|other| other.name() == field.name());
+        let declared: Vec<&Field> = fields
+            .iter()
+            .map(AsRef::as_ref)
+            .filter(|field| !is_extra(field))
+            .collect();
+        let decoded: Vec<&Field> = declared.iter().copied().chain(&extra).collect();
+
+        let input = self.inputs.len();
+        self.inputs.push(Input {
+            source,
+            columns: declared.iter().map(|field| field.name().clone()).collect(),
+            steps: Vec::new(),
+        });
+
+        let types = decoded
+            .iter()
+            .map(|field| field.data_type().clone())
+            .collect();
+        let records = Relation::new(Place::Streams(vec![input]), types).append_only_if(true);
+
+        let position_of = |field: &FieldRef| {
+            let position = decoded
+                .iter()
+                .position(|other| other.name() == field.name());
+            position.expect("each field should be decoded")
+        };
+        self.select(records, fields.iter().map(position_of))
     }
 
     fn projection(&mut self, input: Relation, projection: &Projection) -> PlanResult<Relation> {

@@ -61,7 +61,7 @@ pub(crate) struct Input {
     /// The position in [`Plan::sources`].
     pub(crate) source: usize,
     pub(crate) columns: Vec<String>,
-    /// Always empty for a table, whose records are not its rows.
+    /// Always empty for an [`Operator::Table`], whose records are not its rows.
     pub(crate) steps: Vec<Step>,
 }
 

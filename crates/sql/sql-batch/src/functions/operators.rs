@@ -14,7 +14,7 @@ use datafusion::logical_expr::{
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 
 /// The columns that hold milliseconds since the Unix epoch.
-pub(crate) const TIME_COLUMNS: [&str; 3] = ["rowtime", "windowstart", "windowend"];
+pub(crate) const TIME_COLUMNS: [&str; 4] = ["rowtime", "windowstart", "windowend", "valid until"];
 
 /// About 30,000 years. Added before a division, so that the division also rounds down before 1970.
 const SHIFT_MS: i64 = 1_000_000_000_000_000;

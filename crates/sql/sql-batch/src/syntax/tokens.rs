@@ -10,6 +10,7 @@
 //! | `ROLLUP ((a + 1) * 2)` | `ROLLUP (((a + 1) * 2))` |
 //! | `FROM s WINDOW TUMBLING (..)` | `FROM s, [tumbling](size_ms)` |
 //! | `JOIN s WITHIN .. ON c` | `JOIN s ON [within](before_ms, after_ms) OR c` |
+//! | `JOIN t FOR SYSTEM_TIME AS OF s.c` | `JOIN t([as of], s.c)` |
 //!
 //! A name in square brackets is a marker. No statement text produces one, and `resolve` removes all of them.
 
@@ -23,6 +24,9 @@ use std::collections::HashMap;
 
 /// The quote style of a marker.
 pub(crate) const MARKER_QUOTE: char = '[';
+
+/// The marker of `FOR SYSTEM_TIME AS OF`.
+pub(crate) const AS_OF_MARKER: &str = "as of";
 
 /// Maximum number of tokens in a statement. The parser builds a chain of operators without recursion, but the chain is
 /// dropped recursively, so this limit and the stack size of the engine's threads depend on each other.
@@ -194,9 +198,7 @@ fn replace(token: Token, previous: Option<&Token>, input: &mut Parser<'_>) -> Re
     ];
     let [next, second, third] = input.peek_tokens::<3>();
     if is_word(&token, &["FOR"]) && is_word(&next, &["SYSTEM_TIME"]) && is_word(&second, &["AS"]) {
-        let message = "FOR SYSTEM_TIME AS OF is not supported in a bounded query; add EMIT CHANGES, or remove \
-                       the clause to join with the table's current rows";
-        return Err(BatchError::new("0A000", message));
+        return as_of(input);
     }
     if token == Token::Assignment {
         return Ok(vec![Token::RArrow]);
@@ -377,6 +379,30 @@ fn within(input: &mut Parser<'_>) -> Result<Vec<Token>> {
         vec![Token::make_keyword("OR")],
     ]
     .concat())
+}
+
+/// Parses the rest of `FOR SYSTEM_TIME AS OF column`.
+fn as_of(input: &mut Parser<'_>) -> Result<Vec<Token>> {
+    expect_words(input, &["SYSTEM_TIME", "AS", "OF"])?;
+
+    let mut tokens = vec![
+        Token::LParen,
+        Token::make_word(AS_OF_MARKER, Some(MARKER_QUOTE)),
+        Token::Comma,
+    ];
+    loop {
+        let part = input.next_token();
+        if !matches!(part.token, Token::Word(_)) {
+            return Ok(input.expected("a column such as o.ROWTIME", part)?);
+        }
+        tokens.push(part.token);
+
+        if !input.consume_token(&Token::Period) {
+            tokens.push(Token::RParen);
+            return Ok(tokens);
+        }
+        tokens.push(Token::Period);
+    }
 }
 
 fn marker(name: &str, arguments: &[i64]) -> Vec<Token> {

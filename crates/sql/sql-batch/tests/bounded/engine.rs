@@ -283,16 +283,20 @@ fn within_bounds_a_join_and_latest_selects_one_window() {
 }
 
 #[test]
-fn temporal_join_is_rejected() {
-    let error = shop()
-        .error("SELECT o.id FROM orders o JOIN totals for system_time as of o.ROWTIME t ON TRUE");
-    assert_eq!(error.sqlstate, "0A000");
-    assert!(
-        error
-            .message
-            .starts_with("FOR SYSTEM_TIME AS OF is not supported in a bounded query"),
-        "{error:?}"
-    );
+fn temporal_join_needs_a_table_on_the_right() {
+    let shop = shop();
+
+    for tables in [
+        "orders o JOIN totals for system_time as of o.ROWTIME t ON TRUE",
+        "orders o JOIN payments FOR SYSTEM_TIME AS OF o.ROWTIME p ON TRUE",
+        "totals FOR SYSTEM_TIME AS OF ROWTIME",
+    ] {
+        let error = shop.error(&format!("SELECT 1 FROM {tables}"));
+        assert!(
+            error.message.contains("applies only to a table"),
+            "{tables}: {error:?}"
+        );
+    }
 }
 
 #[test]

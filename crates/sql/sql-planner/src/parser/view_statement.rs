@@ -155,8 +155,6 @@ fn reject_streaming_clauses(query: &[ScriptToken<'_>]) -> Result<()> {
             "RETENTION"
         } else if starts_with(rest, &["EMIT", "CHANGES"]) || starts_with(rest, &["EMIT", "FINAL"]) {
             "EMIT"
-        } else if starts_with(rest, &["FOR", "SYSTEM_TIME"]) {
-            "FOR SYSTEM_TIME AS OF"
         } else {
             continue;
         };

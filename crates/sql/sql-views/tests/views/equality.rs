@@ -38,6 +38,8 @@ fn columns_keep_their_order_names_and_types() {
 #[test]
 fn joins_follow_changes_of_both_sides() {
     assert_views_equal_queries(&[
+        "SELECT e.n, v.*, t.s FROM e LEFT JOIN t FOR SYSTEM_TIME AS OF e.rowtime AS v ON e.g = v.id JOIN t ON t.id = 1",
+        "SELECT t.id, u.d FROM t JOIN u FOR SYSTEM_TIME AS OF t.at USING (id)",
         "SELECT t.n, u.d FROM t FULL JOIN u ON t.g = u.g AND t.id < u.id",
         "SELECT e.s, u.id FROM u RIGHT JOIN e ON e.g = u.g",
         "SELECT a.n, b.s FROM e a JOIN e b ON a.g = b.n",
@@ -153,5 +155,31 @@ fn rows_that_expire_together_leave_in_several_batches() {
         fixture.collect_results();
 
         assert_eq!(fixture.select("SELECT * FROM v").rows, [remaining]);
+    }
+}
+
+#[test]
+fn temporal_join_uses_the_version_that_was_valid_at_the_event() {
+    const QUERY: &str =
+        "SELECT e.n, t.s FROM e LEFT JOIN t FOR SYSTEM_TIME AS OF e.ROWTIME ON e.g = t.id";
+    let mut fixture = Fixture::new();
+    fixture.create(&format!("v AS {QUERY}"));
+
+    let versions = [
+        Some(r#"{"s": "a"}"#),
+        Some(r#"{"s": "b"}"#),
+        None,
+        Some(r#"{"s": "c"}"#),
+    ];
+    for (index, version) in versions.into_iter().enumerate() {
+        fixture.write("e", "0", Some(&format!(r#"{{"g": 1, "n": {index}}}"#)));
+        fixture.write("t", "1", version);
+    }
+
+    for query in [QUERY, "SELECT * FROM v"] {
+        assert_eq!(
+            fixture.select(query).rows,
+            ["0|NULL", "1|a", "2|b", "3|NULL"]
+        );
     }
 }
