@@ -60,7 +60,9 @@ impl Fixture {
         )));
 
         for declaration in DECLARATIONS {
-            catalog.execute(declaration).unwrap();
+            catalog
+                .execute(declaration)
+                .expect("the source should be declared");
         }
 
         Fixture {
@@ -91,7 +93,10 @@ impl Fixture {
     }
 
     pub fn start(&mut self, query: Arc<PersistentQuery>) {
-        let driver = TestDriver::with_partitions(&query.topology("app").unwrap(), 2);
+        let driver = TestDriver::with_partitions(
+            &query.topology("app").expect("the topology should be valid"),
+            2,
+        );
 
         self.views.push(RunningView {
             query,
@@ -105,7 +110,7 @@ impl Fixture {
         self.views
             .iter_mut()
             .find(|view| view.query.into.name == name)
-            .unwrap()
+            .expect("the view should exist")
     }
 
     /// Writes a record, and lets all views process it. A `value` of `None` is a tombstone.
@@ -143,7 +148,9 @@ impl Fixture {
 
         for view in &mut self.views {
             if view.query.topics().iter().any(|source| source == topic) {
-                view.driver.pipe_record(topic, record.clone()).unwrap();
+                view.driver
+                    .pipe_record(topic, record.clone())
+                    .expect("the view should process the record");
             }
         }
     }
@@ -165,7 +172,7 @@ impl Fixture {
     /// Restores every view from its changelog.
     pub fn restart(&mut self) {
         for view in &mut self.views {
-            view.driver.restart().unwrap();
+            view.driver.restart().expect("the view should restart");
         }
         self.collect_results();
     }
@@ -175,7 +182,7 @@ impl Fixture {
     pub fn select(&self, query: &str) -> Output {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .build()
-            .unwrap();
+            .expect("the runtime should start");
 
         runtime
             .block_on(self.run(query))

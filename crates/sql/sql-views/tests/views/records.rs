@@ -11,7 +11,7 @@ fn records_of(statement: &str, writes: &[(&str, &str, Option<&str>)]) -> Vec<Str
     }
 
     let text = |bytes: &Option<Vec<u8>>| {
-        String::from_utf8(bytes.clone().unwrap_or(b"-".to_vec())).unwrap()
+        String::from_utf8(bytes.clone().unwrap_or(b"-".to_vec())).expect("a record should be text")
     };
     let records = fixture.view("V").records.iter();
     records

@@ -12,7 +12,7 @@ const STORED_VIEWS: &str = include_str!("../../testdata/stored_views.jsonl");
 fn stored_views() -> Vec<Value> {
     STORED_VIEWS
         .lines()
-        .map(|line| serde_json::from_str(line).unwrap())
+        .map(|line| serde_json::from_str(line).expect("each line should be JSON"))
         .collect()
 }
 
@@ -23,12 +23,18 @@ fn restore(
 ) -> Result<sql_planner::PersistentQuery, sql_planner::SqlError> {
     let statement = format!(
         "CREATE MATERIALIZED VIEW v AS {}",
-        stored["select"].as_str().unwrap()
+        stored["select"]
+            .as_str()
+            .expect("a view should have a query")
     );
 
-    fixture
-        .catalog
-        .restore_view(&statement, stored["declaration"].as_str().unwrap(), plan)
+    fixture.catalog.restore_view(
+        &statement,
+        stored["declaration"]
+            .as_str()
+            .expect("a view should have a declaration"),
+        plan,
+    )
 }
 
 /// Returns a checksum of the keys and values that view `V` has written to its changelog. This is FNV-1a.
