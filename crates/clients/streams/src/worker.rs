@@ -373,6 +373,10 @@ impl Worker {
                 }
                 () = self.membership.sleep_until_due(wake) => {}
             }
+            // The application may have been paused during the poll. Its records then stay buffered.
+            if *self.paused_rx.borrow() {
+                continue;
+            }
             // The `select!` above is biased, so it never polls the standby tasks while input records keep arriving.
             // Apply their fetched records here so that they are not starved.
             Box::pin(self.standbys.apply_fetched(&self.shared)).await?;
