@@ -149,15 +149,20 @@ async fn static_quorum_upgrades_to_dynamic() {
         admin.update_features(&level, false, false).await.is_ok()
     })
     .await;
-    let features = admin
-        .features()
-        .await
-        .expect("the features should be described");
-    assert!(
+
+    // Any broker can answer, and it learns of the upgrade after the controller has committed it.
+    wait_until("the upgrade is reported", async || {
+        let features = admin
+            .features()
+            .await
+            .expect("the features should be described");
+
         features
             .iter()
             .any(|feature| feature.name == "kraft.version" && feature.finalized == Some(1))
-    );
+    })
+    .await;
+
     let before = describe_quorum(&admin).await;
     let other = before
         .voters
