@@ -9,7 +9,7 @@ use conformance::harness::ScenarioContext;
 use conformance::node::BrokerKind;
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until, run, run_unchecked};
 use serde_json::{Value, json};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const ADMIN_CREDENTIALS: &str = "admin:a:dmin";
@@ -155,20 +155,26 @@ impl Node {
         ensure(status.success(), || {
             format!("the node exited with {status}")
         })?;
-        let audit =
-            std::fs::read_to_string(self.dir.join("audit.log")).context("reading the audit log")?;
+        let audit = read_audit_log(&self.dir)?;
         denials.iter().try_for_each(|words| {
-            let matches = |line: &str| {
-                words
-                    .iter()
-                    .chain(&["\"allowed\":false"])
-                    .all(|word| line.contains(word))
-            };
-            ensure(audit.lines().any(matches), || {
+            ensure(has_denial(&audit, words), || {
                 format!("the audit log has no denial with {words:?}: {audit}")
             })
         })
     }
+}
+
+fn read_audit_log(node_dir: &Path) -> Result<String, TestError> {
+    std::fs::read_to_string(node_dir.join("audit.log")).context("reading the audit log")
+}
+
+/// Returns whether an entry of the `audit` log is about a denied request and has all `words`.
+fn has_denial(audit: &str, words: &[&str]) -> bool {
+    let mut denials = audit
+        .lines()
+        .filter(|line| line.contains("\"allowed\":false"));
+
+    denials.any(|line| words.iter().all(|word| line.contains(word)))
 }
 
 /// The shell finds the SQL server without any permission on its topic, and the console passes on its user's address.
@@ -545,15 +551,20 @@ pub(super) fn query_acls_apply(context: &ScenarioContext<'_>) -> Result<(), Test
     await_state("RUNNING")?;
     node.run_as_admin("acl deny alice read --topic rides")?;
     await_state("ERROR")?;
+
+    // The broker may deny a fetch first. The SQL service then checks the permission when it restarts the query.
+    let denied_read: &[&str] = &["User:alice", CLIENT_HOST, "\"Sql\"", "READ", "TOPIC:rides"];
+    poll_until(
+        CLIENT_DEADLINE,
+        || format!("the audit log has no denial with {denied_read:?}"),
+        || Ok(has_denial(&read_audit_log(&node.dir)?, denied_read).then_some(())),
+    )?;
     node.run_sql(200, ALICE_CREDENTIALS, "DROP STREAM mine;")?;
 
     node.run_sql(200, ALICE_CREDENTIALS, "DROP TYPE t0;")?;
     tenants::check_throttled_statement(&node)?;
 
-    node.stop_and_check_audit_log(&[
-        &["User:alice", CLIENT_HOST, "\"Sql\"", "READ", "TOPIC:rides"],
-        &["User:alice", "CREATE", "uncreated"],
-    ])
+    node.stop_and_check_audit_log(&[&["User:alice", "CREATE", "uncreated"]])
 }
 
 fn cluster_id(node: &Node) -> Result<String, TestError> {
