@@ -129,7 +129,8 @@ impl BatchEngine {
     ///
     /// # Errors
     ///
-    /// Returns [`BatchError`] if the statement is invalid or unsupported, if the timeout expires, or if `inspect` fails.
+    /// Returns [`BatchError`] if the statement is invalid or unsupported, if the timeout expires, or if `inspect`
+    /// fails.
     pub fn with_logical_query<T: Send + 'static>(
         &self,
         text: &str,

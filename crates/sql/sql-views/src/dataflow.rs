@@ -1,7 +1,7 @@
 //! The operators of a running view.
 //!
-//! An operator receives a [`Delta`] of one of its inputs, and emits deltas of its output to its parent. It keeps all its
-//! state in the task's store, so the operators themselves are immutable and shared by all tasks.
+//! An operator receives a [`Delta`] of one of its inputs, and emits deltas of its output to its parent. It keeps all
+//! its state in the task's store, so the operators themselves are immutable and shared by all tasks.
 //!
 //! Applying the emitted deltas one after another never removes a row that is not there. In between, however, the
 //! output can have rows that belong to no version of the input, such as two rows with one key.

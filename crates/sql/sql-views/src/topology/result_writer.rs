@@ -201,7 +201,8 @@ impl ValueEncoder<'_> {
     }
 }
 
-/// Returns the change that decides a key's record, among the `rows` of that key: the added row, or else the removed one.
+/// Returns the change that decides a key's record, among the `rows` of that key: the added row, or else the removed
+/// one.
 fn final_row(rows: &[usize], weights: &[i64]) -> usize {
     let mut added = rows.iter().filter(|row| weights[**row] > 0);
     let row = *added.next().unwrap_or(&rows[0]);
