@@ -17,7 +17,7 @@ use protocol::messages::alter_mirror_topics_request::{
 };
 use protocol::messages::sync_mirror_replicas_request::SyncMirrorReplicasRequest;
 use protocol::messages::sync_mirror_replicas_response::MirrorLeaderStatus;
-use protocol::mirror::{MirrorState, MirrorTopicAction};
+use protocol::mirror::MirrorTopicAction;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -91,7 +91,8 @@ impl LocalMirror {
 
     fn apply(&mut self, manager: &Arc<MirrorManager>, image: &MetadataImage, definition: Mirror) {
         if self.routing.is_some()
-            && (!definition.state.is_fetching() || definition.settings != self.definition.settings)
+            && (!definition.has_fetching_topics()
+                || definition.settings != self.definition.settings)
         {
             self.stop_fetching();
         }
@@ -118,11 +119,12 @@ impl LocalMirror {
                         previous.as_deref(),
                     )),
                 };
+                leader.set_mirror_state(definition.state_of(topic.name()));
                 self.leaders.borrow_mut().insert(key, leader);
             }
         }
         before.values().for_each(|leader| leader.unassign());
-        if definition.state.is_fetching() && self.routing.is_none() {
+        if definition.has_fetching_topics() && self.routing.is_none() {
             let task = routing::run(
                 Arc::clone(manager),
                 definition.clone(),
@@ -168,11 +170,9 @@ impl LocalMirror {
                     .map(|leader| (Rc::clone(leader), directive)),
             );
         }
-        if self.definition.state == MirrorState::Stopping {
-            cutover::advance(manager, &led).await;
-        }
+        cutover::advance(manager, &led).await;
         led.iter()
-            .filter_map(|(leader, directive)| leader.sync(self.definition.state, directive))
+            .filter_map(|(leader, directive)| leader.sync(directive))
             .collect()
     }
 

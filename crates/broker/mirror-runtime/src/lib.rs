@@ -129,6 +129,7 @@ impl MirrorManager {
             state: mirror.state.name().into(),
             source_cluster_id: mirror.source_cluster_id.into(),
             settings: mirror.settings.into_iter().map(setting).collect(),
+            selection: mirror.selection.into_iter().map(Into::into).collect(),
             progress: published.map(|published| published.at(self.now())),
             ..DescribedMirror::default()
         }

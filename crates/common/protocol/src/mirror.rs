@@ -2,8 +2,9 @@
 //! the command line, the console and the metrics derive from a response.
 
 use crate::messages::describe_mirrors_response::{
-    DescribedMirror, MirrorProgress, MirroredPartition,
+    DescribedMirror, MirrorProgress, MirroredPartition, TopicLink,
 };
+use std::collections::BTreeSet;
 
 /// The topic config under which DescribeConfigs names the mirror that keeps a topic read-only.
 pub const MIRROR_NAME_CONFIG: &str = "thalweg.mirror.name";
@@ -42,6 +43,8 @@ named_enum! {
     ///
     /// Users switch freely between the first four states. The mirror coordinator moves a mirror from `Promoting` or
     /// `FailingOver` to `Stopping`, which cannot be canceled, and from there to `Promoted` or `FailedOver`.
+    ///
+    /// In a cutover of some topics, only those topics move to `Stopping`. The mirror returns to its earlier state.
     MirrorState {
         /// Records and metadata are being copied.
         Mirroring = "mirroring",
@@ -117,6 +120,11 @@ named_enum! {
         Promote = "promote",
         /// Starts an immediate cutover.
         Failover = "failover",
+        /// Starts a planned cutover of some topics. It is not a variant of `Promote`, because a controller that does
+        /// not know the list of topics must reject it.
+        PromoteTopics = "promote-topics",
+        /// Starts an immediate cutover of some topics.
+        FailoverTopics = "failover-topics",
         /// Deletes a mirror.
         Delete = "delete",
     }
@@ -188,10 +196,11 @@ impl MirrorLag {
 }
 
 impl MirrorProgress<'_> {
-    /// Returns all partitions, each with its topic's name.
+    /// Returns the partitions, each with its topic's name, except those that an earlier cutover has taken out.
     pub fn partitions(&self) -> impl Iterator<Item = (&str, &MirroredPartition<'_>)> {
         self.topics
             .iter()
+            .filter(|topic| topic.earlier_cutover.is_empty())
             .flat_map(|topic| std::iter::repeat(&*topic.name).zip(&topic.partitions))
     }
 
@@ -206,6 +215,26 @@ impl MirrorProgress<'_> {
     pub fn has_transactions(&self) -> bool {
         self.partitions()
             .any(|(_, partition)| partition.rollback_offset >= 0)
+    }
+}
+
+impl TopicLink<'_> {
+    /// Returns why a cutover of this `kind` must not take only the topics in `selection`, if it would split the link.
+    #[must_use]
+    pub fn refusal(&self, selection: &BTreeSet<String>, kind: CutoverKind) -> Option<String> {
+        if self.binds_only_failover && kind == CutoverKind::Promotion {
+            return None;
+        }
+
+        let selected = self.topics.iter().find(|one| selection.contains(&***one))?;
+        let left_out = self
+            .topics
+            .iter()
+            .find(|one| !selection.contains(&***one))?;
+        Some(format!(
+            "{} both {selected} and {left_out}, so they must move together. Add {left_out} to --topics",
+            self.reason
+        ))
     }
 }
 

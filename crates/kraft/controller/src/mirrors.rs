@@ -3,6 +3,8 @@
 //! The leader epoch of a mirrored partition stays at least [`LeaderEpoch::CLUSTER_GAP`] above the epochs of its
 //! batches. It jumps by that much again whenever a topic becomes read-only or writable.
 
+mod cutover;
+
 use crate::restore::skip_producer_ids_record;
 use crate::{Controller, ControllerResult, VersionedRecord};
 use config::MirrorConfig;
@@ -87,10 +89,10 @@ impl Controller {
             MirrorOperation::Alter => self.alter_mirror_settings(request)?,
             MirrorOperation::Pause => self.set_mirror_state(request, MirrorState::Paused)?,
             MirrorOperation::Resume => self.set_mirror_state(request, MirrorState::Mirroring)?,
-            MirrorOperation::Promote => self.set_mirror_state(request, MirrorState::Promoting)?,
-            MirrorOperation::Failover => {
-                self.set_mirror_state(request, MirrorState::FailingOver)?
-            }
+            MirrorOperation::Promote
+            | MirrorOperation::PromoteTopics
+            | MirrorOperation::Failover
+            | MirrorOperation::FailoverTopics => self.start_cutover(request, operation)?,
         };
         Ok(ControllerResult {
             records,
@@ -130,15 +132,12 @@ impl Controller {
                 kafka.node()
             )));
         }
-        let mirror = Mirror {
-            name: request.name.to_string(),
-            id: self.random_uuid(),
-            version: 0,
-            state: MirrorState::Mirroring,
-            cutover: CutoverKind::Promotion,
-            source_cluster_id: request.source_cluster_id.to_string(),
-            settings: merged_mirror_settings(Configs::new(), request)?.0,
-        };
+        let mirror = Mirror::new(
+            request.name.to_string(),
+            self.random_uuid(),
+            request.source_cluster_id.to_string(),
+            merged_mirror_settings(Configs::new(), request)?.0,
+        );
         let mut records = self.mirror_records(mirror);
         records.extend(self.private_producer_ids_record());
         Ok(records)
@@ -175,43 +174,19 @@ impl Controller {
         Ok(self.mirror_records(Mirror { settings, ..mirror }))
     }
 
+    /// Pauses or resumes all topics, which cancels a cutover that is still waiting.
     fn set_mirror_state(
         &self,
         request: &AlterMirrorRequest<'_>,
         state: MirrorState,
     ) -> Result<Vec<VersionedRecord>, ApiError> {
-        let mirror = self.mirror_before_cutover(&request.name)?;
-        let cutover = match state == MirrorState::FailingOver {
-            true => CutoverKind::from_name(&request.transactions)
-                .filter(|kind| *kind != CutoverKind::Promotion)
-                .ok_or_else(|| {
-                    invalid("transactions must be recent-recovery-point, recovery-point, keep-all or discard-all")
-                })?,
-            false => CutoverKind::Promotion,
-        };
-        let is_tiered = |topic: &TopicImage| {
-            self.image
-                .configs(TOPIC_RESOURCE_TYPE, topic.name())
-                .any(|(key, value)| {
-                    key == "remote.storage.enable" && value.trim().eq_ignore_ascii_case("true")
-                })
-        };
-        if cutover == CutoverKind::DiscardAll
-            && let Some((topic, _)) = self
-                .image
-                .mirrored_topics(&mirror.name)
-                .find(|(topic, _)| is_tiered(topic))
-        {
-            return Err(invalid(format!(
-                "discard-all cannot truncate topic {}, which uses tiered storage",
-                topic.name()
-            )));
-        }
-        Ok(self.mirror_records(Mirror {
-            state,
-            cutover,
-            ..mirror
-        }))
+        let mut mirror = self.mirror_before_cutover(&request.name)?;
+
+        mirror.state = state;
+        mirror.selection.clear();
+        mirror.cutover = CutoverKind::Promotion;
+
+        Ok(self.mirror_records(mirror))
     }
 
     fn delete_mirror(
@@ -357,25 +332,6 @@ impl Controller {
             }
         }
         Ok(result)
-    }
-
-    fn advance_cutover(&mut self, mirror: Mirror) -> Result<Vec<VersionedRecord>, ApiError> {
-        let is_writable = self.image.mirrored_topics(&mirror.name).next().is_none();
-        let state = match (mirror.state, mirror.cutover) {
-            (MirrorState::Promoting | MirrorState::FailingOver, _) => MirrorState::Stopping,
-            (MirrorState::Stopping, CutoverKind::Promotion) if is_writable => MirrorState::Promoted,
-            (MirrorState::Stopping, _) if is_writable => MirrorState::FailedOver,
-            (state, _) => {
-                return Err(invalid(format!(
-                    "the cutover cannot advance from state {}",
-                    state.name()
-                )));
-            }
-        };
-        let mut records = self.mirror_records(Mirror { state, ..mirror });
-        // An earlier version of Thalweg may have created the mirror without changing the producer IDs.
-        records.extend(self.private_producer_ids_record());
-        Ok(records)
     }
 
     fn change_mirror_topic(

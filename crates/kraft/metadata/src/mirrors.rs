@@ -6,13 +6,18 @@
 use crate::image::MetadataImage;
 use crate::topics::TopicImage;
 use protocol::mirror::{CutoverKind, MirrorState};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use types::Uuid;
 
 /// The config resource type of a mirror. The resource name is the mirror's name.
 pub const MIRROR_RESOURCE_TYPE: i8 = 100;
 /// The config resource type of a [`MirrorLink`]. The resource name is the ID of the local topic.
 pub const MIRROR_LINK_RESOURCE_TYPE: i8 = 101;
+
+/// The prefix of the configs that list a mirror's [`Mirror::selection`].
+const SELECTED_PREFIX: &str = "_selected.";
+/// The prefix of the configs that list a mirror's [`Mirror::departed`] topics.
+const DEPARTED_PREFIX: &str = "_departed.";
 
 /// The definition of a mirror.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,8 +28,15 @@ pub struct Mirror {
     pub id: Uuid,
     /// Increases with each change of the state or the settings.
     pub version: i64,
-    /// The lifecycle state.
+    /// The lifecycle state. With a `selection`, it is that of the selected topics. See [`Mirror::state_of`].
     pub state: MirrorState,
+    /// The topics of a promotion or failover that is waiting to start. Empty if `state` applies to all topics.
+    pub selection: BTreeSet<String>,
+    /// The state of the topics outside `selection`, to which the mirror returns: `Mirroring` or `Paused`.
+    pub unselected_state: MirrorState,
+    /// The topics that have left the mirror while it continued, each with the kind of its cutover. They are `Stopping`
+    /// until they are writable, and the mirror never takes them back.
+    pub departed: BTreeMap<String, CutoverKind>,
     /// The last cutover that was requested.
     pub cutover: CutoverKind,
     /// The ID of the source cluster. The mirror never fetches from another one.
@@ -34,21 +46,119 @@ pub struct Mirror {
 }
 
 impl Mirror {
+    /// Returns a mirror that copies all its topics.
+    #[must_use]
+    pub fn new(
+        name: String,
+        id: Uuid,
+        source_cluster_id: String,
+        settings: BTreeMap<String, String>,
+    ) -> Mirror {
+        Mirror {
+            name,
+            id,
+            version: 0,
+            state: MirrorState::Mirroring,
+            selection: BTreeSet::new(),
+            unselected_state: MirrorState::Mirroring,
+            departed: BTreeMap::new(),
+            cutover: CutoverKind::Promotion,
+            source_cluster_id,
+            settings,
+        }
+    }
+
+    /// Returns the state of a topic that the mirror keeps read-only.
+    #[must_use]
+    pub fn state_of(&self, topic: &str) -> MirrorState {
+        if self.departed.contains_key(topic) {
+            MirrorState::Stopping
+        } else if self.selection.is_empty() || self.selection.contains(topic) {
+            self.state
+        } else {
+            self.unselected_state
+        }
+    }
+
+    /// Returns whether a promotion or failover applies to a topic that the mirror keeps read-only.
+    #[must_use]
+    pub fn is_cutting_over(&self, topic: &str) -> bool {
+        matches!(
+            self.state_of(topic),
+            MirrorState::Promoting | MirrorState::FailingOver | MirrorState::Stopping
+        )
+    }
+
+    /// Returns the kind of a topic's cutover, if it has one, and otherwise that of the last request.
+    #[must_use]
+    pub fn cutover_of(&self, topic: &str) -> CutoverKind {
+        self.departed.get(topic).copied().unwrap_or(self.cutover)
+    }
+
+    /// Returns whether the leaders of some topics fetch from the source.
+    #[must_use]
+    pub fn has_fetching_topics(&self) -> bool {
+        let has_unselected_topics = !self.selection.is_empty();
+
+        self.state.is_fetching() || (has_unselected_topics && self.unselected_state.is_fetching())
+    }
+
     /// Returns the configs that store the mirror. The names of those that are not settings start with `_`.
     #[must_use]
     pub fn to_configs(&self) -> BTreeMap<String, String> {
-        let fields = [
-            ("_id", self.id.to_string()),
-            ("_version", self.version.to_string()),
-            ("_state", self.state.name().to_owned()),
-            ("_cutover", self.cutover.name().to_owned()),
-            ("_source.cluster.id", self.source_cluster_id.clone()),
-        ];
-        fields
-            .into_iter()
-            .map(|(name, value)| (name.to_owned(), value))
-            .chain(self.settings.clone())
-            .collect()
+        let mut configs = self.settings.clone();
+        let mut set = |name: &str, value: &str| configs.insert(name.to_owned(), value.to_owned());
+
+        set("_id", &self.id.to_string());
+        set("_version", &self.version.to_string());
+        set("_cutover", self.cutover.name());
+        set("_source.cluster.id", &self.source_cluster_id);
+
+        if self.selection.is_empty() {
+            set("_state", self.state.name());
+        } else {
+            // A broker that does not know selections must not apply the cutover to all topics.
+            set("_state", self.unselected_state.name());
+            set("_selection.state", self.state.name());
+        }
+
+        for topic in &self.selection {
+            set(&format!("{SELECTED_PREFIX}{topic}"), "true");
+        }
+        for (topic, kind) in &self.departed {
+            set(&format!("{DEPARTED_PREFIX}{topic}"), kind.name());
+        }
+
+        configs
+    }
+
+    /// Reads the result of [`Mirror::to_configs`]. Returns `None` if a field is missing or invalid.
+    fn from_configs(name: &str, configs: &BTreeMap<&str, &str>) -> Option<Mirror> {
+        let id = configs.get("_id")?.parse().ok()?;
+        let source_cluster_id = (*configs.get("_source.cluster.id")?).to_owned();
+        let mut mirror = Mirror::new(name.to_owned(), id, source_cluster_id, BTreeMap::new());
+
+        mirror.version = configs.get("_version")?.parse().ok()?;
+        mirror.cutover = CutoverKind::from_name(configs.get("_cutover")?)?;
+        mirror.state = MirrorState::from_name(configs.get("_state")?)?;
+
+        if let Some(selected_state) = configs.get("_selection.state") {
+            mirror.unselected_state = mirror.state;
+            mirror.state = MirrorState::from_name(selected_state)?;
+        }
+
+        for (&key, &value) in configs {
+            if let Some(topic) = key.strip_prefix(SELECTED_PREFIX) {
+                mirror.selection.insert(topic.to_owned());
+            } else if let Some(topic) = key.strip_prefix(DEPARTED_PREFIX) {
+                let kind = CutoverKind::from_name(value)?;
+                mirror.departed.insert(topic.to_owned(), kind);
+            } else if !key.starts_with('_') {
+                mirror.settings.insert(key.to_owned(), value.to_owned());
+            }
+        }
+
+        Some(mirror)
     }
 }
 
@@ -117,21 +227,9 @@ impl MetadataImage {
     /// Returns the mirror with this name.
     #[must_use]
     pub fn mirror(&self, name: &str) -> Option<Mirror> {
-        let (fields, settings): (BTreeMap<_, _>, BTreeMap<_, _>) = self
-            .configs(MIRROR_RESOURCE_TYPE, name)
-            .partition(|(key, _)| key.starts_with('_'));
-        Some(Mirror {
-            name: name.to_owned(),
-            id: fields.get("_id")?.parse().ok()?,
-            version: fields.get("_version")?.parse().ok()?,
-            state: MirrorState::from_name(fields.get("_state")?)?,
-            cutover: CutoverKind::from_name(fields.get("_cutover")?)?,
-            source_cluster_id: (*fields.get("_source.cluster.id")?).to_owned(),
-            settings: settings
-                .into_iter()
-                .map(|(key, value)| (key.to_owned(), value.to_owned()))
-                .collect(),
-        })
+        let configs = self.configs(MIRROR_RESOURCE_TYPE, name).collect();
+
+        Mirror::from_configs(name, &configs)
     }
 
     /// Returns all mirrors, sorted by name.

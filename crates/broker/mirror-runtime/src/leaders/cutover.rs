@@ -6,6 +6,7 @@ use super::leader::{MirrorLeader, Problem};
 use crate::MirrorManager;
 use partition::truncation::{Truncation, TruncationTarget, truncate_all};
 use protocol::messages::sync_mirror_replicas_request::{MirrorCutover, MirrorReplicaDirective};
+use protocol::mirror::MirrorState;
 use record::Batches;
 use std::rc::Rc;
 use types::{Offset, Timestamp};
@@ -19,6 +20,10 @@ pub(super) async fn advance(
 ) {
     let (mut truncations, mut truncated) = (Vec::new(), Vec::new());
     for (leader, directive) in partitions {
+        if leader.mirror_state() != MirrorState::Stopping {
+            continue;
+        }
+
         // A reserved topic has no records from the source.
         leader.state.borrow_mut().is_cut_over |= leader.link.is_reserved;
         let is_due = !leader.state.borrow().is_cut_over && !leader.was_truncated();

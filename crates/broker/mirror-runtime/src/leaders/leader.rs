@@ -82,6 +82,8 @@ pub(super) struct MirrorLeader {
 }
 
 pub(super) struct LeaderState {
+    /// The mirror's state for this partition's topic.
+    mirror_state: MirrorState,
     phase: Phase,
     backoff: Duration,
     pub(super) problem: Option<Problem>,
@@ -146,6 +148,7 @@ impl MirrorLeader {
     ) -> Self {
         previous.into_iter().for_each(MirrorLeader::unassign);
         let state = LeaderState {
+            mirror_state: MirrorState::Paused,
             phase: Phase::Unassigned {
                 retry_at: Instant::now(),
             },
@@ -176,9 +179,25 @@ impl MirrorLeader {
         }
     }
 
+    pub(super) fn mirror_state(&self) -> MirrorState {
+        self.state.borrow().mirror_state
+    }
+
+    /// Sets the mirror's state for this partition's topic, and stops fetching if that state requires it.
+    pub(super) fn set_mirror_state(&self, state: MirrorState) {
+        let before = std::mem::replace(&mut self.state.borrow_mut().mirror_state, state);
+
+        if before.is_fetching() && !state.is_fetching() {
+            self.unassign();
+        }
+    }
+
     pub(super) fn needs_routing(&self, now: Instant) -> bool {
-        !self.link.is_reserved
-            && matches!(self.state.borrow().phase, Phase::Unassigned { retry_at } if retry_at <= now)
+        if self.link.is_reserved || !self.mirror_state().is_fetching() {
+            return false;
+        }
+
+        matches!(self.state.borrow().phase, Phase::Unassigned { retry_at } if retry_at <= now)
     }
 
     pub(super) fn source(&self) -> Option<Rc<SourceLeader>> {
@@ -271,13 +290,13 @@ impl MirrorLeader {
     /// Applies the coordinator's directive, and returns the status unless the partition cannot be served.
     pub(super) fn sync(
         &self,
-        mirror: MirrorState,
         directive: &MirrorReplicaDirective,
     ) -> Option<MirrorLeaderStatus<'static>> {
         let (log, mut state) = (
             self.partition.mirrored_log(self.epoch).ok()?,
             self.state.borrow_mut(),
         );
+        let mirror = state.mirror_state;
         state.caught_up_time = Some(directive.caught_up_time);
         state
             .transactions

@@ -7,7 +7,7 @@ use protocol::messages::alter_mirror_request::{AlterMirrorRequest, MirrorSetting
 use protocol::messages::describe_mirrors_request::DescribeMirrorsRequest;
 use protocol::messages::describe_mirrors_response::{DescribeMirrorsResponse, DescribedMirror};
 use protocol::mirror::{CutoverKind, MirrorOperation};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How long to wait for the coordinator's progress. Mirrors are described without it if the coordinator hangs.
@@ -26,6 +26,8 @@ pub enum MirrorChange {
     Resume,
     /// Starts a promotion or a failover. [`Admin::describe_mirrors`] shows when it is complete.
     Cutover(CutoverKind),
+    /// Starts a promotion or a failover of these topics and their groups. The mirror continues with its other topics.
+    CutoverTopics(CutoverKind, BTreeSet<String>),
     /// Deletes the mirror.
     Delete {
         /// Whether to delete the topics that are still read-only. Without it, such a topic is an error.
@@ -72,16 +74,28 @@ impl Admin {
                 request.transactions = kind.name().into();
                 MirrorOperation::Failover
             }
+            MirrorChange::CutoverTopics(kind, topics) => {
+                request.topics = topics.iter().map(Into::into).collect();
+                if *kind == CutoverKind::Promotion {
+                    MirrorOperation::PromoteTopics
+                } else {
+                    request.transactions = kind.name().into();
+                    MirrorOperation::FailoverTopics
+                }
+            }
             MirrorChange::Delete { delete_topics } => {
                 request.delete_topics = *delete_topics;
                 MirrorOperation::Delete
             }
         };
         request.operation = operation.name().into();
-        let context = format!(
-            "cannot {} mirror {name}",
-            operation.name().replace("failover", "fail over")
-        );
+        let verb = match operation {
+            MirrorOperation::Failover => "fail over",
+            MirrorOperation::FailoverTopics => "fail over topics of",
+            MirrorOperation::PromoteTopics => "promote topics of",
+            other => other.name(),
+        };
+        let context = format!("cannot {verb} mirror {name}");
         let attempt = async || {
             let frame = self
                 .client

@@ -102,6 +102,7 @@ pub struct DescribedMirror<'a> {
     pub source_cluster_id: Cow<'a, str>,
     pub settings: Vec<DescribedMirrorSetting<'a>>,
     pub progress: Option<MirrorProgress<'a>>,
+    pub selection: Vec<Cow<'a, str>>,
     pub unknown_tags: UnknownTags,
 }
 
@@ -114,7 +115,15 @@ impl<'a> Decode<'a> for DescribedMirror<'a> {
         value.source_cluster_id = reader.string(true)?;
         value.settings = reader.array(true, |reader| DescribedMirrorSetting::decode(reader, version))?;
         value.progress = if reader.i8()? < 0 { None } else { Some(MirrorProgress::decode(reader, version)?) };
-        reader.tagged(&mut value.unknown_tags, |_, _| Ok(false))?;
+        let mut unknown_tags = UnknownTags::default();
+        reader.tagged(&mut unknown_tags, |reader, tag| {
+            match tag {
+                0 => value.selection = reader.array(true, |reader| reader.string(true))?,
+                _ => return Ok(false),
+            }
+            Ok(true)
+        })?;
+        value.unknown_tags = unknown_tags;
         Ok(value)
     }
 }
@@ -135,7 +144,26 @@ impl Encode for DescribedMirror<'_> {
                 inner.encode_to(sink, version)?;
             }
         }
-        sink.uvarint(self.unknown_tags.len() as u32);
+
+        let known = u32::from(!self.selection.is_empty());
+        sink.uvarint(known + self.unknown_tags.len() as u32);
+        if !self.selection.is_empty() {
+            let size = {
+                let mut counted = LengthSink::default();
+                let size = &mut counted;
+                size.length(true, Some(self.selection.len()))?;
+                for element in &self.selection {
+                    size.string(true, Some(element))?;
+                }
+                counted.len()
+            };
+            sink.tag(0, size)?;
+            sink.length(true, Some(self.selection.len()))?;
+            for element in &self.selection {
+                sink.string(true, Some(element))?;
+            }
+        }
+
         sink.unknown_tags(&self.unknown_tags)?;
         Ok(())
     }
@@ -152,6 +180,7 @@ impl DescribedMirror<'_> {
             source_cluster_id: Cow::Owned(self.source_cluster_id.into_owned()),
             settings: self.settings.into_iter().map(|element| element.into_owned()).collect(),
             progress: self.progress.map(|value| value.into_owned()),
+            selection: self.selection.into_iter().map(|element| Cow::Owned(element.into_owned())).collect(),
             unknown_tags: self.unknown_tags,
         }
     }
@@ -219,6 +248,8 @@ pub struct MirrorProgress<'a> {
     pub waiting_for: Vec<Cow<'a, str>>,
     pub topics: Vec<MirroredTopic<'a>>,
     pub failover_refusal: Cow<'a, str>,
+    pub topic_links: Vec<TopicLink<'a>>,
+    pub atomicity_caveat: Cow<'a, str>,
     pub unknown_tags: UnknownTags,
 }
 
@@ -238,6 +269,8 @@ impl Default for MirrorProgress<'_> {
             waiting_for: Default::default(),
             topics: Default::default(),
             failover_refusal: Default::default(),
+            topic_links: Default::default(),
+            atomicity_caveat: Default::default(),
             unknown_tags: UnknownTags::default(),
         }
     }
@@ -263,6 +296,8 @@ impl<'a> Decode<'a> for MirrorProgress<'a> {
         reader.tagged(&mut unknown_tags, |reader, tag| {
             match tag {
                 0 => value.failover_refusal = reader.string(true)?,
+                1 => value.topic_links = reader.array(true, |reader| TopicLink::decode(reader, version))?,
+                2 => value.atomicity_caveat = reader.string(true)?,
                 _ => return Ok(false),
             }
             Ok(true)
@@ -299,7 +334,9 @@ impl Encode for MirrorProgress<'_> {
             element.encode_to(sink, version)?;
         }
 
-        let known = u32::from(!self.failover_refusal.is_empty());
+        let known = u32::from(!self.failover_refusal.is_empty())
+            + u32::from(!self.topic_links.is_empty())
+            + u32::from(!self.atomicity_caveat.is_empty());
         sink.uvarint(known + self.unknown_tags.len() as u32);
         if !self.failover_refusal.is_empty() {
             let size = {
@@ -310,6 +347,32 @@ impl Encode for MirrorProgress<'_> {
             };
             sink.tag(0, size)?;
             sink.string(true, Some(&self.failover_refusal))?;
+        }
+        if !self.topic_links.is_empty() {
+            let size = {
+                let mut counted = LengthSink::default();
+                let size = &mut counted;
+                size.length(true, Some(self.topic_links.len()))?;
+                for element in &self.topic_links {
+                    element.encode_to(size, version)?;
+                }
+                counted.len()
+            };
+            sink.tag(1, size)?;
+            sink.length(true, Some(self.topic_links.len()))?;
+            for element in &self.topic_links {
+                element.encode_to(sink, version)?;
+            }
+        }
+        if !self.atomicity_caveat.is_empty() {
+            let size = {
+                let mut counted = LengthSink::default();
+                let size = &mut counted;
+                size.string(true, Some(&self.atomicity_caveat))?;
+                counted.len()
+            };
+            sink.tag(2, size)?;
+            sink.string(true, Some(&self.atomicity_caveat))?;
         }
 
         sink.unknown_tags(&self.unknown_tags)?;
@@ -336,6 +399,8 @@ impl MirrorProgress<'_> {
             waiting_for: self.waiting_for.into_iter().map(|element| Cow::Owned(element.into_owned())).collect(),
             topics: self.topics.into_iter().map(|element| element.into_owned()).collect(),
             failover_refusal: Cow::Owned(self.failover_refusal.into_owned()),
+            topic_links: self.topic_links.into_iter().map(|element| element.into_owned()).collect(),
+            atomicity_caveat: Cow::Owned(self.atomicity_caveat.into_owned()),
             unknown_tags: self.unknown_tags,
         }
     }
@@ -345,6 +410,7 @@ impl MirrorProgress<'_> {
 pub struct MirroredTopic<'a> {
     pub name: Cow<'a, str>,
     pub partitions: Vec<MirroredPartition<'a>>,
+    pub earlier_cutover: Cow<'a, str>,
     pub unknown_tags: UnknownTags,
 }
 
@@ -354,7 +420,15 @@ impl<'a> Decode<'a> for MirroredTopic<'a> {
         let mut value = Self::default();
         value.name = reader.string(true)?;
         value.partitions = reader.array(true, |reader| MirroredPartition::decode(reader, version))?;
-        reader.tagged(&mut value.unknown_tags, |_, _| Ok(false))?;
+        let mut unknown_tags = UnknownTags::default();
+        reader.tagged(&mut unknown_tags, |reader, tag| {
+            match tag {
+                0 => value.earlier_cutover = reader.string(true)?,
+                _ => return Ok(false),
+            }
+            Ok(true)
+        })?;
+        value.unknown_tags = unknown_tags;
         Ok(value)
     }
 }
@@ -366,7 +440,20 @@ impl Encode for MirroredTopic<'_> {
         for element in &self.partitions {
             element.encode_to(sink, version)?;
         }
-        sink.uvarint(self.unknown_tags.len() as u32);
+
+        let known = u32::from(!self.earlier_cutover.is_empty());
+        sink.uvarint(known + self.unknown_tags.len() as u32);
+        if !self.earlier_cutover.is_empty() {
+            let size = {
+                let mut counted = LengthSink::default();
+                let size = &mut counted;
+                size.string(true, Some(&self.earlier_cutover))?;
+                counted.len()
+            };
+            sink.tag(0, size)?;
+            sink.string(true, Some(&self.earlier_cutover))?;
+        }
+
         sink.unknown_tags(&self.unknown_tags)?;
         Ok(())
     }
@@ -380,6 +467,7 @@ impl MirroredTopic<'_> {
         MirroredTopic {
             name: Cow::Owned(self.name.into_owned()),
             partitions: self.partitions.into_iter().map(|element| element.into_owned()).collect(),
+            earlier_cutover: Cow::Owned(self.earlier_cutover.into_owned()),
             unknown_tags: self.unknown_tags,
         }
     }
@@ -461,6 +549,54 @@ impl MirroredPartition<'_> {
             mirrored_end_offset: self.mirrored_end_offset,
             time_lag_ms: self.time_lag_ms,
             rollback_offset: self.rollback_offset,
+            unknown_tags: self.unknown_tags,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Default)]
+pub struct TopicLink<'a> {
+    pub topics: Vec<Cow<'a, str>>,
+    pub reason: Cow<'a, str>,
+    pub binds_only_failover: bool,
+    pub unknown_tags: UnknownTags,
+}
+
+impl<'a> Decode<'a> for TopicLink<'a> {
+    #[inline]
+    fn decode(reader: &mut Reader<'a>, _version: i16) -> Result<Self, DecodeError> {
+        let mut value = Self::default();
+        value.topics = reader.array(true, |reader| reader.string(true))?;
+        value.reason = reader.string(true)?;
+        value.binds_only_failover = reader.bool()?;
+        reader.tagged(&mut value.unknown_tags, |_, _| Ok(false))?;
+        Ok(value)
+    }
+}
+
+impl Encode for TopicLink<'_> {
+    fn encode_to<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+        sink.length(true, Some(self.topics.len()))?;
+        for element in &self.topics {
+            sink.string(true, Some(element))?;
+        }
+        sink.string(true, Some(&self.reason))?;
+        sink.bool(self.binds_only_failover);
+        sink.uvarint(self.unknown_tags.len() as u32);
+        sink.unknown_tags(&self.unknown_tags)?;
+        Ok(())
+    }
+}
+
+impl TopicLink<'_> {
+    /// Converts this value into one that owns its strings and bytes.
+    #[must_use]
+    #[inline]
+    pub fn into_owned(self) -> TopicLink<'static> {
+        TopicLink {
+            topics: self.topics.into_iter().map(|element| Cow::Owned(element.into_owned())).collect(),
+            reason: Cow::Owned(self.reason.into_owned()),
+            binds_only_failover: self.binds_only_failover,
             unknown_tags: self.unknown_tags,
         }
     }

@@ -67,17 +67,7 @@ fn cycle(
 
 /// Returns the rollback offset and the log start offset that partition 0 is given.
 fn directive(coordinator: &MirrorCoordinator) -> (i64, i64) {
-    let (name, source_cluster_id, settings) = Default::default();
-    let (state, cutover) = (MirrorState::Mirroring, CutoverKind::Promotion);
-    let mirror = Mirror {
-        name,
-        id: Uuid::ZERO,
-        version: 1,
-        state,
-        cutover,
-        source_cluster_id,
-        settings,
-    };
+    let mirror = Mirror::new(String::new(), Uuid::ZERO, String::new(), [].into());
     let first = coordinator.directives(&mirror).next().unwrap();
     (first.rollback_offset, first.log_start_offset)
 }

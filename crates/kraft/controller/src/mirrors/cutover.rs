@@ -1,0 +1,153 @@
+//! Starts and advances the promotion or failover of a mirror, or of some of its topics.
+
+use super::{TOPIC_RESOURCE_TYPE, invalid};
+use crate::{Controller, VersionedRecord};
+use metadata::Mirror;
+use protocol::messages::alter_mirror_request::AlterMirrorRequest;
+use protocol::mirror::{CutoverKind, MirrorOperation, MirrorState};
+use std::collections::BTreeSet;
+use types::ApiError;
+
+/// The most topics in one selection. Their records must fit in one metadata batch.
+const MAX_SELECTED_TOPICS: usize = 1_000;
+
+impl Controller {
+    /// Starts a cutover, which replaces one that is still waiting.
+    pub(super) fn start_cutover(
+        &self,
+        request: &AlterMirrorRequest<'_>,
+        operation: MirrorOperation,
+    ) -> Result<Vec<VersionedRecord>, ApiError> {
+        let mut mirror = self.mirror_before_cutover(&request.name)?;
+
+        let selection = match operation {
+            MirrorOperation::PromoteTopics | MirrorOperation::FailoverTopics => {
+                self.check_selection(&mirror, request)?
+            }
+            _ => BTreeSet::new(),
+        };
+        if mirror.selection.is_empty() {
+            mirror.unselected_state = match mirror.state {
+                MirrorState::Paused => MirrorState::Paused,
+                _ => MirrorState::Mirroring,
+            };
+        }
+        mirror.selection = selection;
+
+        match operation {
+            MirrorOperation::Failover | MirrorOperation::FailoverTopics => {
+                mirror.state = MirrorState::FailingOver;
+                mirror.cutover = failover_kind(&request.transactions)?;
+            }
+            _ => {
+                mirror.state = MirrorState::Promoting;
+                mirror.cutover = CutoverKind::Promotion;
+            }
+        }
+
+        if mirror.cutover == CutoverKind::DiscardAll {
+            self.check_can_discard_all(&mirror)?;
+        }
+
+        Ok(self.mirror_records(mirror))
+    }
+
+    /// Returns the requested topics, if the mirror is still copying all of them.
+    fn check_selection(
+        &self,
+        mirror: &Mirror,
+        request: &AlterMirrorRequest<'_>,
+    ) -> Result<BTreeSet<String>, ApiError> {
+        if !(1..=MAX_SELECTED_TOPICS).contains(&request.topics.len()) {
+            return Err(invalid(format!(
+                "select from 1 to {MAX_SELECTED_TOPICS} topics, or cut over the whole mirror"
+            )));
+        }
+
+        let mut selection = BTreeSet::new();
+        for topic in &request.topics {
+            if mirror.departed.contains_key(&**topic) {
+                return Err(invalid(format!("topic {topic} has already been cut over")));
+            }
+            if self.image.mirror_of_topic(topic).as_ref() != Some(&mirror.name) {
+                return Err(invalid(format!(
+                    "mirror {} does not copy a topic named {topic}",
+                    mirror.name
+                )));
+            }
+
+            selection.insert(topic.to_string());
+        }
+
+        Ok(selection)
+    }
+
+    fn check_can_discard_all(&self, mirror: &Mirror) -> Result<(), ApiError> {
+        for (topic, _) in self.image.mirrored_topics(&mirror.name) {
+            let name = topic.name();
+            let is_failing_over = mirror.state_of(name) == MirrorState::FailingOver;
+
+            if is_failing_over && self.is_tiered_topic(name) {
+                return Err(invalid(format!(
+                    "discard-all cannot truncate topic {name}, which uses tiered storage"
+                )));
+            }
+        }
+
+        Ok(())
+    }
+
+    fn is_tiered_topic(&self, topic: &str) -> bool {
+        let mut configs = self.image.configs(TOPIC_RESOURCE_TYPE, topic);
+
+        configs.any(|(key, value)| {
+            key == "remote.storage.enable" && value.trim().eq_ignore_ascii_case("true")
+        })
+    }
+
+    /// Moves a cutover to its next state, at the request of the mirror coordinator.
+    pub(super) fn advance_cutover(
+        &mut self,
+        mut mirror: Mirror,
+    ) -> Result<Vec<VersionedRecord>, ApiError> {
+        let is_writable = self.image.mirrored_topics(&mirror.name).next().is_none();
+
+        mirror.state = match mirror.state {
+            MirrorState::Promoting | MirrorState::FailingOver if mirror.selection.is_empty() => {
+                MirrorState::Stopping
+            }
+            // The selected topics stop by themselves, so an offline partition of theirs does not hold up the others.
+            MirrorState::Promoting | MirrorState::FailingOver => {
+                for topic in std::mem::take(&mut mirror.selection) {
+                    mirror.departed.insert(topic, mirror.cutover);
+                }
+                mirror.cutover = CutoverKind::Promotion;
+                mirror.unselected_state
+            }
+            MirrorState::Stopping if is_writable => match mirror.cutover {
+                CutoverKind::Promotion => MirrorState::Promoted,
+                _ => MirrorState::FailedOver,
+            },
+            state => {
+                return Err(invalid(format!(
+                    "the cutover cannot advance from state {}",
+                    state.name()
+                )));
+            }
+        };
+
+        let mut records = self.mirror_records(mirror);
+        // An earlier version of Thalweg may have created the mirror without changing the producer IDs.
+        records.extend(self.private_producer_ids_record());
+        Ok(records)
+    }
+}
+
+fn failover_kind(name: &str) -> Result<CutoverKind, ApiError> {
+    match CutoverKind::from_name(name) {
+        Some(CutoverKind::Promotion) | None => Err(invalid(
+            "transactions must be recent-recovery-point, recovery-point, keep-all or discard-all",
+        )),
+        Some(kind) => Ok(kind),
+    }
+}
