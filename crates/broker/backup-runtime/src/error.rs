@@ -19,6 +19,9 @@ pub enum BackupError {
          it; to restore a backup from before you enabled encryption, use --allow-unencrypted"
     )]
     Unencrypted(String),
+    /// The selected topics cannot be restored.
+    #[error(transparent)]
+    Selection(#[from] backup::SelectionError),
     /// The state of the cluster or the store does not allow the operation.
     #[error("{0}")]
     Rejected(String),
@@ -36,6 +39,12 @@ impl BackupError {
         )
     }
 
+    /// Returns whether a backup cannot be read with this configuration, however often that is tried.
+    pub(crate) fn is_unreadable_backup(&self) -> bool {
+        let is_refused = matches!(self, BackupError::Unencrypted(_) | BackupError::Rejected(_));
+        is_refused || self.is_damage() || self.lacks_key_pair()
+    }
+
     /// Returns whether an object is missing or corrupt. An unreachable store or a missing key pair is not damage, and
     /// must never make a restore settle for less data.
     pub(crate) fn is_damage(&self) -> bool {
@@ -49,6 +58,12 @@ impl BackupError {
                     }
             )
         )
+    }
+}
+
+impl From<types::ConfigError> for BackupError {
+    fn from(error: types::ConfigError) -> Self {
+        BackupError::Rejected(error.to_string())
     }
 }
 

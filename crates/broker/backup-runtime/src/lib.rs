@@ -10,5 +10,7 @@ mod store;
 pub use error::BackupError;
 pub use job::{BackupJob, MAX_PARTITIONS_PER_REQUEST};
 pub use metadata_topic::create_metadata_topic;
-pub use restore::{RestoreOptions, RestorePlan};
+pub use restore::{
+    BackupSource, ExpiredRecords, RestoreOptions, RestorePlan, TopicSelection, UnrestoredTopic,
+};
 pub use store::BackupStore;

@@ -1,15 +1,24 @@
-//! Restores a backup into an empty cluster. Planning changes nothing, and every later step can be repeated.
+//! Restores a backup into an empty cluster, or selected topics of it into a running one. Planning changes nothing, and
+//! every later step can be repeated.
 
+mod accounting;
 mod inventory;
 mod logs;
+mod retention;
+mod schemas;
+mod selection;
 mod settings;
 mod source;
 mod topics;
 
+pub use accounting::UnrestoredTopic;
+
 use crate::error::BackupError;
 use crate::metadata_topic::create_metadata_topic;
 use crate::store::BackupStore;
-use backup::{Backup, BackupName, DataLoss, Heartbeat, InstanceId, Ownership, RecoveredLog};
+use backup::{
+    Backup, BackupName, DataLoss, Heartbeat, InstanceId, Ownership, RecoveredLog, SelectedTopic,
+};
 use client::Admin;
 use config::TieredStorageConfig;
 use protocol::messages::restore_metadata_request::RestoreMetadataRequest;
@@ -22,12 +31,49 @@ use types::Uuid;
 /// The maximum number of topics, partitions or groups that are processed concurrently.
 const MAX_CONCURRENCY: usize = 16;
 
+/// The cluster whose backup is restored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BackupSource {
+    /// A cluster that used the target's key prefix, and has stopped. The target takes over the restored segments.
+    TakeOver,
+    /// A cluster with this other key prefix, under which nothing is ever changed.
+    Prefix(String),
+    /// The target itself. Only selected topics can be restored from it.
+    Own,
+}
+
+/// What happens to restored records that are beyond the retention of their topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExpiredRecords {
+    /// The topic is restored without the limit that the records exceed.
+    Keep,
+    /// The topic is restored with its limits, so the cluster deletes the records.
+    Delete,
+}
+
+/// The topics to restore into a cluster that may have others.
+#[derive(Clone, Debug, Default)]
+pub struct TopicSelection {
+    /// The names or IDs that the topics had.
+    pub topics: Vec<String>,
+    /// The name under which to restore the topic, if there is only one.
+    pub new_name: Option<String>,
+    /// Whether to leave the offsets of groups alone.
+    pub skips_groups: bool,
+    /// Whether to restore topics whose schemas the cluster does not have under the same IDs.
+    pub ignores_schemas: bool,
+}
+
 /// Selects what to restore.
 pub struct RestoreOptions {
     /// The tiered storage settings of the new cluster.
     pub tiering: TieredStorageConfig,
-    /// The key prefix of the backup. `None` takes over the new cluster's own prefix from a cluster that has stopped.
-    pub from_prefix: Option<String>,
+    /// The cluster whose backup is restored.
+    pub source: BackupSource,
+    /// The topics to restore, or `None` to restore the whole cluster.
+    pub selection: Option<TopicSelection>,
+    /// What happens to records that are beyond the retention of their topic.
+    pub expired_records: ExpiredRecords,
     /// The ID of the backup, or `None` for the latest.
     pub backup_id: Option<Uuid>,
     /// Whether to accept a backup that is not encrypted although `tiering` enables encryption.
@@ -40,12 +86,16 @@ pub struct RestoreOptions {
 pub struct RestorePlan {
     /// The name of the backup.
     pub name: BackupName,
-    /// The contents of the backup.
+    /// The contents of the backup, as far as they are restored.
     pub backup: Backup,
     /// The recovered logs, by the topic ID in the backup and the partition index.
     pub logs: BTreeMap<(Uuid, i32), RecoveredLog>,
     /// Everything that is not restored as it was.
     pub warnings: Vec<String>,
+    /// The topics that have records in the bucket, and are not restored.
+    pub unrestored: Vec<UnrestoredTopic>,
+    /// The selected topics. Empty if the whole cluster is restored.
+    selected: Vec<SelectedTopic>,
     admin: Admin,
     store: BackupStore,
     options: RestoreOptions,
@@ -59,9 +109,69 @@ impl RestorePlan {
     /// slow step to `progress`.
     ///
     /// # Errors
-    /// Fails if the user lacks ClusterAction or Alter, the cluster has records, the backup is missing or ambiguous, or
-    /// the cluster to take over from is running.
+    /// Fails if the user lacks ClusterAction or Alter, the backup is missing or ambiguous, or the cluster to take over
+    /// from is running. Also fails if the cluster has records or, for a selection, anything that conflicts with it.
     pub async fn new(
+        admin: Admin,
+        options: RestoreOptions,
+        progress: &dyn Fn(&str),
+    ) -> Result<RestorePlan, BackupError> {
+        let mut plan = RestorePlan::find_backup(admin, options, progress).await?;
+
+        progress("listing the topics in the object store");
+        let stored = plan.list_stored_topics().await?;
+        match plan.options.selection.clone() {
+            Some(selection) => plan.select_topics(&selection, &stored).await?,
+            None => plan.account_for_topics(&stored).await?,
+        }
+        plan.warnings.extend(plan.backup.extend_to_stored(&stored));
+        plan.warn_about_backup();
+
+        plan.check_topics().await?;
+        plan.check_acls().await?;
+
+        progress("checking the records in the object store");
+        plan.recover_logs().await?;
+        plan.keep_restored_records().await?;
+
+        if plan.options.selection.is_some() {
+            plan.check_segments_are_unused().await?;
+            plan.check_groups().await?;
+            plan.select_acls().await?;
+        }
+        Ok(plan)
+    }
+
+    /// Restores the cluster, and updates the logs and warnings. Passes a description of each step to `progress`.
+    ///
+    /// # Errors
+    /// Fails if the cluster or the store fails, or if a group has members. A new plan then continues the restore.
+    pub async fn execute(&mut self, progress: &dyn Fn(&str)) -> Result<(), BackupError> {
+        if self.options.selection.is_some() {
+            return self.restore_selection(progress).await;
+        }
+
+        // Once a topic is open, clients may have changed offsets and ACLs, and only the last step remains.
+        if !self.has_opened_topics() {
+            self.restore_topics(progress).await?;
+
+            progress("restoring group offsets, users, quotas and ACLs");
+            self.restore_groups().await?;
+            self.restore_remaining_configs().await?;
+            self.restore_security().await?;
+        }
+        self.open_topics().await?;
+
+        if let Err(error) = self.start_first_backup().await {
+            self.warnings.push(format!(
+                "the restored cluster has no backup of its own yet: {error}"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns a plan that has the whole backup, and no logs yet.
+    async fn find_backup(
         admin: Admin,
         options: RestoreOptions,
         progress: &dyn Fn(&str),
@@ -71,85 +181,87 @@ impl RestorePlan {
             .restore_metadata(&RestoreMetadataRequest::default())
             .await?;
         let store = open_store(&admin, &options).await?;
+
         let target = TargetTopics::describe(&admin).await?;
-        let backup_id = target.backup_to_restore(options.backup_id)?;
-        let (name, backup) =
-            source::select_backup(&store, backup_id, target.instance, &mut warnings).await?;
-        let former_owners = match options.from_prefix {
-            Some(_) => BTreeMap::new(),
-            None => {
-                source::stopped_owners(
-                    &store,
-                    name.instance,
-                    target.instance,
-                    options.time_ms,
-                    progress,
-                )
-                .await?
-            }
+        let backup_id = match &options.selection {
+            Some(selection) => target.backup_of_selection(selection, options.backup_id)?,
+            None => target.backup_of_cluster(&admin, options.backup_id).await?,
         };
-        warnings.extend(
-            backup
-                .problems()
-                .into_iter()
-                .map(|problem| format!("the backup is incomplete: {problem}")),
-        );
-        warnings.extend(backup.losses.iter().map(|DataLoss { partition, backup_id, .. }| {
-            format!("the old cluster had lost records, including some of {partition}; --backup={backup_id} has them")
-        }));
-        let logs = BTreeMap::new();
-        let mut plan = RestorePlan {
+        let (name, backup) =
+            source::select_backup(&store, &options, backup_id, target.instance, &mut warnings)
+                .await?;
+
+        let former_owners = match options.source {
+            BackupSource::TakeOver => {
+                let now_ms = options.time_ms;
+                source::stopped_owners(&store, name.instance, target.instance, now_ms, progress)
+                    .await?
+            }
+            BackupSource::Prefix(_) | BackupSource::Own => BTreeMap::new(),
+        };
+
+        Ok(RestorePlan {
             name,
             backup,
-            logs,
+            logs: BTreeMap::new(),
             warnings,
+            unrestored: Vec::new(),
+            selected: Vec::new(),
             admin,
             store,
             options,
             target,
             former_owners,
-        };
-        plan.check_topics().await?;
-        plan.check_acls().await?;
-        plan.keep_retention_defaults().await?;
-        progress("checking the records in the object store");
-        plan.recover_logs().await?;
-        Ok(plan)
+        })
     }
 
-    /// Restores the cluster, and updates the logs and warnings. Passes a description of each step to `progress`.
-    ///
-    /// # Errors
-    /// Fails if the cluster or the store fails, or if a group has members. A new plan then continues the restore.
-    pub async fn execute(&mut self, progress: &dyn Fn(&str)) -> Result<(), BackupError> {
-        // Once a topic is open, clients may have changed offsets and ACLs, and only the last step remains.
-        if !self.has_opened_topics() {
-            let metadata_topic =
-                create_metadata_topic(self.admin.client(), &self.options.tiering).await?;
-            progress("creating the topics");
-            self.restore_cluster_defaults().await?;
-            let topic_ids = self.create_topics().await?;
-            if !self.former_owners.is_empty() {
-                let ownership = Ownership {
-                    owner: InstanceId(metadata_topic.id),
-                    former: self.former_owners.clone(),
-                };
-                self.store.write_ownership(&ownership).await?;
-            }
-            progress("restoring the partitions");
-            self.restore_logs(&topic_ids, &metadata_topic).await?;
-            progress("restoring group offsets, users, quotas and ACLs");
-            self.restore_groups().await?;
-            self.restore_remaining_configs().await?;
-            self.restore_security().await?;
+    fn warn_about_backup(&mut self) {
+        for problem in self.backup.problems() {
+            self.warnings
+                .push(format!("the backup is incomplete: {problem}"));
         }
-        self.open_topics().await?;
-        if let Err(error) = self.start_first_backup().await {
+
+        for DataLoss {
+            partition,
+            backup_id,
+            ..
+        } in &self.backup.losses
+        {
             self.warnings.push(format!(
-                "the restored cluster has no backup of its own yet: {error}"
+                "the old cluster had lost records, including some of {partition}; --backup={backup_id} has them"
             ));
         }
-        Ok(())
+    }
+
+    /// Restores the selected topics. It starts no backup, because that would delete the cluster's oldest one.
+    async fn restore_selection(&mut self, progress: &dyn Fn(&str)) -> Result<(), BackupError> {
+        self.restore_topics(progress).await?;
+
+        progress("restoring group offsets and ACLs");
+        self.restore_groups().await?;
+        self.restore_security().await?;
+        self.open_topics().await
+    }
+
+    /// Creates the topics and restores their logs, but leaves them closed to clients.
+    async fn restore_topics(&mut self, progress: &dyn Fn(&str)) -> Result<(), BackupError> {
+        let metadata_topic =
+            create_metadata_topic(self.admin.client(), &self.options.tiering).await?;
+
+        progress("creating the topics");
+        self.restore_cluster_defaults().await?;
+        let topic_ids = self.create_topics().await?;
+
+        if !self.former_owners.is_empty() {
+            let ownership = Ownership {
+                owner: InstanceId(metadata_topic.id),
+                former: self.former_owners.clone(),
+            };
+            self.store.write_ownership(&ownership).await?;
+        }
+
+        progress("restoring the partitions");
+        self.restore_logs(&topic_ids, &metadata_topic).await
     }
 
     async fn start_first_backup(&self) -> Result<(), client::Error> {
@@ -164,7 +276,9 @@ async fn open_store(admin: &Admin, options: &RestoreOptions) -> Result<BackupSto
         |error| BackupError::Rejected(format!("failed to open the object store: {error}"));
     let mut settings = StoreSettings::from_config(&options.tiering.store).map_err(invalid)?;
     let own_prefix = settings.prefix.clone();
-    settings.prefix = options.from_prefix.clone().unwrap_or(settings.prefix);
+    if let BackupSource::Prefix(prefix) = &options.source {
+        settings.prefix.clone_from(prefix);
+    }
     let store = BackupStore::new(Arc::new(
         RemoteSegmentStore::open(settings).map_err(invalid)?,
     ));
@@ -176,7 +290,8 @@ async fn open_store(admin: &Admin, options: &RestoreOptions) -> Result<BackupSto
             cluster.store_location, cluster.key_prefix
         )));
     }
-    if options.from_prefix.is_some() && store.prefix() == own_prefix.trim_start_matches('/') {
+    let names_prefix = matches!(options.source, BackupSource::Prefix(_));
+    if names_prefix && store.prefix() == own_prefix.trim_start_matches('/') {
         let reason = "--from-prefix names this cluster's own prefix; give this cluster another rsm.config.key.prefix, \
                       or use --take-over if the old cluster is gone";
         return Err(BackupError::Rejected(reason.to_owned()));

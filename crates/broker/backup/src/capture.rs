@@ -4,9 +4,12 @@ use crate::format::{
     AclBackup, Backup, Configs, Coverage, DataLoss, FORMAT_VERSION, LogCopy, PartitionBackup,
     QuotaBackup, RecordChunk, TopicBackup, UserBackup,
 };
-use config::{RestoreSource, TopicConfig};
+use crate::retention::retention_defaults;
+use config::{RestoreOrigin, RestoreSource, TopicConfig};
 use metadata::{MetadataImage, TopicImage};
+use remote_log::{LeaderEpochHistory, RemoteSegment};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use types::{CollectMap, ConfigError, LeaderEpoch, Offset, Uuid};
 
 /// The schema registry's topic. It is copied whatever its size.
@@ -39,43 +42,42 @@ pub fn is_backed_up(topic: &str) -> bool {
     !metadata::is_internal_topic(topic) && !OMITTED.contains(&topic)
 }
 
-/// Returns whether any topic is still being restored from a backup.
+/// Returns whether the whole cluster is still being restored from a backup.
 #[must_use]
 pub fn is_restore_in_progress(image: &MetadataImage) -> bool {
-    let topics = image.config_resources(TOPIC_RESOURCE_TYPE);
-    let mut configs = topics.flat_map(|topic| image.configs(TOPIC_RESOURCE_TYPE, topic));
-    configs.any(|(name, value)| {
-        name == RestoreSource::CONFIG_NAME && RestoreSource::backup_id(value).is_some()
-    })
+    restore_origins(image).any(|origin| matches!(origin, RestoreOrigin::Backup(_)))
 }
 
-/// Returns the effective values of the broker configs that determine which records a topic keeps by default.
-///
-/// # Errors
-/// Fails if `node_config` returns an invalid value.
-pub fn retention_defaults(
-    node_config: &dyn Fn(&str) -> Option<String>,
-) -> Result<Configs, ConfigError> {
-    let defaults = TopicConfig::resolve(node_config, &Configs::new())?;
-    let policies = defaults
-        .is_compacted
-        .then_some("compact")
-        .into_iter()
-        .chain(defaults.delete.then_some("delete"));
-    Ok(Configs::from([
-        (
-            "log.cleanup.policy".to_owned(),
-            policies.collect::<Vec<_>>().join(","),
-        ),
-        (
-            "log.retention.bytes".to_owned(),
-            defaults.retention_bytes.max(-1).to_string(),
-        ),
-        (
-            "log.retention.ms".to_owned(),
-            defaults.retention_ms.max(-1).to_string(),
-        ),
-    ]))
+/// Returns the IDs of the backups from which selected topics are still being restored. They must be retained.
+#[must_use]
+pub fn backups_being_restored(image: &MetadataImage) -> BTreeSet<Uuid> {
+    let mut ids = BTreeSet::new();
+    for origin in restore_origins(image) {
+        if let RestoreOrigin::PartOfBackup(id) = origin {
+            ids.insert(id);
+        }
+    }
+    ids
+}
+
+/// Returns the IDs of the `segments` that have records which are not those of the log with these epochs and offsets.
+/// They stay in the store until the log has replaced their offsets.
+#[must_use]
+pub fn truncated_segments(
+    segments: &[RemoteSegment],
+    history: &LeaderEpochHistory,
+    offsets: Range<Offset>,
+) -> Vec<Uuid> {
+    let mut truncated = Vec::new();
+
+    for segment in segments {
+        let is_deleted = segment.end_offset() <= offsets.start;
+        let is_in_log = segment.end_offset() <= offsets.end && history.matches_segment(segment);
+        if !is_deleted && !is_in_log {
+            truncated.push(segment.id);
+        }
+    }
+    truncated
 }
 
 impl Backup {
@@ -98,7 +100,7 @@ impl Backup {
         let topics = image
             .topics()
             .iter()
-            .filter(|topic| is_backed_up(topic.name()));
+            .filter(|topic| is_backed_up(topic.name()) && !is_being_restored(image, topic.name()));
         let topics = topics.map(|topic| capture_topic(image, topic, node_config, copies_compacted));
         let mut topics = topics.collect::<Result<Vec<_>, _>>()?;
         topics.sort_by(|a, b| a.name.cmp(&b.name));
@@ -317,6 +319,45 @@ impl PartitionBackup {
         (is_prefix && age_ms < MAX_COPY_AGE_MS && (is_unchanged || (is_recent && is_small)))
             .then_some(last.end_offset)
     }
+
+    /// Removes the chunks of an earlier copy from the first one that has records which the log has lost since. The
+    /// other fields must describe the current log.
+    pub fn drop_truncated_chunks(&mut self) {
+        let history = self.epoch_history();
+        let is_truncated = |chunk: &RecordChunk| {
+            // The history omits the epochs of deleted records.
+            let epoch = history.epoch_for_offset(Offset(chunk.end_offset - 1));
+            let has_diverged = epoch.is_some_and(|epoch| epoch.0 != chunk.last_epoch);
+            has_diverged || chunk.end_offset > self.high_watermark
+        };
+
+        if let Some(first) = self.copy.chunks.iter().position(is_truncated) {
+            self.copy.chunks.truncate(first);
+            self.copy.full_copy_chunks = self.copy.full_copy_chunks.min(first);
+            // The rest may lack records that compaction had replaced with truncated ones, so it is never continued.
+            self.copy.started_at_ms = 0;
+        }
+    }
+}
+
+fn restore_origin(image: &MetadataImage, topic: &str) -> Option<RestoreOrigin> {
+    let mut configs = image.configs(TOPIC_RESOURCE_TYPE, topic);
+    let (_, value) = configs.find(|(name, _)| *name == RestoreSource::CONFIG_NAME)?;
+    let source: RestoreSource = value.parse().ok()?;
+    Some(source.origin)
+}
+
+fn restore_origins(image: &MetadataImage) -> impl Iterator<Item = RestoreOrigin> {
+    let topics = image.config_resources(TOPIC_RESOURCE_TYPE);
+    topics.filter_map(|topic| restore_origin(image, topic))
+}
+
+/// Returns whether a topic is incomplete, because it is being restored into a running cluster.
+fn is_being_restored(image: &MetadataImage, topic: &str) -> bool {
+    matches!(
+        restore_origin(image, topic),
+        Some(RestoreOrigin::PartOfBackup(_))
+    )
 }
 
 fn configs_of(image: &MetadataImage, kind: i8, resource: &str) -> Configs {

@@ -139,6 +139,9 @@ pub struct PartitionBackup {
     pub epochs: Vec<(i32, i64)>,
     /// The directories of the partition's remote segments.
     pub directories: Vec<SegmentDirectory>,
+    /// The IDs of the remote segments that had records which the log no longer had.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub truncated_segments: Vec<SegmentId>,
     /// The batches of a compacted partition.
     pub copy: LogCopy,
     /// The start of the last backup that stored all records of the partition.
@@ -159,6 +162,10 @@ impl PartitionBackup {
         )
     }
 }
+
+/// The ID of a remote segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SegmentId(#[serde(with = "uuid_text")] pub Uuid);
 
 /// A copy of a compacted log: one full copy, followed by the batches that later backups added.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -229,7 +236,7 @@ pub struct UserBackup {
 }
 
 /// An ACL.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AclBackup {
     /// Kafka's codes for the resource type, the pattern type, the operation and the permission.
     pub codes: [i8; 4],

@@ -49,12 +49,35 @@ impl PartitionBackup {
     /// came from a deposed leader or another cluster, unless it is newer than the backup.
     #[must_use]
     pub fn candidate_segments(&self, stored: Vec<RemoteSegment>) -> RemoteLog {
-        let (history, mut candidates) = (self.epoch_history(), RemoteLog::default());
-        let last_known_epoch = self.epochs.last().map(|(epoch, _)| *epoch);
+        let history = self.epoch_history();
+        let last_known_epoch = self.epochs.last().map(|(epoch, _)| LeaderEpoch(*epoch));
+        let truncated_ids: BTreeSet<_> = self.truncated_segments.iter().map(|id| id.0).collect();
+
+        let mut candidates = RemoteLog::default();
+        let mut truncated = Vec::new();
         for segment in stored {
-            let is_newer = segment.epochs.last().map(|(epoch, _)| epoch.0) > last_known_epoch;
-            if segment.end_offset().0 > self.log_start
-                && (is_newer || history.matches_segment(&segment))
+            let is_deleted = segment.end_offset().0 <= self.log_start;
+            let is_newer = last_epoch(&segment) > last_known_epoch;
+            let is_plausible = is_newer || history.matches_segment(&segment);
+            if is_deleted || !is_plausible {
+                continue;
+            }
+
+            if truncated_ids.contains(&segment.id) {
+                truncated.push(segment);
+            } else {
+                candidates.apply(RemoteLogMetadataEvent::SegmentAdded(segment));
+            }
+        }
+
+        // A mirror can fetch truncated records again, and then does not upload them twice. Only the epochs of a later
+        // segment can show that, so a truncated segment never ends the log.
+        let Some(latest) = candidates.latest_segment().cloned() else {
+            return candidates;
+        };
+        for segment in truncated {
+            if segment.last_offset < latest.last_offset
+                && last_epoch(&segment) <= last_epoch(&latest)
             {
                 candidates.apply(RemoteLogMetadataEvent::SegmentAdded(segment));
             }
@@ -162,6 +185,10 @@ impl TopicBackup {
                 .saturating_add(LeaderEpoch::CLUSTER_GAP),
         )
     }
+}
+
+fn last_epoch(segment: &RemoteSegment) -> Option<LeaderEpoch> {
+    segment.epochs.last().map(|(epoch, _)| *epoch)
 }
 
 /// Given the latest backup of each cluster, returns those whose cluster no other one has replaced.

@@ -1,8 +1,10 @@
 //! Tests of the decisions of backups and restores.
 
+mod restore;
+
 use crate::{
     Backup, BackupName, Coverage, Heartbeat, InstanceId, LogCopy, Ownership, OwnershipStatus,
-    PartitionBackup, RecordChunk, TopicBackup, unused_chunks,
+    PartitionBackup, RecordChunk, SegmentId, TopicBackup, truncated_segments, unused_chunks,
 };
 use remote_log::{RemoteSegment, SegmentState};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,12 +23,8 @@ fn partition(offsets: Range<i64>, epochs: Epochs<'_>) -> PartitionBackup {
     }
 }
 
-/// Returns the recovered offsets, the indexes of the segments used, and the number of missing offsets.
-fn recover(
-    backup: &PartitionBackup,
-    stored: &[(Range<i64>, Epochs<'_>)],
-    latest_history: Epochs<'_>,
-) -> (Range<i64>, Vec<u128>, i64) {
+/// Returns segments with these offsets and epochs, whose IDs are their indexes.
+fn segments(stored: &[(Range<i64>, Epochs<'_>)]) -> Vec<RemoteSegment> {
     let segments = stored
         .iter()
         .zip(0..)
@@ -46,7 +44,16 @@ fn recover(
             state: SegmentState::CopyFinished,
             has_aborted: false,
         });
-    let candidates = backup.candidate_segments(segments.collect());
+    segments.collect()
+}
+
+/// Returns the recovered offsets, the indexes of the segments used, and the number of missing offsets.
+fn recover(
+    backup: &PartitionBackup,
+    stored: &[(Range<i64>, Epochs<'_>)],
+    latest_history: Epochs<'_>,
+) -> (Range<i64>, Vec<u128>, i64) {
+    let candidates = backup.candidate_segments(segments(stored));
     let log = backup.recover_segments(
         &candidates,
         &partition(0..0, latest_history).epoch_history(),
@@ -119,6 +126,60 @@ fn divergent_segments_are_not_recovered() {
         recover(&partition(0..40, &[(0, 0)]), &stored, after_election),
         (0..20, vec![0, 2], 20)
     );
+}
+
+/// Returns the backup of a mirrored log with the offsets 0 to 10 in epoch 0, whose leader knows the `stored` segments.
+fn truncated_mirror(stored: &[(Range<i64>, Epochs<'_>)]) -> PartitionBackup {
+    let mut backup = partition(0..10, &[(0, 0)]);
+    let offsets = Offset(0)..Offset(10);
+    let ids = truncated_segments(&segments(stored), &backup.epoch_history(), offsets);
+    backup.truncated_segments = ids.into_iter().map(SegmentId).collect();
+    backup
+}
+
+#[test]
+fn records_truncated_before_the_backup_are_not_recovered() {
+    // A mirrored log has no epoch of its own, so its epochs do not contradict the records that a failback has removed.
+    for epoch in [0, 200_000] {
+        let stored: [(_, Epochs<'_>); 2] = [(0..10, &[(0, 0)]), (10..20, &[(epoch, 10)])];
+        let backup = truncated_mirror(&stored);
+
+        let candidates = backup.candidate_segments(segments(&stored));
+        assert_eq!(candidates.latest_segment().unwrap().id, Uuid(0));
+        assert_eq!(recover(&backup, &stored, &[(0, 0)]), (0..10, vec![0], 0));
+    }
+}
+
+#[test]
+fn truncated_segment_is_recovered_only_if_a_later_one_continues_it() {
+    let before: [(_, Epochs<'_>); 2] = [(0..10, &[(0, 0)]), (10..20, &[(0, 10)])];
+    let backup = truncated_mirror(&before);
+
+    let fetched_again = [&before[..], &[(20..30, &[(0, 20)])]].concat();
+    assert_eq!(
+        recover(&backup, &fetched_again, &[(0, 0)]),
+        (0..30, vec![0, 1, 2], 0)
+    );
+
+    let replaced = [&before[..], &[(10..30, &[(1, 10)])]].concat();
+    assert_eq!(
+        recover(&backup, &replaced, &[(0, 0), (1, 10)]),
+        (0..30, vec![0, 2], 0)
+    );
+}
+
+#[test]
+fn earlier_copy_loses_the_chunks_with_truncated_records() {
+    let remaining = |offsets, epochs| {
+        let mut backup = copied(offsets, epochs, &[(10, 1), (20, 1), (30, 1)]);
+        backup.drop_truncated_chunks();
+        backup.recover_chunks(usize::MAX).end
+    };
+
+    assert_eq!(remaining(0..40, &[(0, 0), (1, 30)]), 30);
+    assert_eq!(remaining(15..40, &[(0, 15)]), 30);
+    assert_eq!(remaining(0..40, &[(0, 0), (1, 15)]), 10);
+    assert_eq!(remaining(0..25, &[(0, 0)]), 20);
 }
 
 fn copied(offsets: Range<i64>, epochs: Epochs<'_>, chunks: &[(i64, u64)]) -> PartitionBackup {

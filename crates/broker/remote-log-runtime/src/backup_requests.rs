@@ -11,12 +11,20 @@ use protocol::messages::prepare_backup_response::{
 };
 use protocol::messages::restore_partition_request::RestorePartitionRequest;
 use protocol::messages::restore_partition_response::RestorePartitionResponse;
-use remote_log::SegmentState;
 use remote_log::layout::SegmentDirectory;
+use remote_log::{RemoteSegment, SegmentState};
 use remote_storage::{RemoteSegmentRef, RemoteStorageError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::{ApiError, ErrorCode, LeaderEpoch, Offset, Timestamp, Uuid};
+
+/// What a backup needs to know about a partition's remote segments.
+#[derive(Default)]
+struct SegmentSummary {
+    all: Vec<RemoteSegment>,
+    /// The directories of the segments that came from another topic.
+    adopted_directories: BTreeSet<SegmentDirectory>,
+}
 
 impl RemoteLogManager {
     /// Handles PrepareBackup: describes partitions, and starts the uploads that the backup needs.
@@ -109,69 +117,71 @@ impl RemoteLogManager {
         if partition.is_awaiting_remote_state() {
             self.upload_requested.notify_one();
         }
+
+        // The segments are read before the log, so that a concurrent upload cannot look like a truncated segment.
+        let segments = if partition.is_tiered() {
+            self.summarize_segments(key)?
+        } else {
+            SegmentSummary::default()
+        };
         let log_start_offset = partition.log_start_offset().0;
         let high_watermark = partition
             .latest_offset(LeaderEpoch::NONE, Isolation::ReadUncommitted)?
             .offset;
-        let directories = if partition.is_tiered() {
-            self.segment_directories(key)?
-        } else {
-            BTreeSet::new()
-        };
+
         self.update_partition(key, &partition);
         let uploaded_end_offset = partition.remote_end_offset().0.max(log_start_offset);
         if partition.is_tiered() && uploaded_end_offset < requested.upload_offset {
             partition.roll_below(Offset(requested.upload_offset))?;
         }
-        let epoch = |(epoch, start): &(LeaderEpoch, Offset)| EpochStart {
+
+        let (history, _) = partition.epoch_history();
+        let offsets = Offset(log_start_offset)..partition.log_end();
+        let truncated_segments = backup::truncated_segments(&segments.all, &history, offsets);
+
+        let epochs = history.entries().iter().map(|(epoch, start)| EpochStart {
             leader_epoch: epoch.0,
             start_offset: start.0,
             ..EpochStart::default()
-        };
-        let directory = |SegmentDirectory {
-                             prefix,
-                             path,
-                             is_read_only,
-                         }| RemoteDirectory {
-            prefix: prefix.map(Into::into),
-            path: path.into(),
-            is_read_only,
+        });
+        let directories = segments.adopted_directories.into_iter();
+        let directories = directories.map(|directory| RemoteDirectory {
+            prefix: directory.prefix.map(Into::into),
+            path: directory.path.into(),
+            is_read_only: directory.is_read_only,
             ..RemoteDirectory::default()
-        };
+        });
+
         Ok(PreparedPartition {
             log_start_offset,
             high_watermark,
             uploaded_end_offset,
             local_bytes: i64::try_from(partition.size_bytes()).unwrap_or(i64::MAX),
-            epochs: partition
-                .epoch_history()
-                .0
-                .entries()
-                .iter()
-                .map(epoch)
-                .collect(),
-            directories: directories.into_iter().map(directory).collect(),
+            epochs: epochs.collect(),
+            directories: directories.collect(),
+            truncated_segments,
             ..PreparedPartition::default()
         })
     }
 
-    fn segment_directories(
-        &self,
-        key: PartitionKey,
-    ) -> Result<BTreeSet<SegmentDirectory>, ApiError> {
+    fn summarize_segments(&self, key: PartitionKey) -> Result<SegmentSummary, ApiError> {
         let known = self.metadata_cache.lock();
         if !known.is_complete(key) {
             return Err(metadata_not_loaded());
         }
         let Some((tp, log)) = known.logs.get(&key) else {
-            return Ok(BTreeSet::new());
+            return Ok(SegmentSummary::default());
         };
+
         let adopted = log
             .segments()
             .filter(|segment| segment.custom_metadata.is_some());
-        Ok(adopted
-            .map(|segment| SegmentDirectory::of_segment(tp, segment))
-            .collect())
+        Ok(SegmentSummary {
+            all: log.segments().cloned().collect(),
+            adopted_directories: adopted
+                .map(|segment| SegmentDirectory::of_segment(tp, segment))
+                .collect(),
+        })
     }
 
     async fn start_restored_log(

@@ -245,7 +245,8 @@ impl Coordinator {
         let (name, backup) = job.run(instance, id).await?;
         let summary = summarize(name, &backup);
         let losses = backup.losses.clone();
-        let pinned = backup.pinned_backups();
+        let mut pinned = backup.pinned_backups();
+        pinned.extend(backup::backups_being_restored(&context.image()));
         drop(backup);
         for DataLoss {
             partition,

@@ -54,8 +54,10 @@ impl TieredStorageConfig {
 pub enum RestoreOrigin {
     /// The remote segments of the deleted topic with this ID.
     DeletedTopic(Uuid),
-    /// The cluster backup with this ID.
+    /// The cluster backup with this ID, from which the whole cluster is being restored.
     Backup(Uuid),
+    /// The cluster backup with this ID, from which only selected topics are being restored.
+    PartOfBackup(Uuid),
 }
 
 impl RestoreOrigin {
@@ -64,7 +66,7 @@ impl RestoreOrigin {
     fn max_leader_epoch(self) -> i32 {
         match self {
             RestoreOrigin::DeletedTopic(_) => i32::MAX / 2,
-            RestoreOrigin::Backup(_) => 2_100_000_000,
+            RestoreOrigin::Backup(_) | RestoreOrigin::PartOfBackup(_) => 2_100_000_000,
         }
     }
 }
@@ -88,7 +90,7 @@ impl RestoreSource {
     pub fn deleted_topic_id(value: &str) -> Option<Uuid> {
         match value.parse::<RestoreSource>().ok()?.origin {
             RestoreOrigin::DeletedTopic(id) => Some(id),
-            RestoreOrigin::Backup(_) => None,
+            RestoreOrigin::Backup(_) | RestoreOrigin::PartOfBackup(_) => None,
         }
     }
 
@@ -97,7 +99,7 @@ impl RestoreSource {
     pub fn backup_id(value: &str) -> Option<Uuid> {
         match value.parse::<RestoreSource>().ok()?.origin {
             RestoreOrigin::DeletedTopic(_) => None,
-            RestoreOrigin::Backup(id) => Some(id),
+            RestoreOrigin::Backup(id) | RestoreOrigin::PartOfBackup(id) => Some(id),
         }
     }
 }
@@ -107,6 +109,9 @@ impl fmt::Display for RestoreSource {
         match self.origin {
             RestoreOrigin::DeletedTopic(id) => write!(f, "{id}@{}", self.leader_epoch),
             RestoreOrigin::Backup(id) => write!(f, "backup:{id}@{}", self.leader_epoch),
+            RestoreOrigin::PartOfBackup(id) => {
+                write!(f, "part-of-backup:{id}@{}", self.leader_epoch)
+            }
         }
     }
 }
@@ -116,9 +121,10 @@ impl FromStr for RestoreSource {
 
     fn from_str(text: &str) -> Result<RestoreSource, ConfigError> {
         let parts = text.trim().split_once('@');
-        let origin = |id: &str| match id.strip_prefix("backup:") {
-            Some(id) => id.parse().map(RestoreOrigin::Backup),
-            None => id.parse().map(RestoreOrigin::DeletedTopic),
+        let origin = |id: &str| match id.split_once(':') {
+            Some(("backup", id)) => id.parse().map(RestoreOrigin::Backup),
+            Some(("part-of-backup", id)) => id.parse().map(RestoreOrigin::PartOfBackup),
+            _ => id.parse().map(RestoreOrigin::DeletedTopic),
         };
         let read =
             parts.and_then(|(id, epoch)| Some((origin(id).ok()?, epoch.parse::<i32>().ok()?)));

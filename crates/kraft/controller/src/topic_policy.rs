@@ -2,7 +2,7 @@
 
 use crate::Controller;
 use crate::internal_topics::InternalTopic;
-use config::{TOPIC_POLICY_PREFIX, TopicConfig, TopicPolicy};
+use config::{RestoreSource, TOPIC_POLICY_PREFIX, TopicConfig, TopicPolicy};
 use std::collections::BTreeMap;
 use types::{ApiError, ConfigError, ErrorCode, NodeId};
 
@@ -40,6 +40,14 @@ impl ActiveTopicPolicy {
     }
 }
 
+/// Returns whether a topic with these config overrides is being restored from a backup. The policy does not apply to
+/// it, because it may be older than the policy. Only a user with ClusterAction can create such a topic.
+pub(crate) fn is_restored_from_backup(configs: &Configs) -> bool {
+    configs
+        .get(RestoreSource::CONFIG_NAME)
+        .is_some_and(|source| RestoreSource::backup_id(source).is_some())
+}
+
 impl Controller {
     /// Returns the topic policy that the cluster-wide and static configs define.
     #[must_use]
@@ -55,6 +63,10 @@ impl Controller {
         assignments: &[Vec<NodeId>],
         configs: &Configs,
     ) -> Result<(), ApiError> {
+        if is_restored_from_backup(configs) {
+            return Ok(());
+        }
+
         policy.enforce(topic, |policy| {
             policy.check_name(topic)?;
             policy.check_partitions(assignments.len())?;
@@ -73,6 +85,10 @@ impl Controller {
         before: &Configs,
         after: &Configs,
     ) -> Result<(), ApiError> {
+        if is_restored_from_backup(before) {
+            return Ok(());
+        }
+
         // If the current overrides are invalid, all new values are checked.
         let before = self.effective_config(before).ok();
         policy.enforce(topic, |policy| {

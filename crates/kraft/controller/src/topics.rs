@@ -3,7 +3,7 @@
 use crate::internal_topics::InternalTopic;
 use crate::placement::{UsableBroker, assign_replicas};
 use crate::reassignments::target_replication_factor;
-use crate::topic_policy::ActiveTopicPolicy;
+use crate::topic_policy::{ActiveTopicPolicy, is_restored_from_backup};
 use crate::{ChargeMutationQuota, Controller, ControllerResult, VersionedRecord};
 use config::{ConfigOverrides, ConfigSource, RestoreSource, describe_topic, validate_topic};
 use metadata::{
@@ -723,14 +723,18 @@ impl Controller {
             .by_id(id)
             .and_then(|topic| topic.partition(0))
             .map(target_replication_factor);
-        policy.enforce(&requested.name, |policy| {
-            policy.check_partitions(requested.count as usize)?;
-            let mut other_factors = assignments
-                .iter()
-                .map(Vec::len)
-                .filter(|replicas| Some(*replicas) != existing);
-            other_factors.try_for_each(|replicas| policy.check_replication_factor(replicas))
-        })?;
+        let configs = self.current_configs(TOPIC_RESOURCE_TYPE, &requested.name);
+        if !is_restored_from_backup(&configs) {
+            policy.enforce(&requested.name, |policy| {
+                policy.check_partitions(requested.count as usize)?;
+                let mut other_factors = assignments
+                    .iter()
+                    .map(Vec::len)
+                    .filter(|replicas| Some(*replicas) != existing);
+                other_factors.try_for_each(|replicas| policy.check_replication_factor(replicas))
+            })?;
+        }
+
         let new = |(replicas, index): (&Vec<NodeId>, i32)| {
             self.new_partition(id, index, replicas, leader_epoch)
         };

@@ -33,7 +33,7 @@ const UNAUTHENTICATED_ERROR: &str = "DELEGATION_TOKEN_REQUEST_NOT_ALLOWED";
 /// The help examples that cannot succeed on this single-node cluster without authentication, each with the error that
 /// it must print.
 #[rustfmt::skip]
-const EXPECTED_FAILURES: [(&str, &str); 17] = [
+const EXPECTED_FAILURES: [(&str, &str); 18] = [
     ("thalweg cluster drain 3", "broker 3 does not exist"),
     ("thalweg cluster drain 3 --execute", "broker 3 does not exist"),
     ("thalweg topic undelete rides", "topic rides already exists"),
@@ -41,6 +41,7 @@ const EXPECTED_FAILURES: [(&str, &str); 17] = [
     ("thalweg cluster backup --now", "backups need tiered storage"),
     ("thalweg cluster restore --config server.properties --take-over", "server.properties"),
     ("thalweg cluster restore --config server.properties --from-prefix production/ --dry-run", "server.properties"),
+    ("thalweg cluster restore --config server.properties --topics drivers --as drivers-restored", "server.properties"),
     ("thalweg storage salvage --dry-run -c server.properties rides-0", "none of the node's log.dirs has rides-0"),
     ("thalweg cluster unregister 3", "BROKER_ID_NOT_REGISTERED"),
     ("thalweg cluster add-controller 4", "node 4 is not replicating the metadata log"),

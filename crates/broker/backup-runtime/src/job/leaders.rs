@@ -2,7 +2,7 @@
 
 use super::{BackupJob, PartitionTask};
 use crate::error::{BackupError, check_response};
-use backup::Coverage;
+use backup::{Coverage, SegmentId};
 use client::PoolId;
 use futures_util::future::join_all;
 use protocol::messages::prepare_backup_request::{BackupPartition, PrepareBackupRequest};
@@ -125,6 +125,8 @@ impl PartitionTask<'_> {
                 is_read_only: directory.is_read_only,
             });
         self.backup.directories = directories.collect();
+        self.backup.truncated_segments =
+            log.truncated_segments.into_iter().map(SegmentId).collect();
         self.backup.problem = (self.coverage == Coverage::Tiered && log.uploaded_end_offset < target).then(|| {
             let from = log.uploaded_end_offset;
             format!(

@@ -26,7 +26,10 @@ impl BackupJob<'_> {
         let copy =
             async |task: &mut PartitionTask<'_>| match self.copy_log(name, task, deadline).await {
                 Ok(copy) => task.backup.copy = copy,
-                Err(error) => task.backup.problem = Some(error.to_string()),
+                Err(error) => {
+                    task.backup.problem = Some(error.to_string());
+                    task.backup.drop_truncated_chunks();
+                }
             };
         stream::iter(ready)
             .for_each_concurrent(MAX_CONCURRENT_COPIES, copy)

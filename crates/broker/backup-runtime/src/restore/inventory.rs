@@ -1,6 +1,6 @@
 //! Finds the records of each partition in the object store.
 
-use super::{MAX_CONCURRENCY, RestorePlan};
+use super::{BackupSource, MAX_CONCURRENCY, RestorePlan};
 use crate::error::BackupError;
 use backup::{Coverage, PartitionBackup, RecoveredLog, SCHEMAS_TOPIC, TopicBackup};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -9,6 +9,7 @@ use remote_log::{LeaderEpochHistory, RemoteSegment, TopicIdPartition};
 use remote_storage::{RemoteSegmentReader, RemoteSegmentRef, RemoteStorageError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use types::Uuid;
 
 /// The number of manifests that are read concurrently for each partition.
 const MAX_CONCURRENT_MANIFESTS: usize = 8;
@@ -72,6 +73,14 @@ impl RestorePlan {
         Ok(())
     }
 
+    /// Returns whether the new cluster may delete the segments of a topic. A topic that is in no backup may be that of
+    /// a third cluster with the same prefix.
+    fn takes_over_segments(&self, topic_id: Uuid) -> bool {
+        let mut selected = self.selected.iter();
+        let is_unknown = selected.any(|topic| topic.id == topic_id && !topic.is_backed_up);
+        self.options.source == BackupSource::TakeOver && !is_unknown
+    }
+
     /// Reads every chunk, so that damage is found before the cluster is changed.
     async fn recover_copied(
         &self,
@@ -104,10 +113,10 @@ impl RestorePlan {
             .cloned()
             .chain([SegmentDirectory::for_uploads(tp)])
         {
-            if let Some(prefix) = &self.options.from_prefix {
+            if let BackupSource::Prefix(prefix) = &self.options.source {
                 directory.prefix.get_or_insert_with(|| prefix.clone());
-                directory.is_read_only = true;
             }
+            directory.is_read_only |= !self.takes_over_segments(tp.topic_id);
             stored.extend(self.read_directory(&directory, damage).await?);
         }
         let newest = self

@@ -29,39 +29,6 @@ impl RestorePlan {
         }
     }
 
-    /// Adds the old cluster's retention defaults to the cluster-wide configs if a broker has others, which could delete
-    /// the only copy of the restored records.
-    pub(super) async fn keep_retention_defaults(&mut self) -> Result<(), BackupError> {
-        let cluster = self.admin.client().metadata();
-        for broker in cluster.brokers.keys() {
-            let configs = self
-                .admin
-                .describe_configs(&ConfigResource::Broker(Some(*broker)))
-                .await?;
-            let lookup = |name: &str| {
-                configs
-                    .iter()
-                    .find(|config| config.name == name)?
-                    .value
-                    .clone()
-            };
-            let new = backup::retention_defaults(&lookup)
-                .map_err(|error| BackupError::Rejected(error.to_string()))?;
-            for (name, old) in &self.backup.retention_defaults {
-                if new.get(name) != Some(old) && !self.backup.cluster_configs.contains_key(name) {
-                    self.backup
-                        .cluster_configs
-                        .insert(name.clone(), old.clone());
-                    self.warnings.push(format!(
-                        "the old cluster's {name}={old} becomes a cluster-wide config, because broker {broker} has \
-                         another value"
-                    ));
-                }
-            }
-        }
-        Ok(())
-    }
-
     /// Restores the producer IDs, and the defaults that topics depend on. The topic policy comes later, because it may
     /// be newer than some of the topics.
     pub(super) async fn restore_cluster_defaults(&mut self) -> Result<(), BackupError> {
@@ -245,6 +212,10 @@ impl RestorePlan {
         resource: &ConfigResource,
         configs: Configs,
     ) -> Result<(), BackupError> {
+        if configs.is_empty() {
+            return Ok(());
+        }
+
         let is_invalid = |error: &client::Error| {
             matches!(
                 error.code(),

@@ -1,5 +1,6 @@
 //! Selects the backup to restore, and checks that its cluster has stopped before a takeover.
 
+use super::{BackupSource, RestoreOptions, TopicSelection};
 use crate::error::BackupError;
 use crate::store::BackupStore;
 use backup::{Backup, BackupName, Heartbeat, InstanceId};
@@ -10,15 +11,68 @@ use types::Uuid;
 
 const HEARTBEAT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Reads the backup `id`, or else the latest intact backup of the only current cluster other than `target`.
+/// Reads the backup `id`, or else the latest intact backup of the source. If that lacks a selected topic, reads the
+/// latest one that has all of them, if there is one.
 pub(super) async fn select_backup(
     store: &BackupStore,
+    options: &RestoreOptions,
     id: Option<Uuid>,
     target: Option<InstanceId>,
     warnings: &mut Vec<String>,
 ) -> Result<(BackupName, Backup), BackupError> {
+    let is_own = options.source == BackupSource::Own;
+    if is_own && options.selection.is_none() {
+        let reason = "only selected topics can be restored from the cluster's own backups";
+        return Err(BackupError::Rejected(reason.to_owned()));
+    }
+
     let mut names = store.list_backups(None).await?;
-    names.retain(|name| Some(name.instance) != target && id.is_none_or(|id| name.id == id));
+    names.retain(|name| (Some(name.instance) == target) == is_own);
+    if let Some(id) = id {
+        names.retain(|name| name.id == id);
+    }
+
+    let (name, backup) = read_current(store, &names, &options.source, id, warnings).await?;
+    let Some(selection) = &options.selection else {
+        return Ok((name, backup));
+    };
+    if has_all_topics(&backup, selection) {
+        return Ok((name, backup));
+    }
+
+    names.retain(|older| older.instance == name.instance && *older < name);
+    for older in names.into_iter().rev() {
+        match store.read_backup(older).await {
+            Ok(backup) if has_all_topics(&backup, selection) => {
+                warnings.push(format!(
+                    "the latest backup, {}, lacks a selected topic; using an earlier one",
+                    name.id
+                ));
+                return Ok((older, backup));
+            }
+            Ok(_) => {}
+            Err(error) if error.is_unreadable_backup() => {
+                warnings.push(format!("skipped backup {}: {error}", older.id));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok((name, backup))
+}
+
+fn has_all_topics(backup: &Backup, selection: &TopicSelection) -> bool {
+    let mut topics = selection.topics.iter();
+    topics.all(|topic| backup.topic(topic).is_some())
+}
+
+/// Reads the latest intact one of `names`, among those of the only cluster that no other one has replaced.
+async fn read_current(
+    store: &BackupStore,
+    names: &[BackupName],
+    source: &BackupSource,
+    id: Option<Uuid>,
+    warnings: &mut Vec<String>,
+) -> Result<(BackupName, Backup), BackupError> {
     let (mut latest, mut unreadable) = (Vec::new(), BTreeMap::new());
     for of_cluster in names.chunk_by(|a, b| a.instance == b.instance) {
         match store.read_latest(of_cluster, warnings).await {
@@ -40,8 +94,12 @@ pub(super) async fn select_backup(
         Ok([only]) => return Ok(only),
         Err(none) if none.is_empty() => {
             let which = id.map_or("backup".to_owned(), |id| format!("backup {id}"));
+            let whose = match source {
+                BackupSource::Own => "this",
+                BackupSource::TakeOver | BackupSource::Prefix(_) => "another",
+            };
             (
-                format!("found no intact {which} of another cluster in {location}"),
+                format!("found no intact {which} of {whose} cluster in {location}"),
                 warnings.clone(),
             )
         }
@@ -85,8 +143,15 @@ pub(super) async fn stopped_owners(
     {
         return Ok(owners);
     }
+
+    // A running cluster may have taken over from others before.
+    let earlier = match target {
+        Some(target) => store.read_ownership(target).await?,
+        None => None,
+    };
     let related = ownership
         .into_iter()
+        .chain(earlier)
         .flat_map(|ownership| ownership.former.into_keys().chain([ownership.owner]));
     for instance in related
         .chain([source])

@@ -6,10 +6,12 @@
 //! | has the restored leader epoch, while other topics are marked | leaves it: an earlier run has opened it |
 //! | has never had a record, such as a `_schemas` that the registry just created | replaces it if the backup has it |
 //! | is anything else | fails |
+//!
+//! A restore of selected topics only continues its own marked topics, and never replaces one.
 
-use super::{MAX_CONCURRENCY, RestorePlan};
+use super::{MAX_CONCURRENCY, RestorePlan, TopicSelection};
 use crate::error::BackupError;
-use backup::{InstanceId, TopicBackup};
+use backup::{InstanceId, RETENTION_CONFIGS, TopicBackup};
 use client::{Admin, ConfigResource, Isolation, NewTopic, TopicMetadata};
 use config::{RestoreOrigin, RestoreSource};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -22,9 +24,11 @@ const MAX_CREATE_ATTEMPTS: usize = 10;
 const MAX_TOPICS_PER_REQUEST: usize = 1_000;
 /// The number of partitions that the controller creates in one request. A user can grow a topic beyond it.
 const MAX_PARTITIONS_PER_REQUEST: i32 = 10_000;
-/// The configs that are never omitted, because the topic could lose records without them.
-const ESSENTIAL_CONFIGS: [&str; 5] = [
+/// The configs that are never omitted, because the topic could lose records or be rejected without them.
+const ESSENTIAL_CONFIGS: [&str; 7] = [
     "cleanup.policy",
+    "local.retention.bytes",
+    "local.retention.ms",
     "remote.storage.enable",
     "retention.bytes",
     "retention.ms",
@@ -34,59 +38,116 @@ const ESSENTIAL_CONFIGS: [&str; 5] = [
 /// The topics of the new cluster before this run.
 pub(super) struct TargetTopics {
     pub(super) instance: Option<InstanceId>,
-    topics: BTreeMap<String, TopicMetadata>,
-    /// The ID of the backup that each marked topic is being restored from.
-    marked: BTreeMap<String, Uuid>,
+    pub(super) topics: BTreeMap<String, TopicMetadata>,
+    /// The backup that each marked topic is being restored from.
+    marked: BTreeMap<String, RestoreOrigin>,
     broker_count: i16,
 }
 
 impl TargetTopics {
-    /// Describes the cluster. Fails if it has records, unless it is being restored.
     pub(super) async fn describe(admin: &Admin) -> Result<TargetTopics, BackupError> {
         let cluster = admin.client().refresh_all().await?;
-        let (mut topics, mut marked) = (cluster.topics.clone(), BTreeMap::new());
+        let mut topics = cluster.topics.clone();
         topics.retain(|name, _| backup::is_backed_up(name));
-        for names in topics
-            .keys()
-            .map(String::as_str)
-            .collect::<Vec<_>>()
-            .chunks(MAX_TOPICS_PER_REQUEST)
-        {
+
+        let names: Vec<&str> = topics.keys().map(String::as_str).collect();
+        let mut marked = BTreeMap::new();
+        for names in names.chunks(MAX_TOPICS_PER_REQUEST) {
             let sources = admin
                 .describe_topic_config(names, RestoreSource::CONFIG_NAME)
                 .await?;
-            marked.extend(
-                sources
-                    .into_iter()
-                    .filter_map(|(name, text)| Some((name, RestoreSource::backup_id(&text)?))),
-            );
+            for (name, text) in sources {
+                if let Ok(source) = text.parse::<RestoreSource>()
+                    && !matches!(source.origin, RestoreOrigin::DeletedTopic(_))
+                {
+                    marked.insert(name, source.origin);
+                }
+            }
         }
-        for name in topics.keys().filter(|_| marked.is_empty()) {
-            check_empty(admin, name).await?;
-        }
-        let instance = cluster
-            .topics
-            .get(remote_log::METADATA_TOPIC)
-            .map(|topic| InstanceId(topic.id));
+
+        let metadata_topic = cluster.topics.get(remote_log::METADATA_TOPIC);
         Ok(TargetTopics {
-            instance,
+            instance: metadata_topic.map(|topic| InstanceId(topic.id)),
             topics,
             marked,
             broker_count: cluster.brokers.len().try_into().unwrap_or(i16::MAX),
         })
     }
 
-    /// Returns the backup of an interrupted restore, or else `requested`.
-    pub(super) fn backup_to_restore(
+    /// Returns the backup of an interrupted restore of the whole cluster, or else `requested`. Fails if the cluster has
+    /// records, unless they are from that restore.
+    pub(super) async fn backup_of_cluster(
         &self,
+        admin: &Admin,
         requested: Option<Uuid>,
     ) -> Result<Option<Uuid>, BackupError> {
-        let selected = requested.or(self.marked.values().next().copied());
-        match self.marked.iter().find(|(_, id)| Some(**id) != selected) {
-            None => Ok(selected),
-            Some((topic, id)) => Err(BackupError::Rejected(format!(
-                "topic {topic} is being restored from backup {id}; to restore another one, start with an empty cluster"
+        if self.marked.is_empty() {
+            for name in self.topics.keys() {
+                check_empty(admin, name).await?;
+            }
+        }
+
+        let mut selected = requested;
+        for (topic, origin) in &self.marked {
+            let RestoreOrigin::Backup(id) = *origin else {
+                return Err(BackupError::Rejected(format!(
+                    "topic {topic} is being restored with --topics; run that command again to finish it"
+                )));
+            };
+            if *selected.get_or_insert(id) != id {
+                return Err(BackupError::Rejected(format!(
+                    "topic {topic} is being restored from backup {id}; to restore another one, start with an empty \
+                     cluster"
+                )));
+            }
+        }
+        Ok(selected)
+    }
+
+    /// Returns `requested`, or else the backup of an interrupted restore of `selection`.
+    pub(super) fn backup_of_selection(
+        &self,
+        selection: &TopicSelection,
+        requested: Option<Uuid>,
+    ) -> Result<Option<Uuid>, BackupError> {
+        let mut selected = requested;
+
+        for (topic, origin) in &self.marked {
+            let RestoreOrigin::PartOfBackup(id) = *origin else {
+                let reason =
+                    "the whole cluster is being restored; run that command again to finish it";
+                return Err(BackupError::Rejected(reason.to_owned()));
+            };
+
+            let is_selected = match &selection.new_name {
+                Some(new_name) => new_name == topic,
+                None => selection.topics.contains(topic),
+            };
+            if is_selected {
+                selected.get_or_insert(id);
+            }
+        }
+        Ok(selected)
+    }
+
+    /// Fails if a selected topic cannot get the name `name`, unless an earlier run has given it that name.
+    pub(super) fn check_name_is_free(
+        &self,
+        name: &str,
+        backup_id: Uuid,
+    ) -> Result<(), BackupError> {
+        if !self.topics.contains_key(name) {
+            return Ok(());
+        }
+
+        match self.marked.get(name) {
+            Some(RestoreOrigin::PartOfBackup(id)) if *id == backup_id => Ok(()),
+            Some(RestoreOrigin::PartOfBackup(id)) => Err(BackupError::Rejected(format!(
+                "topic {name} is being restored from another backup; continue that with --backup={id}"
             ))),
+            Some(RestoreOrigin::Backup(_) | RestoreOrigin::DeletedTopic(_)) | None => {
+                Err(name_taken(name))
+            }
         }
     }
 
@@ -183,8 +244,10 @@ impl RestorePlan {
         {
             let count = existing.partitions.len().try_into().unwrap_or(i32::MAX);
             self.add_missing_partitions(topic, count).await?;
+            self.update_retention(topic).await?;
             return Ok(existing.id);
         }
+
         for _ in 0..MAX_CREATE_ATTEMPTS {
             let mut created = self.admin.create_topic(&self.new_topic(topic), false).await;
             if created
@@ -205,6 +268,10 @@ impl RestorePlan {
                     return Ok(id);
                 }
             }
+
+            if self.options.selection.is_some() {
+                return Err(name_taken(name));
+            }
             match check_empty(&self.admin, name).await {
                 Ok(()) => self.admin.delete_topic(name).await?,
                 // The topic is so new that the broker does not know it yet.
@@ -216,6 +283,21 @@ impl RestorePlan {
         Err(BackupError::Rejected(format!(
             "a client keeps creating topic {name}; stop all clients"
         )))
+    }
+
+    /// Gives a topic from an earlier run the planned retention. More of its records may have expired since, and a
+    /// running source may have enabled tiered storage for it.
+    async fn update_retention(&self, topic: &TopicBackup) -> Result<(), BackupError> {
+        let mut changes = BTreeMap::new();
+        for name in RETENTION_CONFIGS {
+            changes.insert(name.to_owned(), topic.configs.get(name).cloned());
+        }
+        if let Some((name, value)) = topic.configs.get_key_value("remote.storage.enable") {
+            changes.insert(name.clone(), Some(value.clone()));
+        }
+
+        let resource = ConfigResource::Topic(topic.name.clone());
+        Ok(self.admin.alter_configs(&resource, &changes).await?)
     }
 
     /// Grows a topic that has `count` partitions to its size in the backup.
@@ -263,8 +345,12 @@ impl RestorePlan {
     }
 
     fn new_topic(&self, topic: &TopicBackup) -> NewTopic {
+        let origin = match self.options.selection {
+            Some(_) => RestoreOrigin::PartOfBackup(self.name.id),
+            None => RestoreOrigin::Backup(self.name.id),
+        };
         let source = RestoreSource {
-            origin: RestoreOrigin::Backup(self.name.id),
+            origin,
             leader_epoch: topic.restored_epoch(),
         };
         let mut configs = topic.configs.clone();
@@ -277,6 +363,13 @@ impl RestorePlan {
             ..NewTopic::default()
         }
     }
+}
+
+fn name_taken(topic: &str) -> BackupError {
+    BackupError::Rejected(format!(
+        "topic {topic} already exists, and a restore never overwrites a topic; choose another name with --as, or \
+         delete the topic first"
+    ))
 }
 
 fn partition_count(topic: &TopicBackup) -> i32 {
@@ -293,8 +386,8 @@ async fn check_empty(admin: &Admin, topic: &str) -> Result<(), BackupError> {
             > 0
         {
             return Err(BackupError::Rejected(format!(
-                "the cluster is not empty: topic {topic} has been written to or restored already; a backup can only be \
-                 restored into a new cluster"
+                "the cluster is not empty: topic {topic} has been written to or restored already; restore into a new \
+                 cluster, or select topics with --topics"
             )));
         }
     }

@@ -148,10 +148,11 @@ pub(crate) enum ClusterCommand {
         #[command(flatten)]
         connection: ConnectionArgs,
     },
-    /// Restore a backup from tiered storage into a new, empty cluster
+    /// Restore a backup from tiered storage into a new, empty cluster, or selected topics into a running one
     #[command(after_help = examples!(
         "thalweg cluster restore --config server.properties --take-over",
         "thalweg cluster restore --config server.properties --from-prefix production/ --dry-run",
+        "thalweg cluster restore --config server.properties --topics drivers --as drivers-restored",
     ))]
     Restore {
         #[command(flatten)]

@@ -341,3 +341,25 @@ fn invalid_policy_is_rejected() {
         "The topic policy is invalid",
     );
 }
+
+#[test]
+fn topic_is_exempt_only_while_it_is_restored_from_a_backup() {
+    const SOURCE: &str = config::RestoreSource::CONFIG_NAME;
+
+    for origin in ["backup", "part-of-backup"] {
+        let mut rig = ControllerFixture::with_static_configs(4, POLICY);
+        let source = format!("{origin}:MkU3OEVBNTcwNTJENDM2Qg@1");
+        let configs = [(SOURCE, &*source), ("retention.ms", "-1")];
+
+        assert_accepted(rig.create(topic_with("t", &configs)));
+        assert_accepted(rig.grow(5, None));
+        assert_accepted(rig.alter(TOPIC, "t", "retention.ms", Some("1")));
+        assert_accepted(rig.alter(TOPIC, "t", SOURCE, None));
+
+        assert_violates(rig.grow(6, None), "max.partitions");
+        assert_violates(
+            rig.alter(TOPIC, "t", "retention.ms", Some("2")),
+            "min.retention.ms",
+        );
+    }
+}

@@ -1,6 +1,7 @@
 //! Cluster backups and restores, with a directory as the object store.
 
 mod encryption;
+mod selection;
 mod tenants;
 
 use super::health::await_problem;
@@ -9,7 +10,7 @@ use super::tiered_storage::{list_objects, tiered_storage_configs};
 use crate::cluster::{
     WAIT_TIMEOUT, connect_client, create, produce, read_partition_values, set_config,
 };
-use backup_runtime::{BackupError, RestoreOptions, RestorePlan};
+use backup_runtime::{BackupError, BackupSource, ExpiredRecords, RestoreOptions, RestorePlan};
 use client::acl::Acl;
 use client::{
     Admin, CommittedOffset, ConfigResource, Isolation, MirrorChange, NewTopic, Producer,
@@ -35,6 +36,13 @@ type Configs = &'static [(&'static str, &'static str)];
 const TIERED: Configs = &[("remote.storage.enable", "true"), ("retention.ms", "-1")];
 const COMPACTED: Configs = &[("cleanup.policy", "compact")];
 const OWN_PREFIX: Configs = &[("rsm.config.key.prefix", "copy/")];
+const AUTHORIZER: Configs = &[
+    (
+        "authorizer.class.name",
+        "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    ),
+    ("allow.everyone.if.no.acl.found", "true"),
+];
 const SOURCE_PREFIX: &str = "source/";
 const INTERVAL: &str = "thalweg.backup.interval.ms";
 
@@ -166,17 +174,26 @@ impl TestCluster {
         from_prefix: Option<&str>,
         time_ms: Option<i64>,
     ) -> Result<RestorePlan, BackupError> {
-        let time_ms = time_ms
-            .unwrap_or(thalweg_server::NodeEnvironment::real().clock.wall_time().0 + 900_000);
-        let from_prefix = from_prefix.map(str::to_owned);
-        let options = RestoreOptions {
+        let source = match from_prefix {
+            Some(prefix) => BackupSource::Prefix(prefix.to_owned()),
+            None => BackupSource::TakeOver,
+        };
+        let mut options = self.restore_options(source);
+        options.time_ms = time_ms.unwrap_or(options.time_ms);
+
+        RestorePlan::new(self.admin.clone(), options, &|_| {}).await
+    }
+
+    fn restore_options(&self, source: BackupSource) -> RestoreOptions {
+        RestoreOptions {
             tiering: self.tiering.clone(),
-            from_prefix,
+            source,
+            selection: None,
+            expired_records: ExpiredRecords::Keep,
             backup_id: self.backup_id,
             allows_unencrypted: self.allows_unencrypted,
-            time_ms,
-        };
-        RestorePlan::new(self.admin.clone(), options, &|_| {}).await
+            time_ms: thalweg_server::NodeEnvironment::real().clock.wall_time().0 + 900_000,
+        }
     }
 
     async fn restore(&self, from_prefix: Option<&str>) -> RestorePlan {
@@ -645,13 +662,6 @@ async fn offline_partitions_and_groups_keep_their_earlier_state() {
 
 #[tokio::test]
 async fn backup_and_restore_requests_are_authorized() {
-    const AUTHORIZER: Configs = &[
-        (
-            "authorizer.class.name",
-            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-        ),
-        ("allow.everyone.if.no.acl.found", "true"),
-    ];
     let store = TempDir::new("backups");
     let cluster = TestCluster::start(&store, 0, 1, AUTHORIZER).await;
     let (admin, client) = (&cluster.admin, cluster.admin.client());

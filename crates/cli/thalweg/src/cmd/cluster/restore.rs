@@ -1,10 +1,12 @@
 //! `thalweg cluster restore`.
 
 use crate::cmd::environment::Environment;
-use backup_runtime::{RestoreOptions, RestorePlan};
+use backup_runtime::{
+    BackupSource, ExpiredRecords, RestoreOptions, RestorePlan, TopicSelection, UnrestoredTopic,
+};
 use clap::Args;
 use cli_common::options::OutputFormat;
-use cli_common::output::{self, Failure, format_count, sanitize_for_terminal};
+use cli_common::output::{self, Failure, format_bytes, format_count, sanitize_for_terminal};
 use cli_common::properties::load_properties;
 use cli_common::time::{format_millis, now_ms};
 use client::Admin;
@@ -14,7 +16,11 @@ use std::path::{Path, PathBuf};
 use types::Uuid;
 
 #[derive(Args)]
-#[command(group = clap::ArgGroup::new("source").required(true))]
+#[command(group = clap::ArgGroup::new("source"))]
+#[command(group = clap::ArgGroup::new("scope")
+    .args(["take_over", "from_prefix", "topics"])
+    .multiple(true)
+    .required(true))]
 pub(crate) struct RestoreArgs {
     /// The server.properties of a broker of the new cluster, for its object store settings; environment variables apply
     /// as for `thalweg server`
@@ -26,6 +32,22 @@ pub(crate) struct RestoreArgs {
     /// Restore from another key prefix in the same bucket, and never change it; the old cluster may be running
     #[arg(long, group = "source", value_name = "PREFIX")]
     from_prefix: Option<String>,
+    /// Restore only the topics with these names or IDs, into a cluster that may have others; without --take-over or
+    /// --from-prefix, from this cluster's own backups
+    #[arg(long, value_name = "TOPIC", value_delimiter = ',')]
+    topics: Vec<String>,
+    /// Restore the topic under this name, without group offsets
+    #[arg(long = "as", value_name = "NAME", requires = "topics")]
+    new_name: Option<String>,
+    /// Do not restore the offsets that groups had in the selected topics
+    #[arg(long, requires = "topics")]
+    skip_groups: bool,
+    /// Restore the selected topics although this cluster lacks their schemas, or has others under their IDs
+    #[arg(long, requires = "topics")]
+    ignore_schemas: bool,
+    /// Keep each topic's retention even if it deletes restored records immediately [default: lift the exceeded limit]
+    #[arg(long)]
+    delete_expired: bool,
     /// The backup to restore [default: the latest intact one]
     #[arg(long, value_name = "ID")]
     backup: Option<Uuid>,
@@ -38,6 +60,42 @@ pub(crate) struct RestoreArgs {
     dry_run: bool,
 }
 
+impl RestoreArgs {
+    fn source(&self) -> BackupSource {
+        match &self.from_prefix {
+            Some(prefix) => BackupSource::Prefix(prefix.clone()),
+            None if self.take_over => BackupSource::TakeOver,
+            None => BackupSource::Own,
+        }
+    }
+
+    fn selection(&self) -> Result<Option<TopicSelection>, Failure> {
+        if self.topics.is_empty() {
+            return Ok(None);
+        }
+        if self.new_name.is_some() && self.topics.len() > 1 {
+            return Err(Failure::msg(
+                "--as renames one topic; pass only one to --topics",
+            ));
+        }
+
+        Ok(Some(TopicSelection {
+            topics: self.topics.clone(),
+            new_name: self.new_name.clone(),
+            skips_groups: self.skip_groups,
+            ignores_schemas: self.ignore_schemas,
+        }))
+    }
+
+    fn expired_records(&self) -> ExpiredRecords {
+        if self.delete_expired {
+            ExpiredRecords::Delete
+        } else {
+            ExpiredRecords::Keep
+        }
+    }
+}
+
 pub(super) async fn run(
     admin: &Admin,
     args: RestoreArgs,
@@ -46,7 +104,9 @@ pub(super) async fn run(
     let tiering = load_tiering(args.config.as_deref())?;
     let options = RestoreOptions {
         tiering,
-        from_prefix: args.from_prefix,
+        source: args.source(),
+        selection: args.selection()?,
+        expired_records: args.expired_records(),
         backup_id: args.backup,
         allows_unencrypted: args.allow_unencrypted,
         time_ms: now_ms(),
@@ -93,7 +153,15 @@ fn print_json(plan: &RestorePlan, dry_run: bool) -> Result<(), Failure> {
     output::print_json_line(&json!({
         "backup": plan.name.id.to_string(), "cluster_id": plan.backup.cluster_id, "time_ms": plan.backup.time_ms,
         "dry_run": dry_run, "partitions": partitions.collect::<Vec<_>>(), "warnings": plan.warnings,
+        "unrestored": plan.unrestored.iter().map(unrestored_json).collect::<Vec<_>>(),
     }))
+}
+
+fn unrestored_json(topic: &UnrestoredTopic) -> serde_json::Value {
+    json!({
+        "topic": topic.name, "id": topic.id.to_string(), "bytes": topic.bytes,
+        "backup": topic.backup_id.map(|id| id.to_string()),
+    })
 }
 
 fn print_text(plan: &RestorePlan, dry_run: bool) -> Result<(), Failure> {
@@ -146,4 +214,24 @@ fn print_warnings(plan: &RestorePlan) {
     plan.warnings
         .iter()
         .for_each(|warning| output::print_warning(sanitize_for_terminal(warning)));
+
+    for topic in &plan.unrestored {
+        output::print_warning(sanitize_for_terminal(&describe_unrestored(topic)));
+    }
+}
+
+fn describe_unrestored(topic: &UnrestoredTopic) -> String {
+    let UnrestoredTopic { name, id, .. } = topic;
+    let size = format_bytes(topic.bytes);
+
+    match topic.backup_id {
+        Some(backup) => format!(
+            "topic {name} ({size}) is not restored, because only another backup has it; to restore it, add \
+             --topics={id} --backup={backup}"
+        ),
+        None => format!(
+            "topic {name} ({size}) is not restored, because it was created after the backup or deleted before it; to \
+             restore its uploaded records, add --topics={id}"
+        ),
+    }
 }
