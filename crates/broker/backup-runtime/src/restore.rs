@@ -26,10 +26,12 @@ use remote_storage::{RemoteSegmentStore, StoreSettings};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use topics::TargetTopics;
-use types::Uuid;
+use types::{ConfigError, Uuid};
 
 /// The maximum number of topics, partitions or groups that are processed concurrently.
 const MAX_CONCURRENCY: usize = 16;
+
+type OpenStore<'a> = &'a dyn Fn(StoreSettings) -> Result<RemoteSegmentStore, ConfigError>;
 
 /// The cluster whose backup is restored.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,7 +118,20 @@ impl RestorePlan {
         options: RestoreOptions,
         progress: &dyn Fn(&str),
     ) -> Result<RestorePlan, BackupError> {
-        let mut plan = RestorePlan::find_backup(admin, options, progress).await?;
+        RestorePlan::with_store(admin, options, &RemoteSegmentStore::open, progress).await
+    }
+
+    /// Works like [`RestorePlan::new`], but calls `open` to open the object store.
+    ///
+    /// # Errors
+    /// Fails like [`RestorePlan::new`].
+    pub async fn with_store(
+        admin: Admin,
+        options: RestoreOptions,
+        open: OpenStore<'_>,
+        progress: &dyn Fn(&str),
+    ) -> Result<RestorePlan, BackupError> {
+        let mut plan = RestorePlan::find_backup(admin, options, open, progress).await?;
 
         progress("listing the topics in the object store");
         let stored = plan.list_stored_topics().await?;
@@ -174,13 +189,14 @@ impl RestorePlan {
     async fn find_backup(
         admin: Admin,
         options: RestoreOptions,
+        open: OpenStore<'_>,
         progress: &dyn Fn(&str),
     ) -> Result<RestorePlan, BackupError> {
         // An empty request checks the user's permission.
         let mut warnings = admin
             .restore_metadata(&RestoreMetadataRequest::default())
             .await?;
-        let store = open_store(&admin, &options).await?;
+        let store = open_store(&admin, &options, open).await?;
 
         let target = TargetTopics::describe(&admin).await?;
         let backup_id = match &options.selection {
@@ -271,7 +287,11 @@ impl RestorePlan {
 }
 
 /// Opens the store at the prefix of the backup, and checks that the brokers use the same store.
-async fn open_store(admin: &Admin, options: &RestoreOptions) -> Result<BackupStore, BackupError> {
+async fn open_store(
+    admin: &Admin,
+    options: &RestoreOptions,
+    open: OpenStore<'_>,
+) -> Result<BackupStore, BackupError> {
     let invalid =
         |error| BackupError::Rejected(format!("failed to open the object store: {error}"));
     let mut settings = StoreSettings::from_config(&options.tiering.store).map_err(invalid)?;
@@ -279,9 +299,7 @@ async fn open_store(admin: &Admin, options: &RestoreOptions) -> Result<BackupSto
     if let BackupSource::Prefix(prefix) = &options.source {
         settings.prefix.clone_from(prefix);
     }
-    let store = BackupStore::new(Arc::new(
-        RemoteSegmentStore::open(settings).map_err(invalid)?,
-    ));
+    let store = BackupStore::new(Arc::new(open(settings).map_err(invalid)?));
     let (cluster, location) = (admin.cluster_backup(false).await?, store.objects.location());
     if cluster.store_location != location || cluster.key_prefix != own_prefix {
         return Err(BackupError::Rejected(format!(
