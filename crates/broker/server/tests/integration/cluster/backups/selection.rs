@@ -142,7 +142,10 @@ async fn takeover_accounts_for_every_topic_and_deletes_nothing() {
         Vec::from_iter(unrestored),
         [("deleted", Some(first)), ("newer", None)]
     );
-    assert_warns(&plan, "thalweg config set --topic=t retention.ms=600000`");
+    assert_warns(
+        &plan,
+        "thalweg config set --topic=t local.retention.ms=-2 retention.ms=600000`",
+    );
     assert_eq!(new.topic_config("t", "retention.ms").await, "-1");
     assert_eq!(new.topic_config("t", "retention.bytes").await, "-1");
 
@@ -238,6 +241,8 @@ async fn selected_topic_is_restored_without_changing_the_rest_of_a_running_clust
     new.assert_values("earlier", 90..94).await;
     new.assert_values("shop.c", 90..99).await;
 
+    old.set_default("thalweg.remote.log.deleted.topic.retention.ms", "86400000")
+        .await;
     old.admin.delete_topic("shop.t").await.unwrap();
     let deleted = old
         .plan_selection(&BackupSource::Own, selection("shop.t"))
