@@ -1,6 +1,6 @@
 //! The I/O of the mirror coordinator. For each mirror it repeats this cycle:
 //!
-//! 1. Sample the source's offsets, and then copy its topics, configs and ACLs.
+//! 1. Sample the source's offsets, and then copy its topics, configs, ACLs and quotas.
 //! 2. Send directives to the local replicas, and collect their leaders' reports.
 //! 3. Store the progress, and then commit group offsets.
 //! 4. Advance a cutover, and publish the progress.
@@ -10,6 +10,7 @@
 mod acls;
 mod groups;
 mod sampling;
+mod settings;
 mod state_topic;
 mod topics;
 
@@ -37,6 +38,8 @@ use tokio::time::{Duration, Instant};
 const LAST_SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the progress is stored while only its times change.
 const IDLE_STORE_INTERVAL: Duration = Duration::from_secs(10);
+/// How often the records of deleted mirrors are compared with the metadata.
+const PRUNE_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The number of messages of each kind that are shown, and the number of characters in each.
 const MAX_MESSAGES: usize = 100;
@@ -92,6 +95,7 @@ async fn coordinate(
     };
     let local = Rc::new(Cluster::connect(bootstrap, options.clone(), None).await?);
     let (mut stored, mut tasks) = (state_topic.load().await?, BTreeMap::new());
+    let mut prune_at = Instant::now();
     while state_topic.is_leader() {
         let mirrors: BTreeMap<_, _> = manager
             .replicas
@@ -112,7 +116,11 @@ async fn coordinate(
                 tasks.remove(&id),
                 manager.progress.lock().remove(&id),
             ));
-            state_topic.write(id, None).await?;
+            prune_at = Instant::now();
+        }
+        if Instant::now() >= prune_at {
+            state_topic.prune_deleted_mirrors().await?;
+            prune_at = Instant::now() + PRUNE_INTERVAL;
         }
         for (id, mirror) in mirrors {
             if let std::collections::btree_map::Entry::Vacant(entry) = tasks.entry(id) {
@@ -151,7 +159,8 @@ struct MirrorTask {
     last_stored: Option<(StoredMirror, Instant)>,
     topics: topics::TopicSync,
     groups: groups::GroupSync,
-    acl_problem: Option<String>,
+    acls: acls::AclSync,
+    settings: settings::SettingsSync,
     configs_due_at: Instant,
     cycles: usize,
     messages: Messages,
@@ -164,8 +173,10 @@ impl MirrorTask {
         state_topic: &Rc<StateTopic>,
         local: &Rc<Cluster>,
         mirror: Mirror,
-        stored: StoredMirror,
+        mut stored: StoredMirror,
     ) -> Result<Self, MirrorError> {
+        stored.copied.source_cluster_id = Some(mirror.source_cluster_id.clone());
+
         Ok(Self {
             manager: Arc::clone(manager),
             state_topic: Rc::clone(state_topic),
@@ -177,7 +188,8 @@ impl MirrorTask {
             last_stored: None,
             topics: topics::TopicSync::default(),
             groups: groups::GroupSync::default(),
-            acl_problem: None,
+            acls: acls::AclSync::default(),
+            settings: settings::SettingsSync::default(),
             configs_due_at: Instant::now(),
             cycles: 0,
             messages: Messages::default(),
@@ -305,11 +317,32 @@ impl MirrorTask {
             || self.mirror.state.is_fetching() && Instant::now() >= self.configs_due_at;
         self.sync_topics(&source, image, are_configs_due, &mut sample)
             .await?;
-        self.messages.problems.extend(self.acl_problem.clone());
+
+        // A paused mirror still serves its records, so revocations must reach them.
+        let is_paused = self.mirror.state == MirrorState::Paused;
+        let are_paused_acls_due = is_paused && Instant::now() >= self.configs_due_at;
+        if are_paused_acls_due {
+            self.sync_acls(&source, &mut Vec::new()).await;
+        }
         if are_configs_due {
+            self.sync_settings(&source).await;
+        }
+        if are_configs_due || are_paused_acls_due {
             self.configs_due_at =
                 Instant::now() + self.config.sync_interval * CONFIG_SYNC_INTERVALS;
         }
+
+        let Messages {
+            problems, notes, ..
+        } = &mut self.messages;
+        problems.extend(
+            self.acls
+                .problems
+                .iter()
+                .chain(&self.settings.problems)
+                .cloned(),
+        );
+        notes.extend(self.acls.notes.iter().chain(&self.settings.notes).cloned());
         Ok(sample)
     }
 
@@ -490,6 +523,9 @@ impl MirrorTask {
             .map(|(topic, _)| &**topic.name())
             .collect();
         let mut progress = self.core.progress(now, &self.mirror, &read_only);
+        if let Some((stored, _)) = &self.last_stored {
+            progress.acl_fence = stored.acl_fence.clone().into();
+        }
         progress.has_synced_topics = self.source.is_some() && !self.topics.has_changed;
         let Messages {
             mut problems,

@@ -25,7 +25,7 @@ pub use cluster::{
 pub use configs::{ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym, ListOperation};
 pub use groups::{
     CommittedOffset, DescribeGroupOptions, GroupDescription, GroupLag, GroupMember, ListedGroup,
-    NextRecord, ShareOffset, TopicPartition,
+    NextRecord, OffsetWithOrigin, ShareOffset, TopicPartition,
 };
 pub(crate) use groups::{OffsetToCommit, group_by_topic};
 pub use mirrors::MirrorChange;

@@ -58,9 +58,9 @@ pub use admin::{
     ConfigResource, ConfigSource, ConfigSynonym, ControllerEndpoint, CreatedTopic, DelegationToken,
     DescribeGroupOptions, ElectionOutcome, FeatureLevel, GroupDescription, GroupLag, GroupMember,
     HangingTransaction, ListOperation, ListedGroup, ListedTransaction, LogDirDescription,
-    LogDirReplica, MirrorChange, NewTopic, NextRecord, PartitionFailure, ProducerDescription,
-    QuorumDescription, QuorumReplica, QuotaEntity, Reassignment, ShareOffset, SupportedApi,
-    TopicPartition, TransactionDescription,
+    LogDirReplica, MirrorChange, NewTopic, NextRecord, OffsetWithOrigin, PartitionFailure,
+    ProducerDescription, QuorumDescription, QuorumReplica, QuotaEntity, Reassignment, ShareOffset,
+    SupportedApi, TopicPartition, TransactionDescription,
 };
 pub use client::{Client, ClientOptions, PoolId};
 pub use consumer::{

@@ -3,6 +3,7 @@
 //! This crate performs no I/O and does not depend on the components that use the configs. Every value is validated
 //! against its definition before use.
 
+mod acl_fence;
 mod certificate_only_users;
 mod client_metrics;
 mod describe;
@@ -30,6 +31,7 @@ mod topic_policy;
 mod validators;
 mod values;
 
+pub use acl_fence::AclFence;
 pub use certificate_only_users::{CERTIFICATE_ONLY_USERS, is_certificate_only_user};
 pub use describe::{
     ConfigEntry, ConfigOverrides, ConfigSource, Synonym, describe_broker, describe_client_metrics,

@@ -1,6 +1,6 @@
 //! The settings of a mirror. Their names follow KIP-1279 where it has one.
 
-use crate::list_items;
+use crate::{AclFence, list_items};
 use regex::{Regex, RegexSet};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use types::ConfigError;
 
 /// The settings of a mirror other than the client security settings, with their defaults.
-pub const MIRROR_SETTINGS: [(&str, &str); 15] = [
+pub const MIRROR_SETTINGS: [(&str, &str); 19] = [
     ("bootstrap.servers", ""),
     ("topics.include", ".*"),
     ("topics.exclude", "__.*,_confluent.*,_redpanda.*"),
@@ -16,6 +16,10 @@ pub const MIRROR_SETTINGS: [(&str, &str); 15] = [
     ("groups.exclude", ""),
     ("acls.include", ".*"),
     ("acls.exclude", "cluster:.*,user:.*,delegation-token:.*"),
+    (AclFence::SETTING, ""),
+    ("quotas.include", ".*"),
+    ("quotas.exclude", ""),
+    ("group.properties.exclude", ""),
     ("topic.properties.exclude", ""),
     ("replication.factor", "-1"),
     ("failback", "false"),
@@ -99,6 +103,12 @@ pub struct MirrorConfig {
     pub groups: NameFilter,
     /// The ACLs to copy, matched as `resource-type:name`.
     pub acls: NameFilter,
+    /// The topics whose ACLs the operator wants frozen for a cutover.
+    pub acl_fence: AclFence,
+    /// The quotas to copy, matched as `entity-type:name`.
+    pub quotas: NameFilter,
+    /// The group configs that follow the source.
+    pub group_configs: NameFilter,
     /// The topic configs that follow the source.
     pub topic_configs: NameFilter,
     /// The topic configs that the user has not excluded. Of these, the tiered storage configs are copied once.
@@ -169,6 +179,9 @@ impl MirrorConfig {
             topics: values.filter("topics", LOCAL_TOPICS)?,
             groups: values.filter("groups", "")?,
             acls: values.filter("acls", "")?,
+            acl_fence: AclFence::parse(values.text(AclFence::SETTING))?,
+            quotas: values.filter("quotas", "")?,
+            group_configs: values.filter("group.properties", "")?,
             topic_configs: values.filter("topic.properties", LOCAL_TOPIC_CONFIGS)?,
             initial_topic_configs: values.filter("topic.properties", "")?,
             replication_factor: positive("replication.factor", i16::MAX.into())?
@@ -357,6 +370,7 @@ mod tests {
             ("topics.include", "("),
             ("mirror.replication.throttled.rate", "0"),
             ("failback", "yes"),
+            ("acls.fenced.topics", "orders-.*"),
             ("security.protocol", "SSL"),
             ("sasl.oauthbearer.token.endpoint.url", "file:///token"),
         ] {

@@ -140,6 +140,20 @@ pub const FSYNC_DURABILITY_TAG: u32 = 10_091;
 /// may delay it. The value is empty.
 pub const RETRIED_REGISTRATION_TAG: u32 = 10_092;
 
+/// The tag that marks a committed offset as a mirror's copy. Its meaning depends on where it appears:
+///
+/// - On a partition in an OffsetCommit request, the value is the name of an
+///   [`OffsetCommitMode`](crate::mirror::OffsetCommitMode).
+/// - In the offset's record, the value is empty. Any other commit replaces the record, and so removes the mark.
+/// - On a group in an OffsetFetch request, an empty value asks for the marks. The group in the response then has the
+///   tag, and so has each copied offset.
+pub const MIRRORED_OFFSET_TAG: u32 = 10_177;
+
+/// The tag that asks for the first unfinished offset of a share-partition instead of the stored start offset, which is
+/// one acknowledgement behind. It appears on a group in a DescribeShareGroupOffsets request, and on a partition in a
+/// ReadShareGroupStateSummary request. The value is empty.
+pub const SHARE_PROGRESS_TAG: u32 = 10_178;
+
 /// The election type of an ElectLeaders request that only describes an unclean election, in each partition's error
 /// message. It is not a tagged field, because Kafka would ignore that and run the election. Kafka rejects this type.
 pub const UNCLEAN_DRY_RUN_ELECTION: i8 = 101;

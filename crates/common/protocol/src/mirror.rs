@@ -164,6 +164,18 @@ named_enum! {
     }
 }
 
+named_enum! {
+    /// How a group coordinator treats an offset that a mirror commits.
+    OffsetCommitMode {
+        /// The offset is a copy. It is skipped if the group has itself committed one on this cluster.
+        Follow = "follow",
+        /// The offset is a copy that replaces any other, as in a failback.
+        Replace = "replace",
+        /// The offset remains the group's own, as when it is lowered to the end of a truncated log.
+        Own = "own",
+    }
+}
+
 /// The combined lag of mirrored partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MirrorLag {

@@ -4,6 +4,7 @@ use crate::groups::offsets::CommittedOffset;
 use crate::groups::share::not_consumer_group_error;
 use crate::groups::{Group, GroupShardState, Reply, RequestContext};
 use coordinator_core::Effects;
+use protocol::custom_tagged_fields::MIRRORED_OFFSET_TAG;
 use protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
@@ -46,12 +47,31 @@ impl GroupShardState {
                 .collect(),
             None => self.fetch_all_offsets(group, require_stable),
         };
-        let response = OffsetFetchResponseGroup {
+        let mut response = OffsetFetchResponseGroup {
             group_id: Cow::Owned(group.to_owned()),
             topics,
             ..OffsetFetchResponseGroup::default()
         };
+        if request.unknown_tags.get(MIRRORED_OFFSET_TAG).is_some() {
+            self.mark_mirrored_offsets(&mut response);
+        }
+
         effects.reply(cx.request_id, Ok(Reply::OffsetFetch(response)));
+    }
+
+    fn mark_mirrored_offsets(&self, response: &mut OffsetFetchResponseGroup<'_>) {
+        response.unknown_tags.push(MIRRORED_OFFSET_TAG, Vec::new());
+
+        for topic in &mut response.topics {
+            for partition in &mut topic.partitions {
+                let index = partition.partition_index;
+                let known = self.offsets.get(&response.group_id, &topic.name, index);
+
+                if known.is_some_and(|known| known.is_mirrored) {
+                    partition.unknown_tags.push(MIRRORED_OFFSET_TAG, Vec::new());
+                }
+            }
+        }
     }
 
     fn fetch_topic(

@@ -344,7 +344,7 @@ impl MirrorCoordinator {
             recovery_point_time: point.map_or(-1, |point| point.time),
             has_exact_group_offsets: point.is_some_and(|point| point.has_exact_groups),
             group_count: i32::try_from(self.stored.groups.len()).unwrap_or(i32::MAX),
-            acl_count: i32::try_from(self.stored.acls.len()).unwrap_or(i32::MAX),
+            acl_count: i32::try_from(self.stored.copied.acl_count()).unwrap_or(i32::MAX),
             notes: stale
                 .into_iter()
                 .chain(self.stored.cutover_notes.iter().cloned())

@@ -2,15 +2,25 @@
 //!
 //! Offsets are plain `i64`, and times are milliseconds since the Unix epoch, as in the requests that carry them.
 
+mod acls;
 mod atomic_cut;
 mod coordinator;
+mod offset_origins;
+mod origins;
 mod sample;
+mod settings;
 mod stored;
 mod topics;
 mod transaction_tracker;
 
+pub use acls::{AclPlan, AclPlanner, TopicRole, TopicRoles, acl_covers, local_acls};
 pub use coordinator::MirrorCoordinator;
-pub use sample::{SampledPartition, SourceSample};
-pub use stored::{GroupOffset, GroupOffsets, Groups, PartitionName, StoredAcl, StoredMirror};
+pub use offset_origins::{GroupCommit, LocalOffset, LocalOffsets, OffsetOrigin};
+pub use origins::{CopiedState, OtherMirrors};
+pub use sample::{SampledPartition, SharePosition, SourceSample};
+pub use settings::{
+    SettingChanges, SettingOwner, Settings, SettingsPlan, SettingsPlanner, local_settings,
+};
+pub use stored::{GroupOffset, GroupOffsets, Groups, PartitionName, StoredMirror};
 pub use topics::{SourceConfig, SourceTopic, TopicPlan, TopicPlanner};
 pub use transaction_tracker::TransactionTracker;

@@ -48,8 +48,65 @@ pub struct SampledPartition {
     pub has_no_transactions: bool,
 }
 
+/// The progress of a share group in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SharePosition {
+    /// All records below this offset are finished.
+    pub start: i64,
+    /// The least number of finished records from `start` on. This cluster would deliver them again.
+    pub finished_after_start: i64,
+}
+
 impl SampledPartition {
+    /// Returns where a share group must continue, given the `start` offset and the `lag` that the source has reported
+    /// after round 0.
+    ///
+    /// Apache Kafka's start offset is one acknowledgement behind, and it does not say which later records are finished.
+    /// Without lag, all of them are.
+    #[must_use]
+    pub fn share_position(&self, start: i64, lag: Option<i64>) -> SharePosition {
+        let finished = match (self.ends.first(), lag) {
+            (Some(end), Some(lag)) => end.saturating_sub(start).saturating_sub(lag).max(0),
+            _ => 0,
+        };
+
+        match lag {
+            Some(0) => SharePosition {
+                start: start + finished,
+                finished_after_start: 0,
+            },
+            _ => SharePosition {
+                start,
+                finished_after_start: finished,
+            },
+        }
+    }
+
     pub(crate) fn end(&self) -> Option<i64> {
         self.ends.last().copied()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::SampledPartition;
+
+    #[test]
+    fn share_group_skips_its_last_acknowledgement_only_without_lag() {
+        let partition = SampledPartition {
+            ends: vec![300, 400],
+            ..SampledPartition::default()
+        };
+
+        for (start, lag, expected) in [
+            (0, Some(0), (300, 0)),
+            (350, Some(0), (350, 0)),
+            (0, Some(200), (0, 100)),
+            (100, Some(200), (100, 0)),
+            (0, None, (0, 0)),
+        ] {
+            let position = partition.share_position(start, lag);
+            assert_eq!((position.start, position.finished_after_start), expected);
+        }
     }
 }

@@ -1,23 +1,62 @@
 //! The progress of a mirror that must survive the loss of both its coordinator and its source.
 
+use crate::offset_origins::OffsetOrigins;
+use crate::origins::CopiedState;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use types::ConfigError;
 
 /// A topic name and a partition index.
 pub type PartitionName = (String, i32);
 /// The offsets of groups, by group ID.
 pub type Groups = BTreeMap<String, GroupOffsets>;
-/// An ACL's resource type, pattern type, operation and permission codes, followed by its resource name, principal and
-/// host.
-pub type StoredAcl = ([i8; 4], String, String, String);
+
+/// The version of a [`StoredMirror`]. Records without one are from before version 1, and have a subset of its fields.
+///
+/// A field with a default needs no new version, unless a build that drops the field would do harm.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "u32", into = "u32")]
+pub struct FormatVersion;
+
+impl FormatVersion {
+    const CURRENT: u32 = 1;
+}
+
+impl From<FormatVersion> for u32 {
+    fn from(_: FormatVersion) -> u32 {
+        FormatVersion::CURRENT
+    }
+}
+
+impl TryFrom<u32> for FormatVersion {
+    type Error = ConfigError;
+
+    fn try_from(version: u32) -> Result<Self, ConfigError> {
+        let current = Self::CURRENT;
+        if version > current {
+            let reason = format!(
+                "a record has format version {version}, but this broker reads only up to {current}. Upgrade it"
+            );
+            return Err(reason.into());
+        }
+        Ok(FormatVersion)
+    }
+}
 
 /// The value of a mirror's record in `__thalweg_mirrors`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredMirror {
+    /// Comes first, so that a newer record is rejected for its version and not for another field.
+    #[serde(default)]
+    pub version: FormatVersion,
     /// Whether the mirror has had its one chance to take over existing topics for a failback.
     pub has_attached_topics: bool,
-    /// The ACLs that the mirror has created, and may therefore delete.
-    pub acls: BTreeSet<StoredAcl>,
+    /// The ACLs, group configs and quotas that came from the source. Only this part outlives the mirror.
+    #[serde(flatten)]
+    pub copied: CopiedState,
+    /// The value of `acls.fenced.topics` that has taken effect.
+    #[serde(default)]
+    pub acl_fence: String,
     /// The problems at the last contact with the source. The report of a failover includes them.
     pub last_problems: Vec<String>,
     /// The offsets to which partitions were truncated, until no local group is past them.
@@ -31,13 +70,20 @@ pub struct StoredMirror {
     pub(crate) recovery_point: Option<RecoveryPoint>,
     /// The latest offsets of the source's groups.
     pub groups: Groups,
-    /// For each group and partition, the highest offset that the mirror may have committed here. A higher one was
-    /// committed by a consumer that has moved to this cluster.
-    #[serde(with = "as_pairs")]
-    pub(crate) highest_copied_offsets: BTreeMap<(String, PartitionName), i64>,
+    #[serde(flatten)]
+    pub(crate) offset_origins: OffsetOrigins,
 }
 
 impl StoredMirror {
+    /// Returns the record that remains of a deleted mirror.
+    #[must_use]
+    pub fn of_deleted_mirror(copied: CopiedState) -> StoredMirror {
+        StoredMirror {
+            copied,
+            ..StoredMirror::default()
+        }
+    }
+
     /// Returns a copy without the times that advance even while the source is idle.
     #[must_use]
     pub fn without_times(&self) -> StoredMirror {
@@ -133,23 +179,55 @@ impl GroupOffset {
 }
 
 /// Stores a map as a list of pairs, because JSON allows only strings as keys.
-mod as_pairs {
+pub(crate) mod as_pairs {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
     use std::collections::BTreeMap;
 
-    pub(super) fn serialize<K: Serialize, V: Serialize, S: Serializer>(
+    pub(crate) fn serialize<K: Serialize, V: Serialize, S: Serializer>(
         map: &BTreeMap<K, V>,
         to: S,
     ) -> Result<S::Ok, S::Error> {
         to.collect_seq(map)
     }
 
-    pub(super) fn deserialize<'de, K, V, D>(from: D) -> Result<BTreeMap<K, V>, D::Error>
+    pub(crate) fn deserialize<'de, K, V, D>(from: D) -> Result<BTreeMap<K, V>, D::Error>
     where
         K: Deserialize<'de> + Ord,
         V: Deserialize<'de>,
         D: Deserializer<'de>,
     {
         Ok(Vec::<(K, V)>::deserialize(from)?.into_iter().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::StoredMirror;
+
+    const UNVERSIONED: &str = r#"{"has_attached_topics":true,"acls":[[[2,3,3,3],"t","User:a","*"]],
+        "last_problems":[],"truncations":[],"cutover_notes":[],"partitions":[[["t",0],{
+        "topic_id":340282366920938463463374607431768211455,"attach_time":1,"source_start":0,"source_end":9,
+        "mirrored_end":9,"caught_up_time":1,"has_transactions":false,"last_incident":"","recovery":null}]],
+        "source_contact_time":1,"recovery_point":null,"groups":{},"highest_copied_offsets":[[["g",["t",0]],7]]}"#;
+
+    #[test]
+    fn record_without_a_version_loads_and_gets_one() {
+        let stored: StoredMirror = serde_json::from_str(UNVERSIONED).unwrap();
+        assert_eq!(stored.copied.acl_count(), 1);
+
+        let written = serde_json::to_string(&stored).unwrap();
+        assert!(written.starts_with(r#"{"version":1,"#), "{written}");
+        assert!(written.contains(r#"[["g",["t",0]],7]"#), "{written}");
+        assert_eq!(
+            serde_json::from_str::<StoredMirror>(&written).unwrap(),
+            stored
+        );
+    }
+
+    #[test]
+    fn record_of_a_later_version_is_rejected() {
+        let error =
+            serde_json::from_str::<StoredMirror>(r#"{"version":2,"partitions":0}"#).unwrap_err();
+        assert!(error.to_string().contains("format version 2"), "{error}");
     }
 }

@@ -13,6 +13,7 @@ mod truncation;
 pub use record::Record;
 pub use truncation::{LeaderEpochStarts, ShareRewind};
 
+use crate::delivery_state::{ACKNOWLEDGED, ARCHIVED};
 use crate::{SharePartitionKey, StateBatch};
 use coordinator_core::{
     CurrentTime, Effects, PendingRequestId, RecordOrigin, StateMachine, TransactionOutcome,
@@ -119,6 +120,25 @@ struct SharePartitionState {
     batches: Vec<StateBatch>,
     /// Updates since the last snapshot.
     updates: u32,
+}
+
+impl SharePartitionState {
+    /// Returns the summary with its start offset moved past the finished records that follow it.
+    fn progress(&self) -> ShareStateSummary {
+        let mut summary = self.summary;
+
+        for batch in &self.batches {
+            let is_finished = [ACKNOWLEDGED, ARCHIVED].contains(&batch.state);
+            if batch.first_offset != summary.start || !is_finished {
+                break;
+            }
+
+            let count = i32::try_from(batch.last_offset + 1 - summary.start).unwrap_or(i32::MAX);
+            summary.start = batch.last_offset + 1;
+            summary.complete_count = summary.complete_count.saturating_sub(count).max(0);
+        }
+        summary
+    }
 }
 
 /// All share-partition state in one partition of `__share_group_state`.
@@ -397,6 +417,28 @@ impl ShareStates {
             .states
             .get(key)
             .map_or(UNINITIALIZED_SUMMARY, |state| state.summary);
+        effects.reply(ticket, checked.map(|()| Reply::Summary(summary)));
+    }
+
+    /// Like [`ShareStates::read_summary`], but the start offset is that of the first unfinished record. As in Kafka,
+    /// the stored one does not include the last acknowledgement.
+    ///
+    /// # Errors
+    ///
+    /// The response carries INVALID_REQUEST or UNKNOWN_TOPIC_OR_PARTITION.
+    pub fn read_progress(
+        &mut self,
+        ticket: PendingRequestId,
+        key: &SharePartitionKey,
+        effects: &mut Effects<Self>,
+    ) {
+        let checked =
+            validate_request_fields(key, None, None).and_then(|()| self.check_exists(key));
+        let summary = match self.states.get(key) {
+            Some(state) => state.progress(),
+            None => UNINITIALIZED_SUMMARY,
+        };
+
         effects.reply(ticket, checked.map(|()| Reply::Summary(summary)));
     }
 

@@ -91,7 +91,7 @@ impl BackupJob<'_> {
             })
         };
         let offsets = if is_share_group {
-            let offsets = self.admin.share_offsets(&group.id).await?;
+            let offsets = self.admin.share_progress(&group.id).await?;
             offsets
                 .into_iter()
                 .filter_map(|(tp, position)| entry(tp, position.start?, String::new()))

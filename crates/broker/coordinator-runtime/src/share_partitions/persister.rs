@@ -3,7 +3,9 @@
 use crate::Coordinators;
 use crate::coordinators::{CoordinatorStateMachine, ReplyReceiver, ShareCoordinator};
 use network::{PeerAddress, PeerError, PeerRequest};
-use protocol::custom_tagged_fields::{KEEP_SHARE_STATE_TAG, LEADER_EPOCH_HISTORY_TAG};
+use protocol::custom_tagged_fields::{
+    KEEP_SHARE_STATE_TAG, LEADER_EPOCH_HISTORY_TAG, SHARE_PROGRESS_TAG,
+};
 use protocol::messages as m;
 use protocol::messages::initialize_share_group_state_request::InitializeShareGroupStateRequest;
 use protocol::messages::write_share_group_state_request::WriteShareGroupStateRequest;
@@ -46,6 +48,8 @@ pub enum ShareStateRequest {
     Write(StateUpdate),
     /// ReadShareGroupStateSummary.
     Summary,
+    /// ReadShareGroupStateSummary, with the first unfinished offset as the start offset.
+    Progress,
     /// DeleteShareGroupState.
     Delete,
 }
@@ -166,6 +170,7 @@ pub fn submit_local(
             }
             ShareStateRequest::Write(written) => states.write(now, ticket, key, written, effects),
             ShareStateRequest::Summary => states.read_summary(ticket, key, effects),
+            ShareStateRequest::Progress => states.read_progress(ticket, key, effects),
             ShareStateRequest::Delete => states.delete(ticket, key, effects),
         })
 }
@@ -367,12 +372,15 @@ async fn send_remote(
                 });
             result.await.map_err(network_error)?
         }
-        ShareStateRequest::Summary => {
+        ShareStateRequest::Summary | ShareStateRequest::Progress => {
             use m::read_share_group_state_summary_request as r;
-            let partition = r::PartitionData {
+            let mut partition = r::PartitionData {
                 partition: key.partition,
                 ..r::PartitionData::default()
             };
+            if matches!(op, ShareStateRequest::Progress) {
+                partition.unknown_tags.push(SHARE_PROGRESS_TAG, Vec::new());
+            }
             let topic = r::ReadStateSummaryData {
                 topic_id,
                 partitions: vec![partition],

@@ -1,189 +1,342 @@
-//! Copies the source's ACLs. A mirror deletes only the ACLs that it has created, or found on both clusters in a
-//! failback, and only once the source has deleted them.
+//! Copies the source's ACLs as [`AclPlanner`] decides, and keeps out the records that they would not protect.
 //!
-//! A copied ACL must not open a topic of this cluster that the mirror does not copy, because that has other records.
+//! A fence takes effect in this order, so that it misses no earlier change and copies no later one:
+//!
+//! 1. The operator changes the setting.
+//! 2. The mirror copies the ACLs once more, and then stores and publishes the fence.
+//! 3. The operator sees that, and revokes access at the source.
 
 use super::MirrorTask;
 use crate::cluster::{Cluster, MirrorError};
-use client::Admin;
-use client::acl::{Acl, AclFilter, PatternType, Permission, ResourceType};
-use metadata::MetadataImage;
-use mirror_coordinator::StoredAcl;
+use client::acl::{Acl, AclFilter, PatternFilter, Permission};
+use client::{Admin, MirrorChange};
+use config::AclFence;
+use metadata::{MetadataImage, Mirror, TopicImage};
+use mirror_coordinator::{AclPlan, AclPlanner, TopicRole, TopicRoles, acl_covers, local_acls};
+use protocol::messages::alter_mirror_topics_request::MirrorTopicChange;
+use protocol::mirror::{MirrorState, MirrorTopicAction};
 use std::collections::{BTreeMap, BTreeSet};
-use types::ErrorCode;
+use types::{ErrorCode, LeaderEpoch};
 
 const ACLS_PER_REQUEST: usize = 1_000;
 const OPT_OUT_HINT: &str = "To mirror without ACLs, set acls.include to an empty value";
 
+/// The result of the last comparison of the ACLs.
+#[derive(Default)]
+pub(super) struct AclSync {
+    pub(super) problems: Vec<String>,
+    pub(super) notes: Vec<String>,
+    /// The topics that the mirror must not start to copy, because this cluster would not enforce their ACLs.
+    withheld: BTreeSet<String>,
+}
+
+/// The topics that the mirror is about to start copying, each with the action that does so.
+type IncomingTopics = BTreeMap<String, MirrorTopicAction>;
+
 impl MirrorTask {
+    /// Makes the local ACLs follow the source's, so that new topics are protected from the start. Removes the `changes`
+    /// that would serve records without their ACLs.
     pub(super) async fn sync_acls(
         &mut self,
         source: &Cluster,
-        image: &MetadataImage,
-    ) -> Result<(), MirrorError> {
-        if self.config.acls.is_empty() {
-            return Ok(());
+        changes: &mut Vec<MirrorTopicChange<'static>>,
+    ) {
+        let mut incoming = IncomingTopics::new();
+        for change in changes.iter() {
+            let action = MirrorTopicAction::from_name(&change.action);
+            if let Some(action @ (MirrorTopicAction::Create | MirrorTopicAction::Attach)) = action {
+                incoming.insert(change.name.to_string(), action);
+            }
         }
-        let all = match Admin::new(source.client.clone())
-            .acls(&AclFilter::MATCH_ALL)
-            .await
-        {
-            Err(error)
-                if error.code() == Some(ErrorCode::SecurityDisabled) || error.is_unsupported() =>
-            {
-                return Ok(());
-            }
-            Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => {
-                return Err(format!(
-                    "the mirror needs Describe on the source's cluster resource. {OPT_OUT_HINT}"
-                )
-                .into());
-            }
-            all => all?,
+
+        let mut sync = AclSync {
+            withheld: incoming.keys().cloned().collect(),
+            ..AclSync::default()
         };
-        let at_source: BTreeSet<StoredAcl> = all.iter().map(to_stored).collect();
-        let selected: BTreeMap<StoredAcl, Acl> = all
-            .into_iter()
-            .filter(|acl| self.is_selected(acl, image))
-            .map(|acl| (to_stored(&acl), acl))
-            .collect();
-        if !selected.is_empty() && !self.manager.replicas.context.config.has_authorizer {
-            return Err(format!(
-                "the source has ACLs, but this cluster has no authorizer. {OPT_OUT_HINT}"
-            )
-            .into());
-        }
-        let local = image.acls().map(|acl| {
-            let codes = [
-                acl.resource_type,
-                acl.pattern_type,
-                acl.operation,
-                acl.permission_type,
-            ];
-            (
-                codes,
-                acl.resource_name.to_string(),
-                acl.principal.to_string(),
-                acl.host.to_string(),
-            )
-        });
-        let local: BTreeSet<StoredAcl> = local.collect();
-
-        let mut missing = Vec::new();
-        let mut refusal = None;
-        for (_, acl) in selected
-            .iter()
-            .filter(|(stored, _)| !local.contains(*stored))
-        {
-            match self.find_exposed_topic(acl, image) {
-                None => missing.push(acl.clone()),
-                Some(topic) => {
-                    refusal.get_or_insert_with(|| describe_exposure(acl, topic));
-                }
-            }
+        match self.copy_acls(source, &incoming, &mut sync).await {
+            Ok(()) => self.core.stored.acl_fence = self.config.acl_fence.to_string(),
+            Err(error) => sync
+                .problems
+                .insert(0, format!("cannot copy ACLs: {error}")),
         }
 
-        self.core.stored.acls.extend(missing.iter().map(to_stored));
-        if self.config.is_failback {
-            let on_both = selected.into_keys().filter(|acl| local.contains(acl));
-            self.core.stored.acls.extend(on_both);
+        if let Some(first) = sync.withheld.first() {
+            let others = match sync.withheld.len() - 1 {
+                0 => String::new(),
+                count => format!(", nor are {count} more"),
+            };
+            sync.problems.push(format!(
+                "topic {first} is not mirrored until its ACLs can be enforced here{others}"
+            ));
         }
-        self.store().await?;
-        // An ACL that this cluster rejects must not delay the others, or the revocations.
-        let (admin, mut created) = (Admin::new(self.local.client.clone()), Ok(()));
-        for acls in missing.chunks(ACLS_PER_REQUEST) {
-            created = created.and(admin.create_acls(acls).await);
-        }
-        let removed: Vec<StoredAcl> = self
-            .core
-            .stored
-            .acls
-            .iter()
-            .filter(|acl| !at_source.contains(*acl))
-            .cloned()
-            .collect();
-        self.delete_copied_acls(&removed).await?;
 
-        created?;
-        refusal.map_or(Ok(()), |refusal| Err(refusal.into()))
+        changes.retain(|change| !sync.withheld.contains(&*change.name));
+        self.acls = sync;
     }
 
-    /// Deletes the copied ACLs that allow access to one topic, if a topic that is not mirrored now has that name.
+    /// Applies the changes that need no contact with the source: lifts fences, and deletes the copied ACLs that allow
+    /// access to a name that a local topic has taken.
     pub(super) async fn revoke_acls_of_local_topics(
         &mut self,
         image: &MetadataImage,
     ) -> Result<(), MirrorError> {
-        let is_revoked = |([resource_type, pattern, _, permission], name, _, _): &&StoredAcl| {
-            *resource_type == ResourceType::Topic.code()
-                && *pattern == PatternType::Literal.code()
-                && *permission == Permission::Allow.code()
-                && self.is_local_topic(name, image)
-        };
-        let revoked = Vec::from_iter(self.core.stored.acls.iter().filter(is_revoked).cloned());
+        let fence = self.acl_fence()?.intersection(&self.config.acl_fence);
+        self.core.stored.acl_fence = fence.to_string();
 
-        self.delete_copied_acls(&revoked).await
+        // A reserved topic may be about to be mirrored, or this node may not know yet that it is.
+        let role_of = |name: &str| {
+            let topic = image.topics().by_name(name)?;
+            let link = image.mirror_link(topic.id());
+            match link.is_some_and(|link| link.is_reserved) {
+                true => None,
+                false => Some(self.topic_role(topic, image, &Fences::new())),
+            }
+        };
+        let misdirected = AclPlanner::find_misdirected(&self.core.stored.copied, role_of);
+
+        self.delete_copied_acls(&misdirected).await
     }
 
-    async fn delete_copied_acls(&mut self, acls: &[StoredAcl]) -> Result<(), MirrorError> {
-        for acl @ (codes, name, principal, host) in acls {
-            let texts = [name, principal, host].map(|text| Some(text.as_str().into()));
-            let filter = AclFilter::from_codes(*codes, texts).ok_or("a stored ACL is invalid")?;
+    /// Warns about the access that the `topics` of a cutover have recently lost.
+    pub(super) fn report_revocations(&mut self, topics: &[&str]) {
+        let local = local_acls(&self.manager.replicas.context.image());
+        let warnings = self.core.stored.copied.revocation_warnings(&local, topics);
 
-            Admin::new(self.local.client.clone())
-                .delete_acls(&filter)
-                .await?;
-            self.core.stored.acls.remove(acl);
+        self.core.stored.cutover_notes.extend(warnings);
+    }
+
+    /// Returns the fence that has taken effect.
+    pub(super) fn acl_fence(&self) -> Result<AclFence, MirrorError> {
+        AclFence::parse(&self.core.stored.acl_fence)
+            .map_err(|error| format!("the stored fence is invalid: {error}").into())
+    }
+
+    /// Returns the groups that read only topics whose ACLs follow the source.
+    pub(super) fn following_groups(&self, topics: &TopicRoles) -> BTreeSet<String> {
+        let mut following = BTreeSet::new();
+
+        for (id, group) in &self.core.stored.groups {
+            let mut roles = group.offsets.keys().map(|(topic, _)| topics.get(topic));
+            if roles.all(|role| role == Some(&TopicRole::Following)) {
+                following.insert(id.clone());
+            }
+        }
+        following
+    }
+
+    /// Returns the role of each topic, except for the internal ones that every cluster has.
+    pub(super) fn topic_roles(&self, image: &MetadataImage) -> Result<TopicRoles, MirrorError> {
+        // Another mirror may share ACLs with this one, so its fence applies as soon as it is requested.
+        let mut fences = Fences::new();
+        for mirror in image.mirrors() {
+            let fence = match mirror.id == self.mirror.id {
+                true => self.acl_fence()?,
+                false => super::parse_settings(&mirror)?.acl_fence,
+            };
+            fences.insert(mirror.name.clone(), (mirror, fence));
+        }
+
+        let mut roles = TopicRoles::new();
+        for topic in image.topics().iter_from("".into()) {
+            if !is_cluster_state(topic.name()) {
+                let role = self.topic_role(topic, image, &fences);
+                roles.insert(topic.name().to_string(), role);
+            }
+        }
+        Ok(roles)
+    }
+
+    fn topic_role(&self, topic: &TopicImage, image: &MetadataImage, fences: &Fences) -> TopicRole {
+        let name = &**topic.name();
+        let link = image.mirror_link(topic.id());
+        let Some(link) = link.filter(|link| !link.is_reserved) else {
+            return TopicRole::Local;
+        };
+
+        let Some(owner) = link.mirror else {
+            // A topic that was only reserved has a link too, but never had the leader epochs of a mirrored one.
+            let mut partitions = topic.partitions_from(0);
+            return match partitions.any(|(_, one)| one.leader_epoch.0 >= LeaderEpoch::CLUSTER_GAP) {
+                true => TopicRole::Promoted,
+                false => TopicRole::Local,
+            };
+        };
+
+        let is_fenced = fences.get(&owner).is_some_and(|(mirror, fence)| {
+            fence.covers(name) || mirror.state_of(name) == MirrorState::Stopping
+        });
+        if is_fenced {
+            TopicRole::Fenced
+        } else if owner == self.mirror.name {
+            TopicRole::Following
+        } else {
+            TopicRole::Local
+        }
+    }
+
+    /// Removes each topic from `sync.withheld` once it is certain that its ACLs are enforced or not wanted.
+    async fn copy_acls(
+        &mut self,
+        source: &Cluster,
+        incoming: &IncomingTopics,
+        sync: &mut AclSync,
+    ) -> Result<(), MirrorError> {
+        let Some(at_source) = self.read_source_acls(source).await? else {
+            sync.withheld.clear();
+            return Ok(());
+        };
+
+        // The metadata must be newer than the source's ACLs, so that it has each fence that they depend on.
+        let context = std::sync::Arc::clone(&self.manager.replicas.context);
+        let image = context.image();
+        let mut topics = self.topic_roles(&image)?;
+        for (name, action) in incoming {
+            // The topic of a failback is in use until the controller has accepted the change.
+            if *action == MirrorTopicAction::Create || image.mirror_of_topic(name).is_some() {
+                topics.insert(name.clone(), TopicRole::Following);
+            }
+        }
+
+        let planner = AclPlanner {
+            config: &self.config,
+            topics: &topics,
+            local: &local_acls(&image),
+            following_groups: &self.following_groups(&topics),
+            others: &self.state_topic.other_mirrors(self.mirror.id, &image),
+            now: self.manager.now(),
+        };
+        sync.withheld
+            .retain(|topic| planner.needs_acls(topic, &at_source));
+
+        if !context.config.has_authorizer {
+            let mut mirrored = image.mirrored_topics(&self.mirror.name);
+            let is_exposed = mirrored.any(|(topic, link)| {
+                !link.is_reserved && planner.needs_acls(topic.name(), &at_source)
+            });
+            let is_unprotected = is_exposed || !sync.withheld.is_empty();
+
+            if at_source.is_empty() || !is_unprotected {
+                sync.withheld.clear();
+                return Ok(());
+            }
+            return Err(self.refuse_without_authorizer(is_exposed).await);
+        }
+
+        let plan = planner.plan(&at_source, &mut self.core.stored.copied);
+        self.store().await?;
+        self.apply_acl_plan(plan, sync).await
+    }
+
+    /// Returns `None` if the source has no authorizer, or the operator does not want its ACLs.
+    async fn read_source_acls(
+        &self,
+        source: &Cluster,
+    ) -> Result<Option<BTreeSet<Acl>>, MirrorError> {
+        if self.config.acls.is_empty() {
+            return Ok(None);
+        }
+
+        let admin = Admin::new(source.client.clone());
+        let error = match admin.acls(&AclFilter::MATCH_ALL).await {
+            Ok(acls) => return Ok(Some(acls.into_iter().collect())),
+            Err(error) => error,
+        };
+
+        match error.code() {
+            Some(ErrorCode::SecurityDisabled) => Ok(None),
+            Some(ErrorCode::ClusterAuthorizationFailed) => Err(format!(
+                "the mirror needs Describe on the source's cluster resource. {OPT_OUT_HINT}"
+            )
+            .into()),
+            _ if error.is_unsupported() => Ok(None),
+            _ => Err(error.into()),
+        }
+    }
+
+    /// Returns the error for a source with ACLs. Pauses the mirror if it already copies a topic that they protect.
+    async fn refuse_without_authorizer(&self, is_exposed: bool) -> MirrorError {
+        let reason = "the source has ACLs, but this cluster has no authorizer";
+        if !is_exposed {
+            return format!("{reason}. {OPT_OUT_HINT}").into();
+        }
+
+        if self.mirror.state.is_fetching() {
+            let admin = Admin::new(self.local.client.clone());
+            if let Err(error) = admin
+                .alter_mirror(&self.mirror.name, &MirrorChange::Pause)
+                .await
+            {
+                return format!("{reason}: {error}").into();
+            }
+        }
+        format!(
+            "{reason}, so the mirror has paused itself. Anyone can read the records that it has already copied. \
+             {OPT_OUT_HINT}, and resume it"
+        )
+        .into()
+    }
+
+    async fn apply_acl_plan(
+        &mut self,
+        plan: AclPlan,
+        sync: &mut AclSync,
+    ) -> Result<(), MirrorError> {
+        sync.notes = plan.notes;
+        sync.problems = plan.problems;
+
+        // An ACL that this cluster rejects must not delay the others, or the revocations.
+        let admin = Admin::new(self.local.client.clone());
+        let mut missing = plan.refused;
+        let mut created = Ok(());
+        for acls in plan.create.chunks(ACLS_PER_REQUEST) {
+            if let Err(error) = admin.create_acls(acls).await {
+                missing.extend_from_slice(acls);
+                created = created.and(Err(error));
+            }
+        }
+
+        self.delete_copied_acls(&plan.delete).await?;
+        if created.is_ok() {
+            self.delete_copied_acls(&plan.delete_after_creation).await?;
+        }
+
+        // With that config, even a missing grant can leave a topic open to everyone.
+        let config = &self.manager.replicas.context.config;
+        let is_open_by_default = config.value("allow.everyone.if.no.acl.found") == Some("true");
+        missing.retain(|acl| is_open_by_default || acl.permission == Permission::Deny);
+        if created.is_err() {
+            missing.extend(plan.delete_after_creation);
+        }
+        sync.withheld
+            .retain(|topic| missing.iter().any(|acl| acl_covers(acl, topic)));
+
+        Ok(created?)
+    }
+
+    async fn delete_copied_acls(&mut self, acls: &[Acl]) -> Result<(), MirrorError> {
+        let admin = Admin::new(self.local.client.clone());
+
+        for acl in acls {
+            admin.delete_acls(&exact_filter(acl)).await?;
+            self.core.stored.copied.on_acl_deleted(acl);
         }
         Ok(())
     }
+}
 
-    /// Returns whether this cluster has a topic with this name that the mirror does not copy.
-    fn is_local_topic(&self, name: &str, image: &MetadataImage) -> bool {
-        image.topics().by_name(name).is_some()
-            && image.mirror_of_topic(name).as_ref() != Some(&self.mirror.name)
-    }
+/// Each mirror with its fence, by name.
+type Fences = BTreeMap<String, (Mirror, AclFence)>;
 
-    /// Returns a topic that is not mirrored, but that a wildcard or prefixed ACL would allow access to. The internal
-    /// topics that every cluster has do not count.
-    fn find_exposed_topic<'i>(&self, acl: &Acl, image: &'i MetadataImage) -> Option<&'i str> {
-        if acl.resource_type != ResourceType::Topic || acl.permission != Permission::Allow {
-            return None;
-        }
-
-        let prefix = match (acl.pattern, &*acl.name) {
-            (PatternType::Literal, "*") => "",
-            (PatternType::Prefixed, prefix) => prefix,
-            _ => return None,
-        };
-        image
-            .topics()
-            .iter_from(prefix.into())
-            .map(|topic| &**topic.name())
-            .take_while(|name| name.starts_with(prefix))
-            .find(|name| !is_cluster_state(name) && self.is_local_topic(name, image))
-    }
-
-    /// Returns whether an ACL matches the ACL patterns, and does not name a topic or group that is not mirrored.
-    fn is_selected(&self, acl: &Acl, image: &MetadataImage) -> bool {
-        let is_for_one_resource = acl.pattern == PatternType::Literal && &*acl.name != "*";
-        let is_mirrored = match acl.resource_type {
-            ResourceType::Topic if is_for_one_resource => match image.topics().by_name(&acl.name) {
-                Some(_) => !self.is_local_topic(&acl.name, image),
-                None => self.config.topics.matches(&acl.name),
-            },
-            ResourceType::Group if is_for_one_resource => self.config.groups.matches(&acl.name),
-            _ => true,
-        };
-        let resource_type = acl
-            .resource_type
-            .name()
-            .to_ascii_lowercase()
-            .replace('_', "-");
-        is_mirrored
-            && self
-                .config
-                .acls
-                .matches(&format!("{resource_type}:{}", acl.name))
+fn exact_filter(acl: &Acl) -> AclFilter {
+    AclFilter {
+        resource_type: Some(acl.resource_type),
+        name: Some(acl.name.clone()),
+        pattern: PatternFilter::from_code(acl.pattern.code())
+            .expect("each pattern type is a filter"),
+        principal: Some(acl.principal.clone()),
+        host: Some(acl.host.clone()),
+        operation: Some(acl.operation),
+        permission: Some(acl.permission),
     }
 }
 
@@ -196,29 +349,6 @@ fn is_cluster_state(topic: &str) -> bool {
             "_thalweg_sql_status",
         ]
         .contains(&topic)
-}
-
-fn describe_exposure(acl: &Acl, topic: &str) -> String {
-    format!(
-        "the source's ACL for {} on the topic pattern {} would also open topic {topic}, which is not mirrored. Create \
-         that ACL here if you want this, or add it to acls.exclude",
-        acl.principal, acl.name
-    )
-}
-
-fn to_stored(acl: &Acl) -> StoredAcl {
-    let codes = [
-        acl.resource_type.code(),
-        acl.pattern.code(),
-        acl.operation.code(),
-        acl.permission.code(),
-    ];
-    (
-        codes,
-        acl.name.to_string(),
-        acl.principal.to_string(),
-        acl.host.to_string(),
-    )
 }
 
 #[cfg(test)]

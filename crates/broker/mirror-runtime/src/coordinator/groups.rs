@@ -4,28 +4,32 @@ use super::{MAX_MESSAGES, MirrorTask};
 use crate::cluster::{Cluster, MirrorError, check_code};
 use client::{Admin, CommittedOffset, Isolation};
 use futures_util::future::join_all;
-use futures_util::{StreamExt, stream};
-use mirror_coordinator::{GroupOffset, GroupOffsets, Groups, PartitionName, SourceSample};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use mirror_coordinator::{
+    GroupCommit, GroupOffset, GroupOffsets, Groups, LocalOffset, LocalOffsets, OffsetOrigin,
+    PartitionName, SourceSample,
+};
 use protocol::messages::list_groups_request::ListGroupsRequest;
 use protocol::messages::offset_fetch_request::OffsetFetchRequest;
-use protocol::mirror::MirrorState;
+use protocol::mirror::{CutoverKind, MirrorState};
 use std::collections::BTreeMap;
 use types::ErrorCode;
 
 const MAX_CONCURRENT_GROUPS: usize = 64;
-/// The number of groups that a failback's warning names. It leaves room for the other notes.
+/// The number of groups that the warnings of a cutover name. It leaves room for the other notes.
 const MAX_NAMED_GROUPS: usize = MAX_MESSAGES / 2;
 /// The first OffsetFetch version that reports pending transactional offsets, and the last one with a single group.
 const STABLE_OFFSETS_VERSION: i16 = 7;
 /// Unchanged offsets are compared with the local ones once in this many cycles, because those can expire.
 const RECHECK_CYCLES: usize = 60;
 /// The errors with which a coordinator rejects offsets for a group that has members.
-const ACTIVE_GROUP_ERRORS: [ErrorCode; 5] = [
+const ACTIVE_GROUP_ERRORS: [ErrorCode; 6] = [
     ErrorCode::UnknownMemberId,
     ErrorCode::IllegalGeneration,
     ErrorCode::StaleMemberEpoch,
     ErrorCode::RebalanceInProgress,
     ErrorCode::NonEmptyGroup,
+    ErrorCode::GroupSubscribedToTopic,
 ];
 
 type Offsets = BTreeMap<PartitionName, GroupOffset>;
@@ -47,6 +51,23 @@ struct ListedGroup {
     coordinator: Option<i32>,
     is_share_group: bool,
     has_members: bool,
+}
+
+/// A group of this cluster.
+struct LocalGroup {
+    id: String,
+    is_share_group: bool,
+    offsets: LocalOffsets,
+}
+
+/// The offsets of one group at the source.
+#[derive(Default)]
+struct SourceOffsets {
+    offsets: Offsets,
+    /// For a share group, the number of unfinished records in each partition for which the source reports it.
+    lags: BTreeMap<PartitionName, i64>,
+    /// Whether no transaction had pending offsets.
+    is_stable: bool,
 }
 
 impl MirrorTask {
@@ -113,161 +134,219 @@ impl MirrorTask {
             groups,
             mut problems,
         } = listing;
-        let read = async |(id, group): (&String, &ListedGroup)| match group
-            .coordinator
-            .filter(|_| !group.is_share_group)
-        {
-            Some(node) => fetch_stable_offsets(source, node, id).await,
-            None => Ok((
-                fetch_offsets(source, id, group.is_share_group).await?,
-                group.is_share_group,
-            )),
-        };
-        let results: Vec<_> = stream::iter(&groups)
-            .map(read)
-            .buffered(MAX_CONCURRENT_GROUPS)
-            .collect()
-            .await;
+        let reads =
+            stream::iter(&groups).map(|(id, group)| fetch_source_offsets(source, id, group));
+        let results: Vec<_> = reads.buffered(MAX_CONCURRENT_GROUPS).collect().await;
+
+        let mut repeated_jobs = Vec::new();
         sample.has_stable_groups = true;
-        for (
-            (
-                id,
-                ListedGroup {
-                    is_share_group,
-                    has_members,
-                    ..
-                },
-            ),
-            result,
-        ) in groups.into_iter().zip(results)
-        {
-            match result {
-                Ok((mut offsets, is_stable)) => {
-                    offsets.retain(|name, _| sample.partitions.contains_key(name));
-                    if !offsets.is_empty() {
-                        sample.has_stable_groups &= is_stable;
-                        sample.active_groups.extend(has_members.then(|| id.clone()));
-                        sample.groups.insert(
-                            id,
-                            GroupOffsets {
-                                is_share_group,
-                                offsets,
-                            },
-                        );
-                    }
+        for ((id, listed), result) in groups.into_iter().zip(results) {
+            let mut read = match result {
+                Ok(read) => read,
+                Err(error) => {
+                    problems.push(format!(
+                        "cannot read the offsets of group {id} at the source: {error}"
+                    ));
+                    continue;
                 }
-                Err(error) => problems.push(format!(
-                    "cannot read the offsets of group {id} at the source: {error}"
-                )),
+            };
+
+            read.offsets
+                .retain(|name, _| sample.partitions.contains_key(name));
+            if read.offsets.is_empty() {
+                continue;
+            }
+            if listed.is_share_group {
+                repeated_jobs.extend(self.skip_finished_jobs(&id, &mut read, sample));
+            }
+
+            sample.has_stable_groups &= read.is_stable;
+            if listed.has_members {
+                sample.active_groups.push(id.clone());
+            }
+            let group = GroupOffsets {
+                is_share_group: listed.is_share_group,
+                offsets: read.offsets,
+            };
+            sample.groups.insert(id, group);
+        }
+
+        sample.has_all_groups = problems.is_empty();
+        problems.extend(repeated_jobs);
+        problems
+    }
+
+    /// Moves a share group's start offsets past the records that it has certainly finished. Returns a problem if a
+    /// promotion would deliver other finished records again.
+    fn skip_finished_jobs(
+        &self,
+        group: &str,
+        read: &mut SourceOffsets,
+        sample: &SourceSample,
+    ) -> Option<String> {
+        let mut problem = None;
+
+        for (name, start) in &mut read.offsets {
+            let lag = read.lags.get(name).copied();
+            let position = sample.partitions[name].share_position(start.offset, lag);
+            start.offset = position.start;
+
+            let (topic, index) = name;
+            let finished = position.finished_after_start;
+            if finished > 0 && self.mirror.state_of(topic) == MirrorState::Promoting {
+                problem = Some(format!(
+                    "share group {group} would repeat {finished} finished records of {topic}-{index}, because the \
+                     source does not say which they are. Let the group finish its backlog there, or reset it there to \
+                     the offset at which it should continue"
+                ));
             }
         }
-        sample.has_all_groups = problems.is_empty();
-        problems
+        problem
     }
 
     /// Commits the groups' offsets on this cluster. Returns false if that is worth trying again for some group.
     pub(super) async fn sync_groups(&mut self) -> Result<bool, MirrorError> {
-        let is_stopping = self.mirror.state == MirrorState::Stopping;
-        if !is_stopping && !self.mirror.state.is_fetching() {
+        let image = self.manager.replicas.context.image();
+        let topics = image.mirrored_topics(&self.mirror.name);
+        let stopping: Vec<&str> = topics
+            .map(|(topic, _)| &**topic.name())
+            .filter(|topic| self.mirror.state_of(topic) == MirrorState::Stopping)
+            .collect();
+        let is_stopping = self.mirror.state == MirrorState::Stopping || !stopping.is_empty();
+        if !is_stopping && !self.mirror.has_fetching_topics() {
             return Ok(true);
         }
-        let rewound = self.rewind_truncated_groups().await;
-        self.messages.problems.extend(
-            rewound
-                .as_ref()
-                .err()
-                .map(|error| format!("cannot rewind the groups of truncated partitions: {error}")),
-        );
-        let mut targets = self.core.group_targets(&self.mirror);
-        let rechecks = is_stopping || self.cycles.is_multiple_of(RECHECK_CYCLES);
-        self.groups
-            .applied
-            .retain(|id, applied| !rechecks && targets.get(id) == Some(applied));
-        targets.retain(|id, _| !self.groups.applied.contains_key(id));
-        let fetches = stream::iter(&targets)
-            .map(|(id, group)| fetch_offsets(&self.local, id, group.is_share_group));
-        let current: Vec<_> = fetches.buffered(MAX_CONCURRENT_GROUPS).collect().await;
-        let plans = targets.iter().zip(current).map(|((id, group), current)| {
-            Ok((
-                id,
-                self.core
-                    .plan_group_commit(id, group, &current?, self.config.is_failback),
-            ))
-        });
-        let plans: Vec<Result<_, client::Error>> = plans.collect();
-        self.store().await?;
-        let commits = stream::iter(plans).map(async |plan| {
-            let (id, group) = plan?;
-            commit_offsets(&self.local, id, group).await
-        });
-        let results: Vec<_> = commits.buffered(MAX_CONCURRENT_GROUPS).collect().await;
-        let mut is_complete = rewound.is_ok();
-        for ((id, group), result) in targets.into_iter().zip(results) {
-            match result {
-                Ok(()) => drop(self.groups.applied.insert(id, group)),
-                Err(error) => is_complete &= !self.report_commit_error(&id, &error),
-            }
+
+        let mut is_complete = true;
+        if let Err(error) = self.rewind_truncated_groups().await {
+            let problem = format!("cannot rewind the groups of truncated partitions: {error}");
+            self.messages.problems.push(problem);
+            is_complete = false;
         }
 
-        let ends_failback = is_stopping && is_complete && self.config.is_failback;
-        if ends_failback {
-            self.report_groups_unknown_to_source().await;
+        if is_stopping || self.cycles.is_multiple_of(RECHECK_CYCLES) {
+            self.groups.applied.clear();
+        }
+        is_complete &= self.commit_group_targets().await?;
+
+        if is_complete && !stopping.is_empty() {
+            self.report_revocations(&stopping);
+
+            // A failover must not wait for the coordinators of unrelated groups.
+            let is_promoted =
+                |topic: &&str| self.mirror.cutover_of(topic) == CutoverKind::Promotion;
+            if self.config.is_failback || stopping.iter().any(is_promoted) {
+                self.report_groups_unknown_to_source().await;
+            }
         }
 
         Ok(is_complete)
     }
 
-    /// Warns about the groups that keep offsets from before a failback. The failback may have removed their output, but
-    /// nothing tells which records a group has written, and a rewind to the log start would repeat all of its work.
+    /// Returns false if it is worth trying again for some group.
+    async fn commit_group_targets(&mut self) -> Result<bool, MirrorError> {
+        let is_failback = self.config.is_failback;
+        let mut targets = self.core.group_targets(&self.mirror);
+        self.groups
+            .applied
+            .retain(|id, applied| targets.get(id) == Some(applied));
+        targets.retain(|id, _| !self.groups.applied.contains_key(id));
+
+        let fetches = stream::iter(&targets)
+            .map(|(id, group)| fetch_local_offsets(&self.local, id, group.is_share_group));
+        let fetched: Vec<_> = fetches.buffered(MAX_CONCURRENT_GROUPS).collect().await;
+
+        let mut plans = Vec::new();
+        for ((id, group), current) in targets.iter().zip(fetched) {
+            let plan = current.map(|current| {
+                self.core
+                    .plan_group_commit(id, group, &current, is_failback)
+            });
+            plans.push((id, plan));
+        }
+        self.store().await?;
+
+        let commits = stream::iter(plans)
+            .map(async |(id, plan)| commit_offsets(&self.local, id, plan?).await);
+        let results: Vec<_> = commits.buffered(MAX_CONCURRENT_GROUPS).collect().await;
+
+        let mut is_complete = true;
+        for ((id, group), result) in targets.into_iter().zip(results) {
+            match result {
+                Ok(()) => {
+                    self.core.on_group_synced(&id, &group, is_failback);
+                    self.groups.applied.insert(id, group);
+                }
+                Err(error) => is_complete &= !self.report_commit_error(&id, &error),
+            }
+        }
+        Ok(is_complete)
+    }
+
+    /// Warns about the groups that keep offsets which the source does not have: copies of a group that it has deleted,
+    /// and those from before a failback. The failback may have removed such a group's output, but nothing tells which
+    /// records a group has written, and a rewind to the log start would repeat all of its work.
     async fn report_groups_unknown_to_source(&mut self) {
         let found = self.find_groups_unknown_to_source().await;
         let notes = &mut self.core.stored.cutover_notes;
 
-        match found {
-            Ok(groups) => {
-                for group in groups.iter().take(MAX_NAMED_GROUPS) {
-                    notes.insert(format!(
-                        "group {group} keeps offsets that do not come from the source. Reset them if the failback has \
-                         removed records that the group wrote"
-                    ));
-                }
-
-                let unnamed = groups.len().saturating_sub(MAX_NAMED_GROUPS);
-                if unnamed > 0 {
-                    tracing::warn!(
-                        ?groups,
-                        "these groups keep offsets that do not come from the source"
-                    );
-                    notes.insert(format!(
-                        "{unnamed} more groups keep offsets that do not come from the source. The mirror coordinator's \
-                         log names them"
-                    ));
-                }
-            }
+        let groups = match found {
+            Ok(groups) => groups,
             // A warning is no reason to keep the topics read-only.
             Err(error) => {
                 tracing::warn!(%error, "failed to read the groups of this cluster");
                 notes.insert(
                     "some groups may keep offsets that do not come from the source".to_owned(),
                 );
+                return;
             }
+        };
+
+        for group in groups.iter().take(MAX_NAMED_GROUPS) {
+            notes.insert(match self.config.is_failback {
+                true => format!(
+                    "group {group} keeps offsets that do not come from the source. Reset them if the failback has \
+                     removed records that the group wrote"
+                ),
+                false => format!(
+                    "group {group} keeps copied offsets that the source no longer has. Delete them here too if the \
+                     group should start again"
+                ),
+            });
+        }
+
+        let unnamed = groups.len().saturating_sub(MAX_NAMED_GROUPS);
+        if unnamed > 0 {
+            tracing::warn!(
+                ?groups,
+                "these groups keep offsets that do not come from the source"
+            );
+            notes.insert(format!(
+                "{unnamed} more groups keep offsets that do not come from the source. The mirror coordinator's log \
+                 names them"
+            ));
         }
     }
 
     async fn find_groups_unknown_to_source(&self) -> Result<Vec<String>, client::Error> {
-        let admin = Admin::new(self.local.client.clone());
-        let groups = admin.list_groups(&[], &[]).await?;
-
-        let fetches = stream::iter(&groups).map(|group| {
-            let is_share_group = group.group_type.eq_ignore_ascii_case("share");
-            fetch_offsets(&self.local, &group.id, is_share_group)
-        });
-        let offsets: Vec<_> = fetches.buffered(MAX_CONCURRENT_GROUPS).collect().await;
-
         let mut unknown = Vec::new();
-        for (group, current) in groups.iter().zip(offsets) {
-            if self.core.has_offset_unknown_to_source(&group.id, &current?) {
-                unknown.push(group.id.clone());
+
+        for group in self.read_local_groups().await? {
+            let origin = self.core.origin_of_offset_unknown_to_source(
+                &group.id,
+                group.is_share_group,
+                &group.offsets,
+            );
+            let is_reported = match origin {
+                None => false,
+                Some(_) if self.config.is_failback => true,
+                Some(origin) => {
+                    origin == OffsetOrigin::Source && self.config.groups.matches(&group.id)
+                }
+            };
+
+            if is_reported {
+                unknown.push(group.id);
             }
         }
         Ok(unknown)
@@ -275,53 +354,47 @@ impl MirrorTask {
 
     /// Lowers the offsets of all local groups that are past a truncation, so that they do not skip the new records.
     /// Running consumers detect the truncation themselves (KIP-320).
-    async fn rewind_truncated_groups(&mut self) -> Result<(), client::Error> {
+    async fn rewind_truncated_groups(&mut self) -> Result<(), MirrorError> {
         if self.core.stored.truncations.is_empty() {
             return Ok(());
         }
         self.groups.applied.clear();
-        for group in Admin::new(self.local.client.clone())
-            .list_groups(&[], &[])
-            .await?
-        {
-            let is_share_group = group.group_type.eq_ignore_ascii_case("share");
-            let lower = |(name, current): (PartitionName, GroupOffset)| {
-                let offset = *self
-                    .core
-                    .stored
-                    .truncations
-                    .get(&name)
-                    .filter(|end| **end < current.offset)?;
-                Some((
-                    name,
-                    GroupOffset {
-                        offset,
-                        leader_epoch: -1,
-                        ..current
-                    },
-                ))
-            };
-            let offsets = fetch_offsets(&self.local, &group.id, is_share_group)
-                .await?
-                .into_iter()
-                .filter_map(lower)
-                .collect();
-            if let Err(error) = commit_offsets(
-                &self.local,
-                &group.id,
-                GroupOffsets {
-                    is_share_group,
-                    offsets,
-                },
-            )
-            .await
-                && self.report_commit_error(&group.id, &error)
+
+        let mut plans = Vec::new();
+        for group in self.read_local_groups().await? {
+            let plan = self
+                .core
+                .plan_group_rewind(&group.id, group.is_share_group, &group.offsets);
+            plans.push((group.id, plan));
+        }
+        self.store().await?;
+
+        for (id, plan) in plans {
+            if let Err(error) = commit_offsets(&self.local, &id, plan).await
+                && self.report_commit_error(&id, &error)
             {
-                return Err(error);
+                return Err(error.into());
             }
         }
+
         self.core.stored.truncations.clear();
         Ok(())
+    }
+
+    async fn read_local_groups(&self) -> Result<Vec<LocalGroup>, client::Error> {
+        let admin = Admin::new(self.local.client.clone());
+        let listed = admin.list_groups(&[], &[]).await?;
+
+        let reads = stream::iter(listed).map(async |group| {
+            let is_share_group = group.group_type.eq_ignore_ascii_case("share");
+            let offsets = fetch_local_offsets(&self.local, &group.id, is_share_group).await?;
+            Ok(LocalGroup {
+                id: group.id,
+                is_share_group,
+                offsets,
+            })
+        });
+        reads.buffered(MAX_CONCURRENT_GROUPS).try_collect().await
     }
 
     /// Reports a failed commit, and returns whether the error is temporary.
@@ -351,12 +424,43 @@ impl MirrorTask {
     }
 }
 
-/// Returns a group's committed offsets, and whether no transaction had pending ones.
+async fn fetch_source_offsets(
+    source: &Cluster,
+    id: &str,
+    group: &ListedGroup,
+) -> Result<SourceOffsets, MirrorError> {
+    let admin = Admin::new(source.client.clone());
+    let mut read = SourceOffsets::default();
+
+    if group.is_share_group {
+        for (name, position) in or_empty(admin.share_progress(id).await)? {
+            let Some(start) = position.start else {
+                continue;
+            };
+
+            read.lags
+                .extend(position.lag.map(|lag| (name.clone(), lag)));
+            read.offsets.insert(name, GroupOffset::at(start));
+        }
+        read.is_stable = true;
+    } else if let Some(node) = group.coordinator {
+        read = fetch_stable_offsets(source, node, id).await?;
+    } else {
+        for (name, committed) in
+            or_empty(admin.group_offsets(id, Isolation::ReadUncommitted).await)?
+        {
+            read.offsets.insert(name, to_group_offset(committed));
+        }
+    }
+    Ok(read)
+}
+
+/// Reads a group's committed offsets from its coordinator, and checks whether a transaction has pending ones.
 async fn fetch_stable_offsets(
     source: &Cluster,
     node: i32,
     group: &str,
-) -> Result<(Offsets, bool), MirrorError> {
+) -> Result<SourceOffsets, MirrorError> {
     let channel = source.channel(node).await?;
     let version =
         channel.negotiate_version::<OffsetFetchRequest<'_>>(2..=STABLE_OFFSETS_VERSION)?;
@@ -392,94 +496,99 @@ async fn fetch_stable_offsets(
                 (offset.offset >= 0).then(|| ((topic.to_string(), one.partition_index), offset)),
             );
         }
-        return Ok((offsets, request.require_stable));
+        return Ok(SourceOffsets {
+            offsets,
+            is_stable: request.require_stable,
+            ..SourceOffsets::default()
+        });
     }
 }
 
-async fn fetch_offsets(
-    cluster: &Cluster,
+async fn fetch_local_offsets(
+    local: &Cluster,
     group: &str,
     is_share_group: bool,
-) -> Result<Offsets, client::Error> {
-    let admin = Admin::new(cluster.client.clone());
-    let offsets = if is_share_group {
-        let offsets = admin.share_offsets(group).await;
-        offsets.map(|all| {
-            all.into_iter()
-                .filter_map(|(name, one)| Some((name, GroupOffset::at(one.start?))))
-                .collect()
-        })
-    } else {
-        let convert = |(
-            name,
-            CommittedOffset {
-                offset,
-                leader_epoch,
-                metadata,
-            },
-        )| {
-            (
-                name,
-                GroupOffset {
-                    offset,
-                    leader_epoch,
-                    metadata,
-                },
-            )
-        };
-        admin
-            .group_offsets(group, Isolation::ReadUncommitted)
-            .await
-            .map(|all| all.into_iter().map(convert).collect())
+) -> Result<LocalOffsets, client::Error> {
+    let admin = Admin::new(local.client.clone());
+    let origin = |is_copy: bool| match is_copy {
+        true => OffsetOrigin::Source,
+        false => OffsetOrigin::ThisCluster,
     };
-    offsets.or_else(|error| {
-        if error.code() == Some(ErrorCode::GroupIdNotFound) {
-            Ok(Offsets::new())
-        } else {
-            Err(error)
+    let mut offsets = LocalOffsets::new();
+
+    if is_share_group {
+        for (name, position) in or_empty(admin.share_offsets(group).await)? {
+            let Some(start) = position.start else {
+                continue;
+            };
+
+            // Setting a start offset resets the leader epoch to 0, and no leader of a mirrored partition has that.
+            let offset = LocalOffset {
+                committed: GroupOffset::at(start),
+                origin: origin(position.leader_epoch <= 0),
+            };
+            offsets.insert(name, offset);
         }
-    })
+    } else {
+        for (name, found) in or_empty(admin.group_offset_origins(group).await)? {
+            let offset = LocalOffset {
+                committed: to_group_offset(found.committed),
+                origin: origin(found.is_mirrored),
+            };
+            offsets.insert(name, offset);
+        }
+    }
+    Ok(offsets)
 }
 
 async fn commit_offsets(
-    cluster: &Cluster,
+    local: &Cluster,
     id: &str,
-    group: GroupOffsets,
+    commit: GroupCommit,
 ) -> Result<(), client::Error> {
-    let admin = Admin::new(cluster.client.clone());
-    if group.offsets.is_empty() {
-        Ok(())
-    } else if group.is_share_group {
-        admin
-            .alter_share_offsets(
-                id,
-                &group
-                    .offsets
-                    .into_iter()
-                    .map(|(name, one)| (name, one.offset))
-                    .collect(),
-            )
-            .await
+    let admin = Admin::new(local.client.clone());
+    let offsets = commit.offsets.into_iter();
+
+    if commit.is_share_group {
+        let starts = BTreeMap::from_iter(offsets.map(|(name, (start, _))| (name, start.offset)));
+        if !starts.is_empty() {
+            admin.alter_share_offsets(id, &starts).await?;
+        }
     } else {
-        let convert = |(
-            name,
-            GroupOffset {
-                offset,
-                leader_epoch,
-                metadata,
-            },
-        )| {
-            (
-                name,
-                CommittedOffset {
-                    offset,
-                    leader_epoch,
-                    metadata,
-                },
-            )
-        };
-        admin
-            .commit_group_offsets(id, &group.offsets.into_iter().map(convert).collect())
-            .await
+        let offsets =
+            offsets.map(|(name, (offset, mode))| (name, (to_committed_offset(offset), mode)));
+        let offsets = BTreeMap::from_iter(offsets);
+        if !offsets.is_empty() {
+            admin.commit_mirrored_offsets(id, &offsets).await?;
+        }
+    }
+
+    if !commit.deletions.is_empty() {
+        admin.delete_group_offsets(id, &commit.deletions).await?;
+    }
+    Ok(())
+}
+
+/// Treats a group that does not exist as one without offsets.
+fn or_empty<T: Default>(offsets: Result<T, client::Error>) -> Result<T, client::Error> {
+    match offsets {
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(T::default()),
+        other => other,
+    }
+}
+
+fn to_group_offset(committed: CommittedOffset) -> GroupOffset {
+    GroupOffset {
+        offset: committed.offset,
+        leader_epoch: committed.leader_epoch,
+        metadata: committed.metadata,
+    }
+}
+
+fn to_committed_offset(offset: GroupOffset) -> CommittedOffset {
+    CommittedOffset {
+        offset: offset.offset,
+        leader_epoch: offset.leader_epoch,
+        metadata: offset.metadata,
     }
 }

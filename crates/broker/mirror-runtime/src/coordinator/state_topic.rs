@@ -1,16 +1,19 @@
 //! The compacted topic `__thalweg_mirrors`. A record's key is a mirror ID, and its value is a [`StoredMirror`] as JSON.
+//!
+//! The record of a deleted mirror keeps its [`CopiedState`] for as long as one of the copies exists.
 
 use crate::cluster::{MirrorError, check_code};
 use crate::{LOCAL_TIMEOUT, MirrorManager};
-use metadata::MIRROR_STATE_TOPIC;
-use mirror_coordinator::StoredMirror;
+use metadata::{MIRROR_STATE_TOPIC, MetadataImage};
+use mirror_coordinator::{CopiedState, OtherMirrors, StoredMirror, local_acls, local_settings};
 use node_context::{CREATE_TOPICS_VERSION, NodeContext};
 use partition::partition::{CommitGroup, Partition, WakeupSignal};
 use protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
 use record::{BatchBuilder, BatchOptions, Batches, Codec, Compression, NewRecord};
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::{AwaitedOffset, ErrorCode, LeaderEpoch, Uuid};
 
@@ -28,6 +31,8 @@ pub(super) struct StateTopic {
     context: Arc<NodeContext>,
     partition: Arc<Partition>,
     pub(super) epoch: LeaderEpoch,
+    /// What each mirror with a record has copied.
+    copied: RefCell<BTreeMap<Uuid, CopiedState>>,
 }
 
 impl StateTopic {
@@ -55,6 +60,7 @@ impl StateTopic {
                 context,
                 partition,
                 epoch: known.leader_epoch,
+                copied: RefCell::default(),
             })
             .filter(Self::is_leader))
     }
@@ -101,17 +107,71 @@ impl StateTopic {
             }
             tokio::task::yield_now().await;
         }
-        let values = values
-            .into_iter()
-            .filter_map(|(id, value)| Some((id, value?)));
-        values
-            .map(|(id, value)| {
-                Ok((
-                    id,
-                    serde_json::from_slice(&value).map_err(|error| corrupt(&error))?,
-                ))
-            })
-            .collect()
+
+        let mut mirrors = BTreeMap::new();
+        for (id, value) in values {
+            let Some(value) = value else { continue };
+            let mut stored: StoredMirror =
+                serde_json::from_slice(&value).map_err(|error| corrupt(&error))?;
+
+            // Earlier builds did not store the source's ID, and a finished mirror is never stored again.
+            if stored.copied.source_cluster_id.is_none() {
+                let mirror = self.context.image().mirrors().find(|one| one.id == id);
+                stored.copied.source_cluster_id = mirror.map(|one| one.source_cluster_id);
+            }
+
+            self.copied.borrow_mut().insert(id, stored.copied.clone());
+            mirrors.insert(id, stored);
+        }
+        Ok(mirrors)
+    }
+
+    /// Returns what the other mirrors of the same source as mirror `id` have copied, including the deleted ones.
+    pub(super) fn other_mirrors(&self, id: Uuid, image: &MetadataImage) -> OtherMirrors {
+        let copied = self.copied.borrow();
+        let source = copied.get(&id).map(|own| &own.source_cluster_id);
+        let running = image.mirrors().filter(|one| !one.state.is_finished());
+        let running: BTreeSet<Uuid> = running.map(|one| one.id).collect();
+
+        let mut others = OtherMirrors::default();
+        for (other_id, other) in copied.iter() {
+            if *other_id == id || Some(&other.source_cluster_id) != source {
+                continue;
+            }
+
+            match running.contains(other_id) {
+                true => others.running.push(other.clone()),
+                false => others.ended.push(other.clone()),
+            }
+        }
+        others
+    }
+
+    /// Reduces the records of deleted mirrors to the copies that still exist, and deletes those that have none.
+    pub(super) async fn prune_deleted_mirrors(&self) -> Result<(), MirrorError> {
+        let image = self.context.image();
+        let existing: BTreeSet<Uuid> = image.mirrors().map(|mirror| mirror.id).collect();
+        let mut deleted = Vec::from_iter(self.copied.borrow().keys().copied());
+        deleted.retain(|id| !existing.contains(id));
+        if deleted.is_empty() {
+            return Ok(());
+        }
+
+        let acls = local_acls(&image);
+        let settings = local_settings(&image);
+        for id in deleted {
+            let before = self.copied.borrow()[&id].clone();
+            let mut remainder = before.clone();
+            remainder.prune(&acls, &settings, &self.other_mirrors(id, &image));
+
+            if remainder.is_empty() {
+                self.write(id, None).await?;
+            } else if remainder != before {
+                let stored = StoredMirror::of_deleted_mirror(remainder);
+                self.write(id, Some(&stored)).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Stores or deletes a mirror's progress, and waits until that is committed.
@@ -150,6 +210,12 @@ impl StateTopic {
         });
         let batch = batch.build();
         self.partition.check_epoch(self.epoch)?;
+
+        match stored {
+            Some(stored) => self.copied.borrow_mut().insert(id, stored.copied.clone()),
+            None => self.copied.borrow_mut().remove(&id),
+        };
+
         let awaited = AwaitedOffset {
             end: self.partition.append_internal(&batch, timestamp)?,
             epoch: self.epoch,

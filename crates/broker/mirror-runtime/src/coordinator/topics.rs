@@ -55,7 +55,7 @@ impl MirrorTask {
         self.read_source_configs(source, rereads_configs).await?;
         sample.is_from_mirror |= self.topics.is_source_a_mirror(image, &self.mirror.name);
         let TopicPlan {
-            changes,
+            mut changes,
             orphans,
             problems,
             notes,
@@ -88,12 +88,9 @@ impl MirrorTask {
             sample.is_consistent &= changes.is_empty();
             return Ok(());
         }
-        let (count, attaches) = (
-            changes.len(),
-            changes
-                .iter()
-                .any(|one| one.action == MirrorTopicAction::Attach.name()),
-        );
+        let attaches = changes
+            .iter()
+            .any(|one| one.action == MirrorTopicAction::Attach.name());
         self.core.stored.has_attached_topics |=
             !attaches && self.topics.sources.values().all(|one| one.configs.is_ok());
         // ACLs go first, so that a new topic is protected from the start.
@@ -102,12 +99,9 @@ impl MirrorTask {
                 .iter()
                 .any(|one| !self.topics.failures.contains_key(&*one.name))
         {
-            self.acl_problem = self
-                .sync_acls(source, image)
-                .await
-                .err()
-                .map(|error| format!("cannot copy ACLs: {error}"));
+            self.sync_acls(source, &mut changes).await;
         }
+        let count = changes.len();
         let failures = match self.change_topics(changes).await {
             Ok(failures) => failures,
             Err(error) => {

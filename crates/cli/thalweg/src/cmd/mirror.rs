@@ -1,6 +1,7 @@
 //! `thalweg mirror`.
 
 mod cutover;
+mod fence;
 mod report;
 
 use clap::{Args, Subcommand};
@@ -96,6 +97,26 @@ pub(crate) enum MirrorCommand {
         #[command(flatten)]
         connection: ConnectionArgs,
     },
+    /// Freeze the ACLs for a cutover, so that you can revoke access at the source without losing it here
+    ///
+    /// Copies the source's ACLs once more, and returns when later changes no longer reach this cluster. This also
+    /// freezes the ACLs that the topics' users have on groups and transactional IDs. It changes nothing at the source.
+    #[command(after_help = examples!(
+        "thalweg mirror fence legacy",
+        "thalweg mirror fence legacy --undo",
+    ))]
+    Fence {
+        /// The mirror
+        name: String,
+        /// Only these topics: comma-separated names
+        #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+        topics: Vec<String>,
+        /// Let the ACLs follow the source again; restore the access there first
+        #[arg(long)]
+        undo: bool,
+        #[command(flatten)]
+        connection: ConnectionArgs,
+    },
     /// Wait until the source is idle and nothing is missing, then make the topics writable
     ///
     /// Stop the source's producers and consumers first. Waits indefinitely unless you set --timeout. A timeout or
@@ -147,6 +168,7 @@ impl MirrorCommand {
             | MirrorCommand::Alter { connection, .. }
             | MirrorCommand::Pause { connection, .. }
             | MirrorCommand::Resume { connection, .. }
+            | MirrorCommand::Fence { connection, .. }
             | MirrorCommand::Promote { connection, .. }
             | MirrorCommand::Failover { connection, .. }
             | MirrorCommand::Delete { connection, .. } => connection,
@@ -310,6 +332,12 @@ pub(crate) async fn run(command: MirrorCommand) -> Result<(), Failure> {
             )
         }
         MirrorCommand::Resume { name, .. } => apply(&name, MirrorChange::Resume, "resumed").await,
+        MirrorCommand::Fence {
+            name, topics, undo, ..
+        } => match undo {
+            true => fence::lift(&admin, &name, topics, &connection).await,
+            false => fence::raise(&admin, &name, topics, &connection).await,
+        },
         MirrorCommand::Promote { name, .. } => cutover::promote(&admin, &name, &connection).await,
         MirrorCommand::Failover {
             name,

@@ -6,6 +6,7 @@
 
 mod describe;
 mod lag;
+mod mirrored;
 mod share;
 
 use super::Admin;
@@ -17,6 +18,7 @@ use crate::fetch_types::Isolation;
 use channel::Channel;
 pub use describe::{DescribeGroupOptions, GroupDescription, GroupMember};
 pub use lag::{GroupLag, NextRecord};
+pub use mirrored::OffsetWithOrigin;
 use protocol::custom_tagged_fields::GROUP_LAG;
 use protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use protocol::messages::list_groups_request::ListGroupsRequest;

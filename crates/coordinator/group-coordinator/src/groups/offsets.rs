@@ -7,6 +7,7 @@ mod commit;
 
 use crate::Record;
 use coordinator_core::{RecordOrigin, TransactionOutcome};
+use protocol::custom_tagged_fields::MIRRORED_OFFSET_TAG;
 use protocol::messages::offset_commit_key::OffsetCommitKey;
 use protocol::messages::offset_commit_value::OffsetCommitValue;
 use std::borrow::Cow;
@@ -30,6 +31,8 @@ pub struct CommittedOffset {
     pub expire_timestamp: i64,
     /// The topic ID, or zero if the commit did not include it.
     pub topic_id: Uuid,
+    /// Whether a mirror has copied the offset from another cluster.
+    pub is_mirrored: bool,
     /// A sequence number that increases with each offset commit in this `__consumer_offsets` partition. Used to decide
     /// which of two commits is later.
     sequence: u64,
@@ -86,6 +89,7 @@ impl Offsets {
             commit_timestamp: value.commit_timestamp,
             expire_timestamp: value.expire_timestamp,
             topic_id: value.topic_id,
+            is_mirrored: value.unknown_tags.get(MIRRORED_OFFSET_TAG).is_some(),
             sequence: self.applied,
         };
         match origin.transaction() {

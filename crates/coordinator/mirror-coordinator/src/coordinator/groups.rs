@@ -1,10 +1,11 @@
 //! Decides which offsets the groups get on this cluster.
 
 use super::MirrorCoordinator;
+use crate::offset_origins::{GroupCommit, GroupPartition, LocalOffsets, OffsetOrigin};
 use crate::stored::{GroupOffset, GroupOffsets, Groups, PartitionName};
 use metadata::Mirror;
-use protocol::mirror::{CutoverKind, MirrorPartitionState, MirrorState};
-use std::collections::BTreeMap;
+use protocol::mirror::{CutoverKind, MirrorPartitionState, MirrorState, OffsetCommitMode};
+use std::collections::BTreeSet;
 use types::CollectMap;
 
 impl MirrorCoordinator {
@@ -57,70 +58,190 @@ impl MirrorCoordinator {
             .collect_map()
     }
 
-    /// Returns the offsets to commit for a group that has the `current` ones on this cluster. A group that has consumed
-    /// beyond the copied offsets here keeps its progress, except for the progress that predates a failback.
+    /// Returns the changes for a group that has the `current` offsets on this cluster. The stored state must be written
+    /// before they are applied.
+    ///
+    /// A copied offset follows `targets` in both directions. One that the group has committed here stays, unless it
+    /// predates a failback or is past the end of the log.
     pub fn plan_group_commit(
         &mut self,
         group: &str,
         targets: &GroupOffsets,
-        current: &BTreeMap<PartitionName, GroupOffset>,
+        current: &LocalOffsets,
         is_failback: bool,
-    ) -> GroupOffsets {
-        let mut offsets = BTreeMap::new();
+    ) -> GroupCommit {
+        let is_share_group = targets.is_share_group;
+        let mut commit = GroupCommit {
+            is_share_group,
+            deletions: self.outdated_copies(group, targets, current),
+            ..GroupCommit::default()
+        };
+
         for (name, target) in &targets.offsets {
-            let current = current.get(name);
-            let highest = self
-                .stored
-                .highest_copied_offsets
-                .entry((group.to_owned(), name.clone()));
-            let highest = highest.or_insert(
-                current
-                    .filter(|_| is_failback)
-                    .map_or(0, |current| current.offset),
-            );
-            *highest = target.offset.max(*highest);
-            let stopped = self
-                .leaders
-                .get(name)
-                .filter(|leader| leader.state == MirrorPartitionState::Stopped.name());
-            let next = match current.filter(|current| current.offset > *highest) {
-                Some(own) => lower_to(
-                    own.clone(),
-                    stopped.map_or(i64::MAX, |leader| leader.log_end_offset),
-                ),
-                None => target.clone(),
+            let key = (group.to_owned(), name.clone());
+            let origins = &self.stored.offset_origins;
+
+            let change = match current.get(name) {
+                None => Some((target.clone(), OffsetCommitMode::Follow)),
+                Some(local)
+                    if origins.origin(&key, local, is_share_group) == OffsetOrigin::Source =>
+                {
+                    let has_changed = local.committed != *target;
+                    has_changed.then(|| (target.clone(), OffsetCommitMode::Follow))
+                }
+                Some(local) if origins.may_replace(&key, local.committed.offset, is_failback) => {
+                    Some((target.clone(), OffsetCommitMode::Replace))
+                }
+                Some(local) => {
+                    let lowered = self.keep_own_offset(&key, &local.committed, target);
+                    lowered.map(|offset| (offset, OffsetCommitMode::Own))
+                }
             };
-            if stopped.is_some() && next != *target {
-                let note = format!(
-                    "group {group} keeps the later offsets that it has committed on this cluster"
-                );
-                self.stored.cutover_notes.insert(note);
-            }
-            if current != Some(&next) {
-                offsets.insert(name.clone(), next);
+
+            if let Some(change) = change {
+                commit.offsets.insert(name.clone(), change);
             }
         }
-        GroupOffsets {
-            is_share_group: targets.is_share_group,
-            offsets,
+
+        self.record_share_starts(group, &commit);
+        commit
+    }
+
+    /// Records that the plan for these `targets` has been applied.
+    pub fn on_group_synced(&mut self, group: &str, targets: &GroupOffsets, is_failback: bool) {
+        for name in targets.offsets.keys() {
+            let key = (group.to_owned(), name.clone());
+            self.stored.offset_origins.on_synced(key, is_failback);
         }
     }
 
-    /// Returns whether a group with the `current` offsets on this cluster reads a mirrored partition for which the
-    /// source has no offset of that group. The mirror cannot replace such an offset.
+    /// Returns the changes that lower a group's offsets to the truncations, each with its origin unchanged. The stored
+    /// state must be written before they are applied.
+    pub fn plan_group_rewind(
+        &mut self,
+        group: &str,
+        is_share_group: bool,
+        current: &LocalOffsets,
+    ) -> GroupCommit {
+        let mut commit = GroupCommit {
+            is_share_group,
+            ..GroupCommit::default()
+        };
+
+        for (name, local) in current {
+            let Some(&end) = self.stored.truncations.get(name) else {
+                continue;
+            };
+            if local.committed.offset <= end {
+                continue;
+            }
+
+            let key = (group.to_owned(), name.clone());
+            let mode = match self
+                .stored
+                .offset_origins
+                .origin(&key, local, is_share_group)
+            {
+                OffsetOrigin::Source => OffsetCommitMode::Follow,
+                OffsetOrigin::ThisCluster => OffsetCommitMode::Own,
+            };
+            let lowered = lower_to(local.committed.clone(), end);
+            commit.offsets.insert(name.clone(), (lowered, mode));
+        }
+
+        self.record_share_starts(group, &commit);
+        commit
+    }
+
+    /// Returns the origin of an offset that a group has in a stopped partition, if the source has no offset of that
+    /// group there. The mirror cannot replace such an offset.
     #[must_use]
-    pub fn has_offset_unknown_to_source(
+    pub fn origin_of_offset_unknown_to_source(
         &self,
         group: &str,
-        current: &BTreeMap<PartitionName, GroupOffset>,
-    ) -> bool {
+        is_share_group: bool,
+        current: &LocalOffsets,
+    ) -> Option<OffsetOrigin> {
         let at_source = self.stored.groups.get(group);
+        let is_known = |name| at_source.is_some_and(|group| group.offsets.contains_key(name));
 
-        current.keys().any(|name| {
-            let is_mirrored = self.stored.partitions.contains_key(name);
-            let is_known = at_source.is_some_and(|group| group.offsets.contains_key(name));
-            is_mirrored && !is_known
-        })
+        let (name, local) = current
+            .iter()
+            .find(|(name, _)| self.stopped_log_end(name).is_some() && !is_known(*name))?;
+
+        let key = (group.to_owned(), name.clone());
+        Some(
+            self.stored
+                .offset_origins
+                .origin(&key, local, is_share_group),
+        )
+    }
+
+    /// Returns the copies in partitions that a group has not read since the source deleted its offsets. They would
+    /// make it skip records. The group must have an offset in the same topic, because the source omits all offsets of a
+    /// topic that is deleted or hidden.
+    fn outdated_copies(
+        &self,
+        group: &str,
+        targets: &GroupOffsets,
+        current: &LocalOffsets,
+    ) -> Vec<PartitionName> {
+        let Some(at_source) = self.stored.groups.get(group) else {
+            return Vec::new();
+        };
+        // Share group offsets can only be deleted for a whole topic.
+        if at_source.is_share_group {
+            return Vec::new();
+        }
+
+        let topics: BTreeSet<&String> = targets.offsets.keys().map(|(topic, _)| topic).collect();
+        let mut outdated = Vec::new();
+        for (name, local) in current {
+            let is_deleted = topics.contains(&name.0) && !at_source.offsets.contains_key(name);
+            if is_deleted && local.origin == OffsetOrigin::Source {
+                outdated.push(name.clone());
+            }
+        }
+        outdated
+    }
+
+    /// Reports at a cutover that a group keeps its `own` offset. Returns a lower one if that is past the log end.
+    fn keep_own_offset(
+        &mut self,
+        (group, name): &GroupPartition,
+        own: &GroupOffset,
+        target: &GroupOffset,
+    ) -> Option<GroupOffset> {
+        let log_end = self.stopped_log_end(name)?;
+        let kept = lower_to(own.clone(), log_end);
+
+        if kept.offset != target.offset {
+            let note =
+                format!("group {group} keeps the offsets that it has committed on this cluster");
+            self.stored.cutover_notes.insert(note);
+        }
+        (kept != *own).then_some(kept)
+    }
+
+    /// Returns the log end offset of a partition whose cutover is complete.
+    fn stopped_log_end(&self, name: &PartitionName) -> Option<i64> {
+        let leader = self.leaders.get(name)?;
+        let is_stopped = leader.state == MirrorPartitionState::Stopped.name();
+
+        is_stopped.then_some(leader.log_end_offset)
+    }
+
+    fn record_share_starts(&mut self, group: &str, commit: &GroupCommit) {
+        if !commit.is_share_group {
+            return;
+        }
+
+        for (name, (start, mode)) in &commit.offsets {
+            let key = (group.to_owned(), name.clone());
+            self.stored
+                .offset_origins
+                .on_share_start(key, start.offset, *mode);
+        }
     }
 
     /// Reports a group that cannot continue from the recovery point, because a partition has skipped past it. Kafka
@@ -154,17 +275,15 @@ impl MirrorCoordinator {
         ));
     }
 
-    /// Forgets the copied offsets of the groups and partitions that the source no longer has.
+    /// Bounds what is remembered about the groups and partitions that the source no longer has.
     pub(super) fn forget_deleted_groups(&mut self) {
         let groups = &self.stored.groups;
-        let exists = |id: &String, name: &PartitionName| {
+
+        self.stored.offset_origins.prune(|(id, name)| {
             groups
                 .get(id)
                 .is_some_and(|group| group.offsets.contains_key(name))
-        };
-        self.stored
-            .highest_copied_offsets
-            .retain(|(id, name), _| exists(id, name));
+        });
     }
 }
 
@@ -179,3 +298,6 @@ fn lower_to(offset: GroupOffset, end: i64) -> GroupOffset {
         offset
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -6,6 +6,7 @@ mod end_offsets;
 
 use super::heartbeat::{initialize_states, report_initialized};
 use super::share_protocol;
+use super::states::summary_request;
 use crate::Broker;
 use crate::api::groups::{await_submitted_reply, unexpected_reply_error};
 use crate::request::caller::Caller;
@@ -180,6 +181,7 @@ async fn describe_group(
         }
     }
     let group: Arc<str> = (*requested_group.group_id).into();
+    let request = summary_request(&requested_group.unknown_tags);
     let mut summaries: BTreeMap<(Uuid, i32), ShareStateSummary> = BTreeMap::new();
     for (topic, (_, partitions)) in &partitions_by_topic {
         for partition in partitions {
@@ -188,13 +190,7 @@ async fn describe_group(
                 topic: *topic,
                 partition: *partition,
             };
-            match persister::send_with_retry(
-                &broker.coordinators,
-                &key,
-                &ShareStateRequest::Summary,
-            )
-            .await
-            {
+            match persister::send_with_retry(&broker.coordinators, &key, &request).await {
                 Ok(Said::Summary(summary)) => {
                     summaries.insert((*topic, *partition), summary);
                 }

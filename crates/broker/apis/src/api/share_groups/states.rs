@@ -8,7 +8,9 @@ use coordinator_runtime::share_partitions::persister::{
     ShareStateRequest, not_coordinator_error, submit_local,
 };
 use network::Reply;
-use protocol::custom_tagged_fields::{KEEP_SHARE_STATE_TAG, LEADER_EPOCH_HISTORY_TAG};
+use protocol::custom_tagged_fields::{
+    KEEP_SHARE_STATE_TAG, LEADER_EPOCH_HISTORY_TAG, SHARE_PROGRESS_TAG,
+};
 use protocol::messages as m;
 use protocol::messages::delete_share_group_state_request::DeleteShareGroupStateRequest;
 use protocol::messages::initialize_share_group_state_request::InitializeShareGroupStateRequest;
@@ -16,6 +18,7 @@ use protocol::messages::read_share_group_state_request::ReadShareGroupStateReque
 use protocol::messages::read_share_group_state_summary_request::ReadShareGroupStateSummaryRequest;
 use protocol::messages::write_share_group_state_request::WriteShareGroupStateRequest;
 use protocol::wire::Response;
+use protocol::wire::UnknownTags;
 use share_coordinator::coordinator::{InitialState, Reply as CoordinatorReply};
 use share_coordinator::{LeaderEpochStarts, SharePartitionKey, StateBatch, StateUpdate};
 use std::borrow::Cow;
@@ -305,6 +308,14 @@ pub(crate) fn delete(
     )
 }
 
+/// Returns the kind of summary that a request with these tags asks for.
+pub(super) fn summary_request(tags: &UnknownTags) -> ShareStateRequest {
+    match tags.get(SHARE_PROGRESS_TAG) {
+        Some(_) => ShareStateRequest::Progress,
+        None => ShareStateRequest::Summary,
+    }
+}
+
 pub(crate) fn read_summary(
     coordinators: &Coordinators,
     caller: &Caller,
@@ -317,7 +328,7 @@ pub(crate) fn read_summary(
             topic
                 .partitions
                 .iter()
-                .map(|one| (one.partition, ShareStateRequest::Summary))
+                .map(|one| (one.partition, summary_request(&one.unknown_tags)))
                 .collect(),
         )
     });

@@ -2,6 +2,7 @@
 
 use super::{Admin, TopicPartition};
 use crate::error::Error;
+use protocol::custom_tagged_fields::SHARE_PROGRESS_TAG;
 use protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
     AlterShareGroupOffsetsRequestTopic,
@@ -12,6 +13,7 @@ use protocol::messages::delete_share_group_offsets_request::{
 use protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
 };
+use protocol::wire::UnknownTags;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +24,8 @@ pub struct ShareOffset {
     pub start: Option<i64>,
     /// The lag in records. `None` if the broker does not report it.
     pub lag: Option<i64>,
+    /// The epoch of the last leader that has delivered from this position, or 0 after a reset.
+    pub leader_epoch: i32,
 }
 
 impl Admin {
@@ -33,11 +37,33 @@ impl Admin {
         &self,
         group: &str,
     ) -> Result<BTreeMap<TopicPartition, ShareOffset>, Error> {
+        self.describe_share_offsets(group, UnknownTags::default())
+            .await
+    }
+
+    /// Like [`Admin::share_offsets`], but Thalweg returns the first unfinished offset of each partition as its start.
+    /// Apache Kafka returns the stored start offset, which is one acknowledgement behind.
+    ///
+    /// # Errors
+    /// Fails if the coordinator rejects the request.
+    pub async fn share_progress(
+        &self,
+        group: &str,
+    ) -> Result<BTreeMap<TopicPartition, ShareOffset>, Error> {
+        let tags = UnknownTags::single(SHARE_PROGRESS_TAG, Vec::new());
+        self.describe_share_offsets(group, tags).await
+    }
+
+    async fn describe_share_offsets(
+        &self,
+        group: &str,
+        unknown_tags: UnknownTags,
+    ) -> Result<BTreeMap<TopicPartition, ShareOffset>, Error> {
         let context = format!("cannot fetch the offsets of group {group}");
         let request_group = DescribeShareGroupOffsetsRequestGroup {
             group_id: Cow::Borrowed(group),
             topics: None,
-            ..DescribeShareGroupOffsetsRequestGroup::default()
+            unknown_tags,
         };
         let request = DescribeShareGroupOffsetsRequest {
             groups: vec![request_group],
@@ -68,6 +94,7 @@ impl Admin {
                             ShareOffset {
                                 start: known(one.start_offset),
                                 lag: known(one.lag),
+                                leader_epoch: one.leader_epoch,
                             },
                         );
                     }

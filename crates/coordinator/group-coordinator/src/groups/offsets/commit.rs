@@ -8,6 +8,7 @@ use crate::{ClassicGroup, Record, error_from_code};
 use coordinator_core::{
     CurrentTime, Effects, PendingRequestId, ProducerIdAndEpoch, TransactionEnd,
 };
+use protocol::custom_tagged_fields::MIRRORED_OFFSET_TAG;
 use protocol::messages::offset_commit_key::OffsetCommitKey;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -20,6 +21,7 @@ use protocol::messages::offset_delete_request::OffsetDeleteRequest;
 use protocol::messages::offset_delete_response::{
     OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
+use protocol::mirror::OffsetCommitMode;
 use std::borrow::Cow;
 use types::{ApiError, ErrorCode};
 
@@ -100,7 +102,8 @@ impl GroupShardState {
                     cx.now,
                     expire_timestamp,
                 ) {
-                    Ok(record) => {
+                    Ok(None) => ErrorCode::None,
+                    Ok(Some(record)) => {
                         match transaction {
                             Some(transaction) => effects.append_in_transaction(record, transaction),
                             None => effects.append(record),
@@ -242,6 +245,7 @@ impl GroupShardState {
         metadata.encode_utf16().count() > self.settings.offset_metadata_max
     }
 
+    /// Returns the record of one commit, or `None` if it is a mirror's copy and the group has its own offset.
     fn offset_record(
         &self,
         group: &str,
@@ -249,17 +253,31 @@ impl GroupShardState {
         partition: &OffsetCommitRequestPartition<'_>,
         now: CurrentTime,
         expire_timestamp: i64,
-    ) -> Result<Record, ErrorCode> {
+    ) -> Result<Option<Record>, ErrorCode> {
         let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
         if self.is_metadata_too_large(partition) {
             return Err(ErrorCode::OffsetMetadataTooLarge);
         }
+
+        let mode = commit_mode(partition)?;
+        if mode == OffsetCommitMode::Follow {
+            let index = partition.partition_index;
+            let known = self.offsets.get(group, &topic.name, index);
+            if known.is_some_and(|known| !known.is_mirrored) {
+                return Ok(None);
+            }
+            // A later record would override the pending offset, which may still become the group's own.
+            if self.offsets.is_unstable(group, &topic.name, index) {
+                return Err(ErrorCode::UnstableOffsetCommit);
+            }
+        }
+
         let key = OffsetCommitKey {
             group: Cow::Owned(group.to_owned()),
             topic: Cow::Owned(topic.name.to_string()),
             partition: partition.partition_index,
         };
-        let value = OffsetCommitValue {
+        let mut value = OffsetCommitValue {
             offset: partition.committed_offset,
             leader_epoch: partition.committed_leader_epoch,
             metadata: Cow::Owned(metadata.to_owned()),
@@ -273,7 +291,11 @@ impl GroupShardState {
             },
             ..OffsetCommitValue::default()
         };
-        Ok(Record::Offset(key, Some(value)))
+        if mode != OffsetCommitMode::Own {
+            value.unknown_tags.push(MIRRORED_OFFSET_TAG, Vec::new());
+        }
+
+        Ok(Some(Record::Offset(key, Some(value))))
     }
 
     /// Handles an OffsetDelete request.
@@ -421,6 +443,17 @@ impl GroupShardState {
         }
         records
     }
+}
+
+/// Returns how to treat the commit of one partition. Only a mirror asks for a mode.
+fn commit_mode(
+    partition: &OffsetCommitRequestPartition<'_>,
+) -> Result<OffsetCommitMode, ErrorCode> {
+    let Some(name) = partition.unknown_tags.get(MIRRORED_OFFSET_TAG) else {
+        return Ok(OffsetCommitMode::Own);
+    };
+
+    OffsetCommitMode::from_name(&String::from_utf8_lossy(name)).ok_or(ErrorCode::InvalidRequest)
 }
 
 /// Returns the topic-partitions in a commit request.

@@ -1,0 +1,403 @@
+//! Decides how this cluster's ACLs must change to follow the source's.
+//!
+//! - A mirror deletes only ACLs that came from its source ([`CopiedState`]).
+//! - A copied ACL never opens a topic that is not mirrored, because that has other records.
+//! - Access to a *frozen* topic, which is fenced or promoted, never changes. A wildcard or prefixed ACL can cover both
+//!   frozen topics and those that follow the source. A change to it is applied with one literal ACL for each topic.
+
+use crate::origins::{CopiedState, OtherMirrors, Revocation, StoredAcl};
+use authorizer::{Acl, PatternType, Permission, ResourceType};
+use config::MirrorConfig;
+use metadata::MetadataImage;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+/// A cutover warns about the access that was taken away within this time, in case that was meant as a fence.
+const RECENT_REVOCATION_MS: i64 = 3_600_000;
+const MAX_REVOCATIONS: usize = 1_000;
+/// The number of revocations that a cutover names. It leaves room for the other notes.
+const MAX_NAMED_REVOCATIONS: usize = 10;
+const WILDCARD_PRINCIPAL: &str = "User:*";
+
+/// What a topic of this cluster is to one mirror.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TopicRole {
+    /// The mirror copies it or is about to, and its ACLs follow the source.
+    Following,
+    /// It is still read-only, but some mirror has fenced it or is making it writable.
+    Fenced,
+    /// Some mirror's promotion or failover has made it writable.
+    Promoted,
+    /// It has other records than the source's topic of that name.
+    Local,
+}
+
+impl TopicRole {
+    fn is_frozen(self) -> bool {
+        matches!(self, TopicRole::Fenced | TopicRole::Promoted)
+    }
+}
+
+/// The role of each topic, by name.
+pub type TopicRoles = BTreeMap<String, TopicRole>;
+
+/// The result of comparing the ACLs of both clusters.
+#[derive(Debug, Default)]
+pub struct AclPlan {
+    /// The ACLs to create, with those that deny access first.
+    pub create: Vec<Acl>,
+    /// The ACLs to delete.
+    pub delete: Vec<Acl>,
+    /// The ACLs to delete only once all of `create` exists, because frozen topics need their replacements.
+    pub delete_after_creation: Vec<Acl>,
+    /// The ACLs that are not copied because they would open a topic that is not mirrored.
+    pub refused: Vec<Acl>,
+    /// The reasons for `refused`.
+    pub problems: Vec<String>,
+    /// Changes that are not copied because of a fence or a promotion.
+    pub notes: Vec<String>,
+}
+
+/// The state of this cluster that an [`AclPlan`] depends on.
+pub struct AclPlanner<'a> {
+    /// The mirror's settings.
+    pub config: &'a MirrorConfig,
+    /// The topics of this cluster, and those that the mirror is about to create.
+    pub topics: &'a TopicRoles,
+    /// The ACLs of this cluster.
+    pub local: &'a BTreeSet<Acl>,
+    /// The groups that read only topics in the role [`TopicRole::Following`].
+    pub following_groups: &'a BTreeSet<String>,
+    /// What other mirrors have copied from this source.
+    pub others: &'a OtherMirrors,
+    /// The current time.
+    pub now: i64,
+}
+
+/// The principals that have an ACL on a frozen topic.
+struct MovedPrincipals<'a>(BTreeSet<&'a str>);
+
+impl MovedPrincipals<'_> {
+    fn matches(&self, principal: &str) -> bool {
+        if principal == WILDCARD_PRINCIPAL {
+            return !self.0.is_empty();
+        }
+        self.0.contains(principal) || self.0.contains(WILDCARD_PRINCIPAL)
+    }
+}
+
+impl AclPlanner<'_> {
+    /// Compares the local ACLs with all those of the source. Updates `copied`, which must be stored before the plan is
+    /// applied.
+    pub fn plan(&self, at_source: &BTreeSet<Acl>, copied: &mut CopiedState) -> AclPlan {
+        let moved = self.moved_principals();
+        let mut plan = AclPlan::default();
+
+        let wanted = self.wanted_acls(at_source, &moved, &mut plan);
+        self.adopt(&wanted, copied, &moved);
+        self.release_promoted(copied);
+
+        let mut create: BTreeSet<Acl> = wanted.difference(self.local).cloned().collect();
+        for acl in &copied.acls {
+            if at_source.contains(acl) || wanted.contains(acl) {
+                continue;
+            }
+
+            if !self.local.contains(acl) || !self.is_frozen(acl, &moved) {
+                plan.delete.push(acl.clone());
+            } else if self.covers(acl, TopicRole::Following) {
+                let replacements = self.split(acl, TopicRole::is_frozen);
+                create.extend(replacements.filter(|one| !self.local.contains(one)));
+                plan.delete_after_creation.push(acl.clone());
+            }
+        }
+
+        copied.acls.extend(create.iter().cloned());
+        plan.create = Vec::from_iter(create);
+        plan.create
+            .sort_by_key(|acl| acl.permission == Permission::Allow);
+
+        self.record_revocations(&plan, copied);
+        plan
+    }
+
+    /// Returns the copied ACLs that allow access to one topic, if a topic that is not mirrored now has that name.
+    /// `role_of` returns `None` for a topic that does not exist.
+    pub fn find_misdirected(
+        copied: &CopiedState,
+        role_of: impl Fn(&str) -> Option<TopicRole>,
+    ) -> Vec<Acl> {
+        let is_misdirected = |acl: &&Acl| {
+            is_topic_grant(acl)
+                && is_for_one_resource(acl)
+                && role_of(&acl.name) == Some(TopicRole::Local)
+        };
+        copied.acls.iter().filter(is_misdirected).cloned().collect()
+    }
+
+    /// Returns whether the operator wants the ACLs of a topic enforced, and has not excluded them.
+    #[must_use]
+    pub fn needs_acls(&self, topic: &str, at_source: &BTreeSet<Acl>) -> bool {
+        let applies = |acl: &Acl| acl_covers(acl, topic) && self.is_selected(acl);
+
+        self.config.acls.matches(&format!("topic:{topic}")) || at_source.iter().any(applies)
+    }
+
+    /// Returns the ACLs that this cluster should have for those of the source.
+    fn wanted_acls(
+        &self,
+        at_source: &BTreeSet<Acl>,
+        moved: &MovedPrincipals<'_>,
+        plan: &mut AclPlan,
+    ) -> BTreeSet<Acl> {
+        let mut wanted = BTreeSet::new();
+
+        for acl in at_source.iter().filter(|acl| self.is_selected(acl)) {
+            let is_grant = acl.permission == Permission::Allow;
+            let exposed = self
+                .covered(acl)
+                .find(|(_, role)| *role == TopicRole::Local);
+
+            if self.local.contains(acl) {
+                wanted.insert(acl.clone());
+            } else if is_grant && let Some((topic, _)) = exposed {
+                plan.problems.push(describe_exposure(acl, topic));
+                plan.refused.push(acl.clone());
+            } else if !self.is_frozen(acl, moved) {
+                wanted.insert(acl.clone());
+            } else if acl.resource_type == ResourceType::Topic {
+                wanted.extend(self.split(acl, |role| role == TopicRole::Following));
+            } else if !is_grant {
+                plan.notes.push(format!(
+                    "the source's ACL `{acl}` is not copied, because that user has a fenced or promoted topic here"
+                ));
+            } else {
+                // The user may need it for a topic that has not moved yet.
+                wanted.insert(acl.clone());
+            }
+        }
+        wanted
+    }
+
+    /// Takes over the local ACLs that came from this source through another mirror, or that a failback finds on both
+    /// clusters.
+    fn adopt(&self, wanted: &BTreeSet<Acl>, copied: &mut CopiedState, moved: &MovedPrincipals<'_>) {
+        let OtherMirrors { running, ended } = self.others;
+
+        for acl in self.local {
+            let is_left_over =
+                copied.released_acls.contains(acl) || ended.iter().any(|one| one.has_acl(acl));
+            let is_shared = running.iter().any(|one| one.has_acl(acl));
+            let is_released_by_other = running.iter().any(|one| one.released_acls.contains(acl));
+
+            let is_adopted = if wanted.contains(acl) {
+                is_left_over || is_shared || self.config.is_failback
+            } else if !(is_left_over || is_released_by_other) || !self.is_selected(acl) {
+                false
+            } else if acl.resource_type == ResourceType::Topic {
+                self.covers(acl, TopicRole::Following)
+            } else {
+                !self.is_frozen(acl, moved)
+            };
+
+            if is_adopted {
+                copied.released_acls.remove(acl);
+                copied.acls.insert(acl.clone());
+            }
+        }
+    }
+
+    /// Leaves ACLs to the promoted topics for good, so that they also survive when one is deleted and created again.
+    fn release_promoted(&self, copied: &mut CopiedState) {
+        let is_released = |acl: &Acl| {
+            self.covers(acl, TopicRole::Promoted)
+                && !self.covers(acl, TopicRole::Following)
+                && !self.covers(acl, TopicRole::Fenced)
+        };
+
+        copied
+            .released_acls
+            .extend(copied.acls.extract_if(.., is_released));
+        copied.released_acls.retain(|acl| self.local.contains(acl));
+    }
+
+    fn record_revocations(&self, plan: &AclPlan, copied: &mut CopiedState) {
+        let deleted = plan.delete.iter().chain(&plan.delete_after_creation);
+        let grants =
+            deleted.filter(|acl| acl.permission == Permission::Allow && self.local.contains(acl));
+
+        // The denials that the source has from the start take nothing away.
+        let is_first_copy = !std::mem::replace(&mut copied.has_compared_acls, true);
+        let created = plan.create.iter();
+        let denials = created.filter(|acl| acl.permission == Permission::Deny && !is_first_copy);
+
+        for acl in grants.chain(denials).map(StoredAcl::new) {
+            if !copied.revocations.iter().any(|known| known.acl == acl) {
+                let time = self.now;
+                copied.revocations.push(Revocation { time, acl });
+            }
+        }
+
+        let excess = copied.revocations.len().saturating_sub(MAX_REVOCATIONS);
+        copied.revocations.drain(..excess);
+        copied
+            .revocations
+            .retain(|one| self.now - one.time < RECENT_REVOCATION_MS);
+    }
+
+    /// Returns whether an ACL matches the ACL patterns, and does not name a topic or group that is not mirrored.
+    fn is_selected(&self, acl: &Acl) -> bool {
+        let is_mirrored = match acl.resource_type {
+            ResourceType::Topic if is_for_one_resource(acl) => match self.topics.get(&*acl.name) {
+                Some(TopicRole::Following | TopicRole::Fenced) => true,
+                Some(TopicRole::Promoted | TopicRole::Local) => false,
+                None => self.config.topics.matches(&acl.name),
+            },
+            ResourceType::Group if is_for_one_resource(acl) => {
+                self.config.groups.matches(&acl.name)
+            }
+            _ => true,
+        };
+
+        let kind = acl.resource_type.name().to_ascii_lowercase();
+        let name = format!("{}:{}", kind.replace('_', "-"), acl.name);
+        is_mirrored && self.config.acls.matches(&name)
+    }
+
+    /// Returns whether a change to an ACL could change what the application of a frozen topic may do. Nothing links a
+    /// transactional ID or an idle group to a topic, so their ACLs are matched by the principal.
+    fn is_frozen(&self, acl: &Acl, moved: &MovedPrincipals<'_>) -> bool {
+        match acl.resource_type {
+            ResourceType::Topic => self.covered(acl).any(|(_, role)| role.is_frozen()),
+            ResourceType::Group
+                if is_for_one_resource(acl) && self.following_groups.contains(&*acl.name) =>
+            {
+                false
+            }
+            _ => moved.matches(&acl.principal),
+        }
+    }
+
+    fn moved_principals(&self) -> MovedPrincipals<'_> {
+        let mut principals = BTreeSet::new();
+
+        for acl in self.local.iter().filter(|acl| is_topic_grant(acl)) {
+            if self.covered(acl).any(|(_, role)| role.is_frozen()) {
+                principals.insert(&*acl.principal);
+            }
+        }
+        MovedPrincipals(principals)
+    }
+
+    /// Returns the equivalent literal ACL for each topic that `acl` covers and whose role is included.
+    fn split(&self, acl: &Acl, is_included: fn(TopicRole) -> bool) -> impl Iterator<Item = Acl> {
+        let topics = self
+            .covered(acl)
+            .filter(move |(_, role)| is_included(*role));
+
+        topics.map(|(topic, _)| Acl {
+            name: topic.into(),
+            pattern: PatternType::Literal,
+            ..acl.clone()
+        })
+    }
+
+    fn covers(&self, acl: &Acl, role: TopicRole) -> bool {
+        self.covered(acl).any(|(_, one)| one == role)
+    }
+
+    /// Returns the topics that an ACL applies to. They are adjacent in the order of their names.
+    fn covered(&self, acl: &Acl) -> impl Iterator<Item = (&str, TopicRole)> {
+        let first = if is_wildcard(acl) { "" } else { &*acl.name };
+
+        self.topics
+            .range::<str, _>((Bound::Included(first), Bound::Unbounded))
+            .map(|(name, role)| (name.as_str(), *role))
+            .take_while(|(name, _)| acl_covers(acl, name))
+    }
+}
+
+impl CopiedState {
+    /// Returns warnings about the access that the mirror has recently taken away, and that is still missing. An
+    /// operator who stops the source's clients that way without a fence locks them out of this cluster too.
+    #[must_use]
+    pub fn revocation_warnings(&self, local: &BTreeSet<Acl>, topics: &[&str]) -> Vec<String> {
+        let mut warnings = Vec::new();
+
+        for acl in self.revocations.iter().filter_map(|one| one.acl.to_acl()) {
+            let is_relevant = acl.resource_type != ResourceType::Topic
+                || topics.iter().any(|topic| acl_covers(&acl, topic));
+            let (change, remedy) = match acl.permission {
+                Permission::Allow if !local.contains(&acl) => ("deleted", "create it here again"),
+                Permission::Deny if local.contains(&acl) => ("created", "delete it here"),
+                Permission::Allow | Permission::Deny => continue,
+            };
+
+            if is_relevant {
+                warnings.push(format!(
+                    "the ACL `{acl}` was recently {change} at the source, and so also here. If that was only meant \
+                     to stop the source's clients, {remedy}. `thalweg mirror fence` prevents this"
+                ));
+            }
+        }
+
+        if warnings.len() > MAX_NAMED_REVOCATIONS {
+            let unnamed = warnings.split_off(MAX_NAMED_REVOCATIONS).len();
+            warnings.push(format!(
+                "{unnamed} more ACLs have recently changed at the source, and so also here"
+            ));
+        }
+        warnings
+    }
+}
+
+/// Returns the ACLs of this cluster.
+#[must_use]
+pub fn local_acls(image: &MetadataImage) -> BTreeSet<Acl> {
+    let acls = image.acls().filter_map(|acl| {
+        let codes = [
+            acl.resource_type,
+            acl.pattern_type,
+            acl.operation,
+            acl.permission_type,
+        ];
+        Acl::from_codes(codes, &acl.resource_name, &acl.principal, &acl.host)
+    });
+    acls.collect()
+}
+
+/// Returns whether an ACL applies to a topic.
+#[must_use]
+pub fn acl_covers(acl: &Acl, topic: &str) -> bool {
+    if acl.resource_type != ResourceType::Topic {
+        return false;
+    }
+
+    match acl.pattern {
+        PatternType::Literal => is_wildcard(acl) || *acl.name == *topic,
+        PatternType::Prefixed => topic.starts_with(&*acl.name),
+    }
+}
+
+fn is_wildcard(acl: &Acl) -> bool {
+    acl.pattern == PatternType::Literal && &*acl.name == "*"
+}
+
+fn is_for_one_resource(acl: &Acl) -> bool {
+    acl.pattern == PatternType::Literal && !is_wildcard(acl)
+}
+
+fn is_topic_grant(acl: &Acl) -> bool {
+    acl.resource_type == ResourceType::Topic && acl.permission == Permission::Allow
+}
+
+fn describe_exposure(acl: &Acl, topic: &str) -> String {
+    format!(
+        "the source's ACL for {} on the topic pattern {} would also open topic {topic}, which is not mirrored. Create \
+         that ACL here if you want this, or add it to acls.exclude",
+        acl.principal, acl.name
+    )
+}
+
+#[cfg(test)]
+mod tests;

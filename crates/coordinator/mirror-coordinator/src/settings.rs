@@ -1,0 +1,268 @@
+//! Decides how this cluster's group configs and quotas must change to follow the source's.
+//!
+//! A value that was set, changed or removed on this cluster stays that way.
+
+use crate::origins::{CopiedState, OtherMirrors};
+use metadata::{MetadataImage, QuotaEntity};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+const GROUP_RESOURCE_TYPE: i8 = 32;
+
+/// A group that has configs, or an entity that has quotas.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum SettingOwner {
+    /// The ID of a group.
+    Group(String),
+    /// The types and names of a quota entity, sorted by type.
+    Quota(QuotaEntity),
+}
+
+impl SettingOwner {
+    /// Returns the owner of an entity's quotas, in whichever order the entity lists its parts.
+    #[must_use]
+    pub fn quota(mut entity: QuotaEntity) -> SettingOwner {
+        entity.sort();
+        SettingOwner::Quota(entity)
+    }
+
+    /// Returns the name that a mirror's patterns match: a group ID, or an entity such as `user:alice/client-id:app`.
+    #[must_use]
+    pub fn name(&self) -> String {
+        match self {
+            SettingOwner::Group(id) => id.clone(),
+            SettingOwner::Quota(entity) => {
+                let parts = entity.iter().rev().map(|(kind, name)| {
+                    format!("{kind}:{}", name.as_deref().unwrap_or("<default>"))
+                });
+                Vec::from_iter(parts).join("/")
+            }
+        }
+    }
+}
+
+impl fmt::Display for SettingOwner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            SettingOwner::Group(id) => write!(f, "group {id}"),
+            SettingOwner::Quota(_) => f.write_str(&self.name()),
+        }
+    }
+}
+
+/// An owner, and the name of one of its configs or quotas.
+pub(crate) type SettingKey = (SettingOwner, String);
+/// The values of group configs and quotas, by owner and name.
+pub type Settings = BTreeMap<(SettingOwner, String), String>;
+/// New values by name. `None` removes a value.
+pub type SettingChanges = BTreeMap<String, Option<String>>;
+
+/// The origin of one group config or quota.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CopiedSetting {
+    /// The copied value, and the one that replaces it while that change may or may not have been applied.
+    pub(crate) values: BTreeSet<String>,
+    /// Whether the copy has been seen on this cluster, so that its absence means that an operator has removed it.
+    was_seen: bool,
+}
+
+/// The result of comparing the group configs and quotas of both clusters.
+#[derive(Debug, Default)]
+pub struct SettingsPlan {
+    /// The changes to apply.
+    pub changes: BTreeMap<SettingOwner, SettingChanges>,
+    /// The values that differ because they were set on this cluster.
+    pub notes: Vec<String>,
+}
+
+/// The state of this cluster that a [`SettingsPlan`] depends on.
+pub struct SettingsPlanner<'a> {
+    /// The group configs and quotas of this cluster.
+    pub local: &'a Settings,
+    /// What other mirrors have copied from this source.
+    pub others: &'a OtherMirrors,
+    /// Whether the values that both clusters have count as copies.
+    pub is_failback: bool,
+    /// Returns whether an existing copy follows changes and removals. Otherwise only missing values are added.
+    pub follows: &'a dyn Fn(&SettingOwner, &str) -> bool,
+}
+
+impl SettingsPlanner<'_> {
+    /// Compares the local values with the selected ones of the source. Updates `copied`, which must be stored before
+    /// the plan is applied.
+    pub fn plan(&self, at_source: &Settings, copied: &mut CopiedState) -> SettingsPlan {
+        let mut plan = SettingsPlan::default();
+        let keys: BTreeSet<SettingKey> = at_source
+            .keys()
+            .chain(copied.settings.keys())
+            .cloned()
+            .collect();
+
+        for key in keys {
+            let record = copied.settings.remove(&key);
+            if let Some(record) = self.plan_setting(&key, at_source.get(&key), record, &mut plan) {
+                copied.settings.insert(key, record);
+            }
+        }
+        plan
+    }
+
+    /// Adds the change of one value to `plan`, and returns its new record.
+    fn plan_setting(
+        &self,
+        key: &SettingKey,
+        wanted: Option<&String>,
+        record: Option<CopiedSetting>,
+        plan: &mut SettingsPlan,
+    ) -> Option<CopiedSetting> {
+        let (owner, name) = key;
+        let local = self.local.get(key);
+
+        match local {
+            None if wanted.is_none() => return None,
+            None if record.as_ref().is_some_and(|record| record.was_seen) => return record,
+            None => {}
+            Some(local) if !self.is_copy(key, local, wanted, record.as_ref()) => {
+                if let Some(wanted) = wanted.filter(|wanted| *wanted != local) {
+                    plan.notes.push(format!(
+                        "{owner} keeps {name}={local}, which this mirror has not set. The source has {wanted}"
+                    ));
+                }
+                return None;
+            }
+            Some(local) if Some(local) == wanted || !(self.follows)(owner, name) => {
+                return Some(CopiedSetting {
+                    values: [local.clone()].into(),
+                    was_seen: true,
+                });
+            }
+            Some(_) => {}
+        }
+
+        let changes = plan.changes.entry(owner.clone()).or_default();
+        changes.insert(name.clone(), wanted.cloned());
+        Some(CopiedSetting {
+            values: local.into_iter().chain(wanted).cloned().collect(),
+            was_seen: false,
+        })
+    }
+
+    fn is_copy(
+        &self,
+        key: &SettingKey,
+        local: &String,
+        wanted: Option<&String>,
+        record: Option<&CopiedSetting>,
+    ) -> bool {
+        let is_recorded = record.is_some_and(|record| record.values.contains(local));
+        let mut ended = self.others.ended.iter();
+        let is_left_over = ended.any(|one| one.has_setting(key, local));
+        let is_on_both = wanted == Some(local);
+
+        is_recorded || is_left_over || (self.is_failback && is_on_both)
+    }
+}
+
+/// Returns the group configs and quotas of this cluster.
+#[must_use]
+pub fn local_settings(image: &MetadataImage) -> Settings {
+    let mut settings = Settings::new();
+
+    for group in image.config_resources(GROUP_RESOURCE_TYPE) {
+        for (name, value) in image.configs(GROUP_RESOURCE_TYPE, group) {
+            let owner = SettingOwner::Group(group.to_owned());
+            settings.insert((owner, name.to_owned()), value.to_owned());
+        }
+    }
+
+    for entity in image.quota_entities() {
+        for (name, value) in image.entity_quotas(entity) {
+            let owner = SettingOwner::quota(entity.clone());
+            settings.insert((owner, name.to_owned()), value.to_string());
+        }
+    }
+    settings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{SettingOwner, Settings, SettingsPlanner};
+    use crate::{CopiedState, OtherMirrors};
+
+    /// A cluster with at most one value.
+    #[derive(Default)]
+    struct Destination {
+        value: Option<String>,
+        copied: CopiedState,
+        others: OtherMirrors,
+        has_moved: bool,
+    }
+
+    impl Destination {
+        fn plan(&mut self, at_source: Option<&str>) -> Option<Option<String>> {
+            let settings = |value: Option<&str>| {
+                let key = (SettingOwner::Group("g".to_owned()), "name".to_owned());
+                Settings::from_iter(value.map(|value| (key, value.to_owned())))
+            };
+            let planner = SettingsPlanner {
+                local: &settings(self.value.as_deref()),
+                others: &self.others,
+                is_failback: false,
+                follows: &|_, _| !self.has_moved,
+            };
+
+            let mut plan = planner.plan(&settings(at_source), &mut self.copied);
+            plan.changes.pop_first()?.1.remove("name")
+        }
+
+        #[track_caller]
+        fn check(&mut self, at_source: Option<&str>, expected: Option<&str>) {
+            // The first attempt to apply each change fails.
+            self.plan(at_source);
+            if let Some(value) = self.plan(at_source) {
+                self.value = value;
+            }
+
+            assert_eq!(self.value.as_deref(), expected);
+            assert_eq!(self.plan(at_source), None);
+        }
+    }
+
+    #[test]
+    fn copy_follows_the_source_also_through_a_later_mirror() {
+        let mut destination = Destination::default();
+        for value in [Some("1"), Some("2"), None, Some("2")] {
+            destination.check(value, value);
+        }
+
+        let ended = std::mem::take(&mut destination.copied);
+        destination.others.ended.push(ended);
+        destination.check(Some("3"), Some("3"));
+    }
+
+    #[test]
+    fn local_change_or_removal_is_kept() {
+        for local in [Some("local"), None] {
+            let mut destination = Destination::default();
+            destination.check(Some("1"), Some("1"));
+
+            destination.value = local.map(str::to_owned);
+
+            destination.check(Some("2"), local);
+            destination.check(None, local);
+        }
+    }
+
+    #[test]
+    fn application_that_has_moved_only_gets_missing_values() {
+        let mut destination = Destination {
+            has_moved: true,
+            ..Destination::default()
+        };
+
+        for at_source in [Some("1"), Some("2"), None] {
+            destination.check(at_source, Some("1"));
+        }
+    }
+}
