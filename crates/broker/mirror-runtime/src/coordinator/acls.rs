@@ -16,6 +16,7 @@ use mirror_coordinator::{AclPlan, AclPlanner, TopicRole, TopicRoles, acl_covers,
 use protocol::messages::alter_mirror_topics_request::MirrorTopicChange;
 use protocol::mirror::{MirrorState, MirrorTopicAction};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use types::{ErrorCode, LeaderEpoch};
 
 const ACLS_PER_REQUEST: usize = 1_000;
@@ -107,8 +108,7 @@ impl MirrorTask {
 
     /// Returns the fence that has taken effect.
     pub(super) fn acl_fence(&self) -> Result<AclFence, MirrorError> {
-        AclFence::parse(&self.core.stored.acl_fence)
-            .map_err(|error| format!("the stored fence is invalid: {error}").into())
+        parse_fence(&self.core.stored.acl_fence)
     }
 
     /// Returns the groups that read only topics whose ACLs follow the source.
@@ -129,9 +129,10 @@ impl MirrorTask {
         // Another mirror may share ACLs with this one, so its fence applies as soon as it is requested.
         let mut fences = Fences::new();
         for mirror in image.mirrors() {
+            let requested = mirror.settings.get(AclFence::SETTING);
             let fence = match mirror.id == self.mirror.id {
                 true => self.acl_fence()?,
-                false => super::parse_settings(&mirror)?.acl_fence,
+                false => parse_fence(requested.map_or("", String::as_str))?,
             };
             fences.insert(mirror.name.clone(), (mirror, fence));
         }
@@ -187,7 +188,7 @@ impl MirrorTask {
         };
 
         // The metadata must be newer than the source's ACLs, so that it has each fence that they depend on.
-        let context = std::sync::Arc::clone(&self.manager.replicas.context);
+        let context = Arc::clone(&self.manager.replicas.context);
         let image = context.image();
         let mut topics = self.topic_roles(&image)?;
         for (name, action) in incoming {
@@ -326,6 +327,10 @@ impl MirrorTask {
 
 /// Each mirror with its fence, by name.
 type Fences = BTreeMap<String, (Mirror, AclFence)>;
+
+fn parse_fence(text: &str) -> Result<AclFence, MirrorError> {
+    AclFence::parse(text).map_err(|error| format!("a stored fence is invalid: {error}").into())
+}
 
 fn exact_filter(acl: &Acl) -> AclFilter {
     AclFilter {

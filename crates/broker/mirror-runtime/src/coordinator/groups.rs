@@ -207,7 +207,8 @@ impl MirrorTask {
     /// Commits the groups' offsets on this cluster. Returns false if that is worth trying again for some group.
     pub(super) async fn sync_groups(&mut self) -> Result<bool, MirrorError> {
         let image = self.manager.replicas.context.image();
-        let topics = image.mirrored_topics(&self.mirror.name);
+        let mirror_name = self.mirror.name.clone();
+        let topics = image.mirrored_topics(&mirror_name);
         let stopping: Vec<&str> = topics
             .map(|(topic, _)| &**topic.name())
             .filter(|topic| self.mirror.state_of(topic) == MirrorState::Stopping)

@@ -102,8 +102,9 @@ pub(crate) enum MirrorCommand {
     /// Copies the source's ACLs once more, and returns when later changes no longer reach this cluster. This also
     /// freezes the ACLs that the topics' users have on groups and transactional IDs. It changes nothing at the source.
     #[command(after_help = examples!(
-        "thalweg mirror fence legacy",
+        "thalweg mirror fence legacy --topics clicks",
         "thalweg mirror fence legacy --undo",
+        "thalweg mirror fence legacy",
     ))]
     Fence {
         /// The mirror

@@ -250,6 +250,7 @@ pub struct MirrorProgress<'a> {
     pub failover_refusal: Cow<'a, str>,
     pub topic_links: Vec<TopicLink<'a>>,
     pub atomicity_caveat: Cow<'a, str>,
+    pub acl_fence: Cow<'a, str>,
     pub unknown_tags: UnknownTags,
 }
 
@@ -271,6 +272,7 @@ impl Default for MirrorProgress<'_> {
             failover_refusal: Default::default(),
             topic_links: Default::default(),
             atomicity_caveat: Default::default(),
+            acl_fence: Default::default(),
             unknown_tags: UnknownTags::default(),
         }
     }
@@ -298,6 +300,7 @@ impl<'a> Decode<'a> for MirrorProgress<'a> {
                 0 => value.failover_refusal = reader.string(true)?,
                 1 => value.topic_links = reader.array(true, |reader| TopicLink::decode(reader, version))?,
                 2 => value.atomicity_caveat = reader.string(true)?,
+                3 => value.acl_fence = reader.string(true)?,
                 _ => return Ok(false),
             }
             Ok(true)
@@ -336,7 +339,8 @@ impl Encode for MirrorProgress<'_> {
 
         let known = u32::from(!self.failover_refusal.is_empty())
             + u32::from(!self.topic_links.is_empty())
-            + u32::from(!self.atomicity_caveat.is_empty());
+            + u32::from(!self.atomicity_caveat.is_empty())
+            + u32::from(!self.acl_fence.is_empty());
         sink.uvarint(known + self.unknown_tags.len() as u32);
         if !self.failover_refusal.is_empty() {
             let size = {
@@ -374,6 +378,16 @@ impl Encode for MirrorProgress<'_> {
             sink.tag(2, size)?;
             sink.string(true, Some(&self.atomicity_caveat))?;
         }
+        if !self.acl_fence.is_empty() {
+            let size = {
+                let mut counted = LengthSink::default();
+                let size = &mut counted;
+                size.string(true, Some(&self.acl_fence))?;
+                counted.len()
+            };
+            sink.tag(3, size)?;
+            sink.string(true, Some(&self.acl_fence))?;
+        }
 
         sink.unknown_tags(&self.unknown_tags)?;
         Ok(())
@@ -401,6 +415,7 @@ impl MirrorProgress<'_> {
             failover_refusal: Cow::Owned(self.failover_refusal.into_owned()),
             topic_links: self.topic_links.into_iter().map(|element| element.into_owned()).collect(),
             atomicity_caveat: Cow::Owned(self.atomicity_caveat.into_owned()),
+            acl_fence: Cow::Owned(self.acl_fence.into_owned()),
             unknown_tags: self.unknown_tags,
         }
     }

@@ -262,6 +262,29 @@ fn stale_leader_and_state_epochs_are_fenced() {
 }
 
 #[test]
+fn progress_skips_only_the_finished_records_that_follow_the_start_offset() {
+    let mut states = initialized_states();
+    let batches = [
+        batch(0, 4, ACKNOWLEDGED, 1),
+        batch(5, 6, ARCHIVED, 2),
+        batch(8, 9, ACKNOWLEDGED, 1),
+    ];
+    assert_eq!(
+        write(&mut states, state_write(0, 9, &batches)).0,
+        Ok(Reply::Done)
+    );
+
+    let (reply, _) = run_and_apply(&mut states, |states, effects| {
+        states.read_progress(PendingRequestId(0), &key(0), effects)
+    });
+
+    let Ok(Reply::Summary(progress)) = reply else {
+        panic!("expected a summary, got {reply:?}");
+    };
+    assert_eq!((progress.start, progress.complete_count), (7, 2));
+}
+
+#[test]
 fn state_of_truncated_offsets_is_dropped_when_a_new_leader_reads_it() {
     let whole = [
         batch(100, 104, AVAILABLE, 1),

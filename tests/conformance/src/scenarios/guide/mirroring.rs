@@ -81,7 +81,7 @@ pub(crate) fn commands_work(context: &ScenarioContext<'_>) -> Result<(), TestErr
         thalweg(&destination, "mirror delete legacy --delete-topics --yes")?;
     }
 
-    run_on_destination(&commands_of::<3>(PAGES[1])?.each_ref())?;
+    run_on_destination(&commands_of::<4>(PAGES[1])?.each_ref())?;
     thalweg(&destination, "mirror delete legacy")?;
     produce(&destination, "2")?;
     thalweg(&destination, "topic delete orders --yes")?;

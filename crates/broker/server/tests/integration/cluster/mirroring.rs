@@ -1,5 +1,6 @@
 //! Mirroring between two clusters: what is copied, and the lifecycle of a mirror.
 
+mod access;
 mod cutover;
 mod faults;
 
@@ -11,7 +12,7 @@ use client::{
     ProducerOptions, ProducerRecord,
 };
 use protocol::messages::describe_mirrors_response::{MirrorProgress, MirroredPartition};
-use protocol::mirror::CutoverKind;
+use protocol::mirror::{CutoverKind, OffsetCommitMode};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use types::ErrorCode;
@@ -418,7 +419,7 @@ async fn topics_partitions_and_configs_follow_the_source() {
 
 #[tokio::test]
 async fn group_offsets_follow_until_the_group_has_moved() {
-    let (source, destination) = mirrored_pair("mirror-groups", 1).await;
+    let (source, mut destination) = mirrored_pair("mirror-groups", 1).await;
     for (offset, copied) in [(5, 5), (2, 2), (99, 10)] {
         source.commit("g", offset).await;
         destination.wait_for_commit("g", copied).await;
@@ -432,6 +433,35 @@ async fn group_offsets_follow_until_the_group_has_moved() {
         source.committed("moved").await
     );
     destination.commit("moved", 8).await;
+
+    // A commit counts even if it equals the copy, and the coordinator itself refuses to overwrite it.
+    source.commit("idle", 3).await;
+    destination.wait_for_commit("idle", 3).await;
+    destination.commit("idle", 3).await;
+    source.commit("idle", 7).await;
+    let late_copy = (
+        source.committed("idle").await.unwrap(),
+        OffsetCommitMode::Follow,
+    );
+    destination
+        .admin
+        .commit_mirrored_offsets("idle", &BTreeMap::from([(("t".to_owned(), 0), late_copy)]))
+        .await
+        .unwrap();
+
+    // The origin of an offset survives the group's deletion at the source, and a restart.
+    let group_count = destination
+        .wait_for(|progress| progress.group_count == 4)
+        .await
+        .group_count;
+    source.admin.delete_group("g").await.unwrap();
+    destination
+        .wait_for(|progress| progress.group_count < group_count)
+        .await;
+    destination.cluster.kill(1).await;
+    destination.cluster.start_node(1);
+    source.commit("g", 1).await;
+
     source
         .admin
         .alter_share_offsets("queue", &BTreeMap::from([(("t".to_owned(), 0), 6)]))
@@ -441,6 +471,8 @@ async fn group_offsets_follow_until_the_group_has_moved() {
     destination.cut_over(CutoverKind::Promotion).await;
     assert_eq!(destination.committed("early").await.unwrap().offset, 9);
     assert_eq!(destination.committed("moved").await.unwrap().offset, 8);
+    assert_eq!(destination.committed("idle").await.unwrap().offset, 3);
+    assert_eq!(destination.committed("g").await.unwrap().offset, 1);
     assert_eq!(
         destination.admin.share_offsets("queue").await.unwrap()[&("t".to_owned(), 0)].start,
         Some(6)
@@ -495,6 +527,13 @@ async fn acls_follow_and_local_ones_remain() {
     open.mirror_from(&source, &[]).await;
     open.wait_for_problem("this cluster has no authorizer")
         .await;
+    let progress = open.wait_for(|progress| progress.has_synced_topics).await;
+    assert!(progress.topics.is_empty(), "{progress:?}");
+
+    open.set("acls.include", "").await;
+    open.wait_for_offset("t", 1).await;
+    open.set("acls.include", ".*").await;
+    open.wait_for(|progress| progress.state == "paused").await;
 
     source
         .admin
