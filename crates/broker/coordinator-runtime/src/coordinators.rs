@@ -414,27 +414,5 @@ fn partition_for(image: &MetadataImage, topic: &str, key: &str) -> Result<i32, A
             format!("{topic} does not exist yet"),
         )
     })?;
-    // Take the absolute value of the hash. `i32::MIN` has no absolute value and maps to 0.
-    let hash = java_hash(key).checked_abs().unwrap_or(0);
-    Ok(hash % count)
-}
-
-/// Computes Java's `String.hashCode`.
-fn java_hash(text: &str) -> i32 {
-    text.encode_utf16().fold(0, |hash: i32, unit| {
-        hash.wrapping_mul(31).wrapping_add(i32::from(unit))
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::java_hash;
-
-    #[test]
-    fn java_hash_matches_java_string_hash_code() {
-        // Values of java.lang.String.hashCode.
-        assert_eq!(java_hash("group"), 98_629_247);
-        assert_eq!(java_hash(""), 0);
-        assert_eq!(java_hash("polygenelubricants"), i32::MIN);
-    }
+    Ok(metadata::coordinator_partition(key, count))
 }

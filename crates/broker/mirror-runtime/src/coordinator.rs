@@ -29,7 +29,7 @@ use protocol::messages::sync_mirror_replicas_request::SyncMirrorReplicasRequest;
 use protocol::mirror::MirrorState;
 use state_topic::StateTopic;
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use tokio::time::{Duration, Instant};
@@ -143,6 +143,8 @@ async fn coordinate(
 #[derive(Default)]
 struct Messages {
     problems: Vec<String>,
+    /// Those of `problems` that concern only topics outside the mirror's selection.
+    unselected_problems: BTreeSet<String>,
     notes: Vec<String>,
     waiting_for: Vec<String>,
 }
@@ -157,6 +159,7 @@ struct MirrorTask {
     core: MirrorCoordinator,
     /// The progress that is known to be committed to the state topic, without its times, and when it was written.
     last_stored: Option<(StoredMirror, Instant)>,
+    sampler: sampling::Sampler,
     topics: topics::TopicSync,
     groups: groups::GroupSync,
     acls: acls::AclSync,
@@ -186,6 +189,7 @@ impl MirrorTask {
             mirror,
             core: MirrorCoordinator::new(stored),
             last_stored: None,
+            sampler: sampling::Sampler::default(),
             topics: topics::TopicSync::default(),
             groups: groups::GroupSync::default(),
             acls: acls::AclSync::default(),
@@ -199,9 +203,13 @@ impl MirrorTask {
 
     async fn run(mut self) {
         // Publish the stored progress first, because the source may take long to time out.
-        if !self.mirror.state.is_finished() && self.store().await.is_ok() {
-            self.sync_replicas(&self.manager.replicas.context.image())
-                .await;
+        if !self.mirror.state.is_finished() {
+            let image = self.manager.replicas.context.image();
+            self.set_topics(&image);
+
+            if self.store().await.is_ok() {
+                self.sync_replicas(&image).await;
+            }
         }
         self.publish(Duration::ZERO);
         while !self.mirror.state.is_finished() {
@@ -223,12 +231,29 @@ impl MirrorTask {
             MirrorState::FailingOver | MirrorState::Stopping => TICK,
             _ if self.topics.has_changed => TICK * 2,
             MirrorState::Promoting => interval.min(RETRY_BACKOFF) / 4,
+            _ if self.core.has_departing_topics() => interval.min(RETRY_BACKOFF) / 4,
             // A failover loses the transactions since the last cycle.
             MirrorState::Mirroring if self.core.has_transactions() => {
-                (interval / 4).max(cycle.min(LOCAL_TIMEOUT))
+                let waited = self.sampler.distant_duration.unwrap_or_default();
+                let pause = (interval / 4).max(cycle.min(LOCAL_TIMEOUT));
+                pause.saturating_sub(waited).max(TICK.min(interval / 4))
             }
             _ => interval.max(cycle.min(LOCAL_TIMEOUT)),
         }
+    }
+
+    fn set_topics(&mut self, image: &MetadataImage) {
+        let topics = image
+            .mirrored_topics(&self.mirror.name)
+            .map(|(topic, _)| topic);
+
+        self.core
+            .set_topics(self.manager.now(), &self.mirror, topics);
+    }
+
+    /// Returns whether the cutover of some topics can no longer be canceled, but is not complete.
+    fn has_stopping_topics(&self) -> bool {
+        self.mirror.state == MirrorState::Stopping || self.core.has_departing_topics()
     }
 
     async fn cycle(&mut self) -> Result<(), MirrorError> {
@@ -256,10 +281,7 @@ impl MirrorTask {
         }
         // Directives must depend only on stored progress, and the last cycle may have failed to store it.
         self.store().await?;
-        let topics = image
-            .mirrored_topics(&self.mirror.name)
-            .map(|(topic, _)| topic);
-        self.core.set_topics(self.manager.now(), state, topics);
+        self.set_topics(&image);
         if state != MirrorState::Stopping {
             if let Err(error) = self.revoke_acls_of_local_topics(&image).await {
                 self.messages
@@ -304,6 +326,7 @@ impl MirrorTask {
         let source = match self.source.clone() {
             Some(source) => source,
             None => {
+                self.sampler.disconnect();
                 let source = self
                     .manager
                     .connect_to_source(&self.config, Some(&self.mirror.source_cluster_id))
@@ -420,48 +443,85 @@ impl MirrorTask {
         image: &MetadataImage,
         has_synced_groups: bool,
     ) -> Result<(), MirrorError> {
-        self.messages.waiting_for = match self.mirror.state {
+        let mut stopping_blockers = Vec::new();
+        if self.has_stopping_topics() && has_synced_groups {
+            stopping_blockers = self.release_topics(image).await?;
+        } else if self.has_stopping_topics() {
+            stopping_blockers.clone_from(&self.messages.problems);
+        }
+
+        let blockers = match self.mirror.state {
             MirrorState::Promoting => [
-                self.messages.problems.clone(),
-                self.core.promotion_blockers(),
+                self.promotion_problems(),
+                self.core.promotion_blockers(&self.mirror),
             ]
             .concat(),
-            MirrorState::FailingOver => self.core.failover_blockers(self.mirror.cutover),
-            MirrorState::Stopping if has_synced_groups => self.release_topics(image).await?,
-            MirrorState::Stopping => self.messages.problems.clone(),
+            MirrorState::FailingOver => self.core.failover_blockers(&self.mirror),
+            MirrorState::Stopping => stopping_blockers,
             MirrorState::Mirroring
             | MirrorState::Paused
             | MirrorState::Promoted
             | MirrorState::FailedOver => {
+                self.messages.waiting_for = stopping_blockers;
                 return Ok(());
             }
         };
-        if self.messages.waiting_for.is_empty() {
-            self.send_to_controller(Vec::new()).await?;
-            let _timed_out =
-                tokio::time::timeout(LOCAL_TIMEOUT, changed(&self.manager, &self.mirror)).await;
+        if !blockers.is_empty() {
+            self.messages.waiting_for = blockers;
+            return Ok(());
         }
+
+        if self.mirror.state != MirrorState::Stopping {
+            self.core.plan_cutover(&self.mirror);
+            self.store().await?;
+        }
+
+        self.send_to_controller(Vec::new()).await?;
+        let _timed_out =
+            tokio::time::timeout(LOCAL_TIMEOUT, changed(&self.manager, &self.mirror)).await;
         Ok(())
     }
 
-    /// Makes each topic writable whose partitions are ready, and returns what the others are waiting for.
-    async fn release_topics(&self, image: &MetadataImage) -> Result<Vec<String>, MirrorError> {
-        let (mut releases, mut waiting_for) = (Vec::new(), Vec::new());
-        for (topic, _) in image.mirrored_topics(&self.mirror.name) {
-            self.core.release(topic).map_or_else(
-                |reason| waiting_for.push(reason),
-                |change| releases.push(change),
-            );
+    /// Returns the problems of this cycle that may concern a topic of the promotion.
+    fn promotion_problems(&self) -> Vec<String> {
+        let problems = self.messages.problems.iter();
+
+        problems
+            .filter(|one| !self.messages.unselected_problems.contains(*one))
+            .cloned()
+            .collect()
+    }
+
+    /// Reports a problem that concerns only one topic, which need not be mirrored.
+    fn report_topic_problem(&mut self, topic: &str, problem: String) {
+        let selection = &self.mirror.selection;
+
+        if !selection.is_empty() && !selection.contains(topic) {
+            self.messages.unselected_problems.insert(problem.clone());
         }
-        let failures = self.change_topics(releases).await?;
-        Ok(waiting_for
-            .into_iter()
-            .chain(
-                failures
-                    .iter()
-                    .map(|(topic, reason)| format!("topic {topic}: {reason}")),
-            )
-            .collect())
+        self.messages.problems.push(problem);
+    }
+
+    /// Makes each stopping topic writable whose partitions are ready, and returns what the others are waiting for.
+    async fn release_topics(&self, image: &MetadataImage) -> Result<Vec<String>, MirrorError> {
+        let mut releases = Vec::new();
+        let mut waiting_for = Vec::new();
+
+        for (topic, _) in image.mirrored_topics(&self.mirror.name) {
+            if self.mirror.state_of(topic.name()) != MirrorState::Stopping {
+                continue;
+            }
+
+            match self.core.release(topic) {
+                Ok(change) => releases.push(change),
+                Err(reason) => waiting_for.push(reason),
+            }
+        }
+
+        for (topic, reason) in self.change_topics(releases).await? {
+            waiting_for.push(format!("topic {topic}: {reason}"));
+        }
+        Ok(waiting_for)
     }
 
     /// Sends changes to the controller, and returns the reason for each topic that it rejects.
@@ -531,6 +591,7 @@ impl MirrorTask {
             mut problems,
             notes,
             waiting_for,
+            ..
         } = std::mem::take(&mut self.messages);
         if self.source.is_none() || self.mirror.state.is_finished() {
             let earlier: Vec<_> = self

@@ -23,7 +23,10 @@ pub fn mirror_to_json(mirror: &DescribedMirror<'_>) -> Value {
         let lag = MirrorLag::of(&one.partitions);
         let partitions: Value = one.partitions.iter().map(partition).collect();
 
-        json!({ "name": one.name, "lag": lag.records, "time_lag_ms": lag.time_ms, "partitions": partitions })
+        json!({
+            "name": one.name, "lag": lag.records, "time_lag_ms": lag.time_ms, "partitions": partitions,
+            "earlier_cutover": (!one.earlier_cutover.is_empty()).then_some(&one.earlier_cutover),
+        })
     };
     let progress = |one: &MirrorProgress<'_>| {
         let lag = one.lag();
@@ -34,12 +37,13 @@ pub fn mirror_to_json(mirror: &DescribedMirror<'_>) -> Value {
             "has_exact_group_offsets": one.has_exact_group_offsets, "groups": one.group_count, "acls": one.acl_count,
             "problems": one.problems, "notes": one.notes, "waiting_for": one.waiting_for,
             "failover_refusal": (!one.failover_refusal.is_empty()).then_some(&one.failover_refusal),
+            "atomicity_caveat": (!one.atomicity_caveat.is_empty()).then_some(&one.atomicity_caveat),
             "topics": one.topics.iter().map(topic).collect::<Value>(),
         })
     };
     json!({
         "name": mirror.name, "state": mirror.state, "source": mirror.source(),
-        "source_cluster_id": mirror.source_cluster_id,
+        "source_cluster_id": mirror.source_cluster_id, "selection": mirror.selection,
         "settings": mirror.settings.iter().map(|one| (&*one.name, one.value.as_deref())).collect::<Value>(),
         "progress": mirror.progress.as_ref().map(progress),
     })

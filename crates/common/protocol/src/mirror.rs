@@ -9,6 +9,18 @@ use std::collections::BTreeSet;
 /// The topic config under which DescribeConfigs names the mirror that keeps a topic read-only.
 pub const MIRROR_NAME_CONFIG: &str = "thalweg.mirror.name";
 
+/// The atomicity caveat of a failover with [`CutoverKind::KeepAll`].
+pub const KEEP_ALL_CAVEAT: &str = "keep-all does not return to a recovery point";
+
+/// Returns whether a failover keeps all of a topic's records, whatever the recovery point.
+///
+/// The schema registry writes to `_schemas` in transactions, but none of them has another partition. Records that
+/// survive a rollback may refer to any of its schemas.
+#[must_use]
+pub fn is_exempt_from_rollback(topic: &str) -> bool {
+    topic == "_schemas"
+}
+
 macro_rules! named_enum {
     ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $text:literal,)+ }) => {
         $(#[$doc])*

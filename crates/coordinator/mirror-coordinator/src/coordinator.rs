@@ -6,20 +6,21 @@
 
 mod cutover;
 mod groups;
+mod links;
+mod progress;
 mod recovery_points;
 
 use crate::sample::SourceSample;
 use crate::stored::{PartitionName, StoredMirror, StoredPartition};
+use crate::transaction_links::ProducerTopics;
+use cutover::SourceActivity;
 use metadata::{Mirror, TopicImage};
-use protocol::messages::describe_mirrors_response::{
-    MirrorProgress, MirroredPartition, MirroredTopic,
-};
 use protocol::messages::sync_mirror_replicas_request::{MirrorCutover, MirrorReplicaDirective};
 use protocol::messages::sync_mirror_replicas_response::MirrorLeaderStatus;
-use protocol::mirror::{CutoverKind, MirrorPartitionState, MirrorState};
-use recovery_points::PendingSample;
+use protocol::mirror::{CutoverKind, MirrorState, is_exempt_from_rollback};
+use recovery_points::{NoCut, PendingSample};
 use std::collections::{BTreeMap, BTreeSet};
-use types::{CollectMap, Uuid};
+use types::Uuid;
 
 /// The state of one mirror's coordinator.
 #[derive(Debug, Default)]
@@ -30,8 +31,12 @@ pub struct MirrorCoordinator {
     leaders: BTreeMap<PartitionName, MirrorLeaderStatus<'static>>,
     /// The sample of the current cycle, if the source responded.
     latest: Option<SourceSample>,
-    /// The time of the last sample that differed from its predecessor, and one of the differences.
-    last_change: (i64, String),
+    activity: SourceActivity,
+    /// The time between the last two samples, in milliseconds.
+    sample_interval_ms: i64,
+    producer_topics: ProducerTopics,
+    /// The departed topics that are still read-only.
+    departing_topics: BTreeSet<String>,
     /// For each partition that is behind, the time and end offset of the oldest sample that it has not reached.
     lag_targets: BTreeMap<PartitionName, (i64, i64)>,
     /// The samples that may become the recovery point once all partitions have reached them, oldest first.
@@ -43,7 +48,7 @@ pub struct MirrorCoordinator {
     /// Whether a partition with transactions grew in the last cycle.
     has_new_transactional_records: bool,
     /// The reason why the last sample that was evaluated did not become the recovery point.
-    undecided: Option<String>,
+    undecided: Option<NoCut>,
 }
 
 impl MirrorCoordinator {
@@ -60,46 +65,81 @@ impl MirrorCoordinator {
     pub fn set_topics<'a>(
         &mut self,
         now: i64,
-        state: MirrorState,
+        mirror: &Mirror,
         topics: impl Iterator<Item = &'a TopicImage>,
     ) {
+        self.move_departed_partitions(mirror);
+        self.departing_topics.clear();
+
         let mut before = std::mem::take(&mut self.stored.partitions);
-        for (topic, (index, _)) in
-            topics.flat_map(|topic| std::iter::repeat(topic).zip(topic.partitions_from(0)))
-        {
-            let (name, topic_id) = ((topic.name().to_string(), index), topic.id().0);
-            let known = before
-                .remove(&name)
-                .filter(|known| known.topic_id == topic_id);
-            if known.is_none() {
-                self.lag_targets.remove(&name);
-                self.leaders.remove(&name);
-                if index == 0 && state != MirrorState::Stopping {
-                    // Transactions that the recovery point includes may have records in a topic that existed then.
-                    self.discard_recovery_points_from(
-                        self.first_seen_times
-                            .get(&name.0)
-                            .copied()
-                            .unwrap_or(i64::MIN),
-                    );
-                }
+        for topic in topics {
+            let has_departed = mirror.departed.contains_key(&**topic.name());
+            if has_departed {
+                self.departing_topics.insert(topic.name().to_string());
             }
-            let new = || StoredPartition {
-                topic_id,
-                attach_time: now,
-                ..StoredPartition::default()
-            };
-            self.stored
-                .partitions
-                .insert(name, known.unwrap_or_else(new));
+
+            for (index, _) in topic.partitions_from(0) {
+                let name = (topic.name().to_string(), index);
+                let new = StoredPartition {
+                    topic_id: topic.id().0,
+                    attach_time: now,
+                    ..StoredPartition::default()
+                };
+
+                if has_departed {
+                    self.stored.departed.entry(name).or_insert(new);
+                    continue;
+                }
+
+                let partition = match before.remove(&name) {
+                    Some(known) if known.topic_id == new.topic_id => known,
+                    _ => {
+                        self.on_new_partition(&name, mirror.state);
+                        new
+                    }
+                };
+                self.stored.partitions.insert(name, partition);
+            }
         }
-        if state == MirrorState::Stopping {
+
+        if mirror.state == MirrorState::Stopping {
             self.stored.partitions.append(&mut before);
         }
         self.clear_discarded_offsets();
+        self.plan_unplanned_partitions(mirror);
+
         let partitions = &self.stored.partitions;
         self.lag_targets
             .retain(|name, _| partitions.contains_key(name));
+    }
+
+    fn move_departed_partitions(&mut self, mirror: &Mirror) {
+        let has_departed =
+            |name: &PartitionName, _: &mut StoredPartition| mirror.departed.contains_key(&name.0);
+        let departed: Vec<_> = self
+            .stored
+            .partitions
+            .extract_if(.., has_departed)
+            .collect();
+        if departed.is_empty() {
+            return;
+        }
+
+        // These partitions fetch no more, so they would never reach the pending samples.
+        self.pending.clear();
+        self.stored.departed.extend(departed);
+    }
+
+    fn on_new_partition(&mut self, name: &PartitionName, state: MirrorState) {
+        self.lag_targets.remove(name);
+        self.leaders.remove(name);
+
+        let is_new_topic = name.1 == 0;
+        if is_new_topic && state != MirrorState::Stopping {
+            // Transactions that the recovery point includes may have records in a topic that existed then.
+            let first_seen_time = self.first_seen_times.get(&name.0).copied();
+            self.discard_recovery_points_from(first_seen_time.unwrap_or(i64::MIN));
+        }
     }
 
     /// Records all topics that the source has after the sample of this `time`, whether they are mirrored or not.
@@ -119,19 +159,44 @@ impl MirrorCoordinator {
             .collect();
     }
 
-    /// Returns the mirrored partitions, each with whether it is known to have transactions.
+    /// Returns the mirrored partitions, each with whether it has transactions that a failover may have to remove.
     pub fn partitions(&self) -> impl Iterator<Item = (&PartitionName, bool)> {
         self.stored
             .partitions
             .iter()
-            .map(|(name, partition)| (name, partition.has_transactions))
+            .map(|(name, partition)| (name, partition.can_roll_back(name)))
     }
 
-    /// Returns whether any partition is known to have transactions.
+    /// Returns whether any partition has transactions that a failover may have to remove.
     #[must_use]
     pub fn has_transactions(&self) -> bool {
         self.partitions()
             .any(|(_, has_transactions)| has_transactions)
+    }
+
+    /// Returns whether a cutover has taken topics out of the mirror that are not writable yet.
+    #[must_use]
+    pub fn has_departing_topics(&self) -> bool {
+        !self.departing_topics.is_empty()
+    }
+
+    /// Returns a partition that is mirrored or has departed.
+    fn partition(&self, name: &PartitionName) -> Option<&StoredPartition> {
+        self.stored
+            .partitions
+            .get(name)
+            .or_else(|| self.stored.departed.get(name))
+    }
+
+    /// Returns the producers whose transactions the leaders have reported last.
+    #[must_use]
+    pub fn recent_producers(&self) -> BTreeSet<i64> {
+        let fragments = self
+            .leaders
+            .values()
+            .flat_map(|leader| &leader.transactions);
+
+        fragments.map(|fragment| fragment.producer_id).collect()
     }
 
     /// Returns whether a mirrored topic has never had a record, or `None` if one of its leaders has not reported.
@@ -152,155 +217,228 @@ impl MirrorCoordinator {
     pub fn on_sample(&mut self, state: MirrorState, sample: Option<SourceSample>) {
         let previous = self.latest.take();
         let Some(mut sample) = sample else { return };
+
         if !sample.has_all_groups {
-            for (id, group) in &self.stored.groups {
-                sample
-                    .groups
-                    .entry(id.clone())
-                    .or_insert_with(|| group.clone());
-            }
+            self.add_unread_groups(&mut sample);
         }
-        if let Some(change) = cutover::find_change(previous.as_ref(), &sample) {
-            self.last_change = (sample.time, change);
-        }
+        self.activity.record(previous.as_ref(), &sample);
+        self.sample_interval_ms = previous.map_or(0, |previous| sample.time - previous.time);
+
         for (name, sampled) in &sample.partitions {
-            let Some((partition, end)) = self.stored.partitions.get_mut(name).zip(sampled.end())
-            else {
+            let Some(partition) = self.stored.partitions.get_mut(name) else {
                 continue;
             };
-            (partition.source_start, partition.source_end) = (sampled.start, Some(end));
+            let Some(end) = sampled.end() else { continue };
+
+            partition.source_start = sampled.start;
+            partition.source_end = Some(end);
             self.lag_targets
                 .entry(name.clone())
                 .or_insert((sample.time, end));
         }
-        let active = sample
-            .active_groups
-            .iter()
-            .filter(|_| state == MirrorState::Promoting);
-        self.stored.cutover_notes = active
-            .map(|id| {
-                format!(
-                    "group {id} still has members at the source; their later commits are not copied"
-                )
-            })
-            .collect();
+
         self.stored.source_contact_time = Some(sample.time);
-        self.stored.groups.clone_from(&sample.groups);
-        self.forget_deleted_groups();
+        self.stored.missing_input_note = None;
+        self.set_source_groups(&sample);
+        self.link_sampled_transactions(&sample);
+
         if state != MirrorState::Paused {
-            self.age_recovery_point(
-                previous
-                    .filter(|_| self.has_new_transactional_records || !self.has_transactions())
-                    .map_or(0, |previous| sample.time - previous.time),
-            );
+            let holds_back_records = self.has_new_transactional_records || !self.has_transactions();
+            if holds_back_records {
+                self.age_recovery_point(self.sample_interval_ms);
+            }
             self.add_pending_sample(&sample);
         }
+
         self.latest = Some(sample);
     }
 
-    /// Returns the directive for the replicas of each partition.
+    /// Completes a sample with the last known offsets of the groups that it lacks.
+    fn add_unread_groups(&self, sample: &mut SourceSample) {
+        for (id, group) in &self.stored.groups {
+            if sample.groups.contains_key(id) {
+                continue;
+            }
+
+            let mut group = group.clone();
+            group
+                .offsets
+                .retain(|name, _| !self.stored.departed.contains_key(name));
+            if !group.offsets.is_empty() {
+                sample.groups.insert(id.clone(), group);
+            }
+        }
+    }
+
+    fn set_source_groups(&mut self, sample: &SourceSample) {
+        let before = std::mem::replace(&mut self.stored.groups, sample.groups.clone());
+
+        // Departing topics are no longer sampled, but their offsets have yet to be committed.
+        for (id, mut group) in before {
+            group
+                .offsets
+                .retain(|(topic, _), _| self.departing_topics.contains(topic));
+            if group.offsets.is_empty() {
+                continue;
+            }
+
+            match self.stored.groups.get_mut(&id) {
+                Some(sampled) => sampled.offsets.append(&mut group.offsets),
+                None => drop(self.stored.groups.insert(id, group)),
+            }
+        }
+
+        // The source forgets idle producers, so it cannot vouch for the time since an old recovery point.
+        self.stored.plain_groups.clear();
+        if self.has_recent_recovery_point(sample.time) {
+            let plain = sample.groups.keys().filter(|id| sample.is_plain_group(id));
+            self.stored.plain_groups.extend(plain.cloned());
+        }
+
+        self.forget_deleted_groups();
+    }
+
+    /// Returns the directive for the replicas of each read-only partition.
     pub fn directives(&self, mirror: &Mirror) -> impl Iterator<Item = MirrorReplicaDirective> {
-        // After a rollback, consumers need the records that the source had at the recovery point.
         let has_transactions = self.has_transactions();
-        self.stored.partitions.iter().map(move |(name, partition)| {
-            let is_stopping = mirror.state == MirrorState::Stopping;
-            let recovery = partition
-                .recovery
-                .as_ref()
-                .filter(|_| !is_stopping || mirror.cutover != CutoverKind::DiscardAll);
-            let log_start = match (has_transactions, &self.stored.recovery_point) {
-                (true, Some(_)) => recovery.and_then(|point| point.source_start),
-                (true, None) => self.oldest_pending_start(name).or(partition.source_start),
-                (false, _) => partition.source_start,
-            };
-            let rollback_offset = match recovery {
-                Some(point) if is_stopping => point.offset,
-                Some(point) => point.stable_offset,
-                None if is_stopping || self.stored.recovery_point.is_some() => 0,
-                None => self.next_stable_offset(name),
-            };
-            MirrorReplicaDirective {
+        let departing = self
+            .stored
+            .departed
+            .iter()
+            .filter(|((topic, _), _)| self.departing_topics.contains(topic));
+
+        let partitions = self.stored.partitions.iter().chain(departing);
+        partitions.map(move |(name, partition)| {
+            let state = mirror.state_of(&name.0);
+            let unreached_offset = self.oldest_pending_offset(name, true);
+
+            let mut directive = MirrorReplicaDirective {
                 topic_id: Uuid(partition.topic_id),
                 partition_index: name.1,
-                rollback_offset,
                 has_transactions: partition.has_transactions,
-                log_start_offset: log_start
-                    .filter(|_| mirror.state.is_fetching())
-                    .unwrap_or(-1),
                 caught_up_time: partition.caught_up_time.unwrap_or(-1),
-                transactions_from: self
-                    .oldest_pending_offset(name, true)
-                    .unwrap_or(partition.mirrored_end),
-                cutover: is_stopping.then(|| MirrorCutover {
-                    roll_back: mirror.cutover != CutoverKind::KeepAll,
-                    commits: recovery
-                        .map(|point| point.commits.clone())
-                        .unwrap_or_default(),
-                    ..MirrorCutover::default()
-                }),
+                transactions_from: unreached_offset.unwrap_or(partition.mirrored_end),
                 ..MirrorReplicaDirective::default()
+            };
+
+            if state == MirrorState::Stopping {
+                let cutover = partition
+                    .cutover
+                    .as_ref()
+                    .expect("set_topics has planned the cutover");
+                let keeps_all = mirror.cutover_of(&name.0) == CutoverKind::KeepAll;
+
+                directive.rollback_offset = cutover.offset;
+                directive.cutover = Some(MirrorCutover {
+                    roll_back: !keeps_all && !is_exempt_from_rollback(&name.0),
+                    commits: cutover.commits.clone(),
+                    ..MirrorCutover::default()
+                });
+            } else {
+                directive.rollback_offset = self.stable_offset(name, partition);
             }
+
+            if state.is_fetching() {
+                let log_start = self.log_start_to_follow(name, partition, has_transactions);
+                directive.log_start_offset = log_start.unwrap_or(-1);
+            }
+
+            directive
         })
+    }
+
+    /// Returns the offset below which no failover changes a record of the partition.
+    fn stable_offset(&self, name: &PartitionName, partition: &StoredPartition) -> i64 {
+        match &partition.recovery {
+            Some(point) => point.stable_offset,
+            // The partition is newer than the recovery point.
+            None if self.stored.recovery_point.is_some() => 0,
+            None => self.next_stable_offset(name),
+        }
+    }
+
+    /// Returns the source's log start offset at the oldest time to which a failover may return. After a rollback,
+    /// consumers need the records that the source had then.
+    fn log_start_to_follow(
+        &self,
+        name: &PartitionName,
+        partition: &StoredPartition,
+        mirror_has_transactions: bool,
+    ) -> Option<i64> {
+        if !mirror_has_transactions {
+            partition.source_start
+        } else if self.stored.recovery_point.is_some() {
+            partition.recovery.as_ref()?.source_start
+        } else {
+            self.oldest_pending_start(name).or(partition.source_start)
+        }
     }
 
     /// Applies the leaders' responses to the last directives.
     pub fn on_leaders(&mut self, state: MirrorState, leaders: Vec<MirrorLeaderStatus<'static>>) {
-        let mut by_id: BTreeMap<_, _> = leaders
-            .into_iter()
-            .map(|one| ((one.topic_id.0, one.partition_index), one))
-            .collect_map();
+        let mut by_id = BTreeMap::new();
+        for leader in leaders {
+            by_id.insert((leader.topic_id.0, leader.partition_index), leader);
+        }
+
         self.leaders.clear();
         self.has_new_transactional_records = false;
         let mut has_lost_recovery_point = false;
+
         for (name, partition) in &mut self.stored.partitions {
             let Some(leader) = by_id.remove(&(partition.topic_id, name.1)) else {
                 continue;
             };
-            let sampled = self
-                .latest
-                .as_ref()
-                .and_then(|sample| Some((sample.time, sample.partitions.get(name)?.end()?)));
-            let is_current = leader.is_verified
-                || state == MirrorState::Paused && partition.caught_up_time.is_some();
-            let mut targets = sampled
-                .into_iter()
-                .chain(self.lag_targets.get(name).copied());
-            if let Some((time, _)) =
-                targets.find(|(_, end)| is_current && leader.mirrored_end_offset >= *end)
-            {
-                partition.caught_up_time = Some(time);
-                self.lag_targets.remove(name);
-            }
-            self.has_new_transactional_records |=
-                partition.has_transactions && leader.mirrored_end_offset > partition.mirrored_end;
-            if leader.mirrored_end_offset > partition.mirrored_end {
-                partition.last_append_time =
-                    Some(leader.last_append_time).filter(|time| *time >= 0);
-            }
-            partition.mirrored_end = leader.mirrored_end_offset;
-            partition.has_transactions |= leader.has_transactions;
-            partition.source_end = partition
-                .source_end
-                .max(Some(leader.source_end_offset).filter(|end| *end >= 0));
-            let mut lowest_end = leader.log_end_offset.max(leader.mirrored_end_offset);
-            if !leader.last_incident.is_empty() && leader.last_incident != partition.last_incident {
-                partition.last_incident = leader.last_incident.to_string();
-                if leader.truncation_offset >= 0 {
-                    lowest_end = lowest_end.min(leader.truncation_offset);
-                    self.stored
-                        .truncations
-                        .insert(name.clone(), leader.truncation_offset);
-                    self.pending.clear();
+
+            let was_verified = state == MirrorState::Paused && partition.caught_up_time.is_some();
+            if leader.is_verified || was_verified {
+                let targets = [
+                    end_in_sample(self.latest.as_ref(), name),
+                    self.lag_targets.get(name).copied(),
+                ];
+                let reached = targets
+                    .into_iter()
+                    .flatten()
+                    .find(|(_, end)| leader.mirrored_end_offset >= *end);
+
+                if let Some((time, _)) = reached {
+                    partition.caught_up_time = Some(time);
+                    self.lag_targets.remove(name);
                 }
             }
-            has_lost_recovery_point |= partition.has_transactions
-                && partition
-                    .recovery
-                    .as_ref()
-                    .is_some_and(|point| lowest_end < point.offset);
+
+            let has_grown = leader.mirrored_end_offset > partition.mirrored_end;
+            self.has_new_transactional_records |= has_grown && partition.can_roll_back(name);
+
+            let mut lowest_end = leader.log_end_offset.max(leader.mirrored_end_offset);
+            if let Some(offset) = apply_report(partition, &leader) {
+                lowest_end = lowest_end.min(offset);
+                self.stored.truncations.insert(name.clone(), offset);
+                self.pending.clear();
+            }
+
+            let is_below_point = partition
+                .recovery
+                .as_ref()
+                .is_some_and(|point| lowest_end < point.offset);
+            has_lost_recovery_point |= is_below_point && partition.can_roll_back(name);
+
             self.leaders.insert(name.clone(), leader);
         }
-        // Partitions that have already rolled back depend on the recovery point.
+        self.link_reported_transactions();
+
+        for (name, partition) in &mut self.stored.departed {
+            let Some(leader) = by_id.remove(&(partition.topic_id, name.1)) else {
+                continue;
+            };
+
+            if let Some(offset) = apply_report(partition, &leader) {
+                self.stored.truncations.insert(name.clone(), offset);
+            }
+            self.leaders.insert(name.clone(), leader);
+        }
+
+        // The report of a cutover shows the recovery point that it has used.
         if state != MirrorState::Stopping {
             if has_lost_recovery_point {
                 self.discard_recovery_points_from(i64::MIN);
@@ -310,105 +448,36 @@ impl MirrorCoordinator {
         }
         self.check_group_inputs();
     }
+}
 
-    /// Returns the progress to show to users. `read_only` lists the topics that the mirror has not released yet.
-    #[must_use]
-    pub fn progress(
-        &self,
-        now: i64,
-        mirror: &Mirror,
-        read_only: &BTreeSet<&str>,
-    ) -> MirrorProgress<'static> {
-        let mut topics: Vec<MirroredTopic<'static>> = Vec::new();
-        for (name, partition) in &self.stored.partitions {
-            let described =
-                self.describe_partition(now, name, partition, !read_only.contains(&*name.0));
-            match topics.last_mut().filter(|topic| topic.name == name.0) {
-                Some(topic) => topic.partitions.push(described),
-                None => topics.push(MirroredTopic {
-                    name: name.0.clone().into(),
-                    partitions: vec![described],
-                    ..Default::default()
-                }),
-            }
-        }
-        let is_used = mirror.cutover.uses_recovery_point();
-        let point = self.stored.recovery_point.as_ref().filter(|_| is_used);
-        let stale = self
-            .stale_recovery_point_reason()
-            .filter(|_| mirror.state.is_fetching());
-        MirrorProgress {
-            state: mirror.state.name().into(),
-            time: now,
-            source_contact_time: self.stored.source_contact_time.unwrap_or(-1),
-            recovery_point_time: point.map_or(-1, |point| point.time),
-            has_exact_group_offsets: point.is_some_and(|point| point.has_exact_groups),
-            group_count: i32::try_from(self.stored.groups.len()).unwrap_or(i32::MAX),
-            acl_count: i32::try_from(self.stored.copied.acl_count()).unwrap_or(i32::MAX),
-            notes: stale
-                .into_iter()
-                .chain(self.stored.cutover_notes.iter().cloned())
-                .map(Into::into)
-                .collect(),
-            topics,
-            failover_refusal: self
-                .failover_refusal(CutoverKind::RecentRecoveryPoint)
-                .filter(|_| mirror.state != MirrorState::Stopping && !mirror.state.is_finished())
-                .unwrap_or_default()
-                .into(),
-            ..MirrorProgress::default()
-        }
+/// Returns the time of a sample, and a partition's end offset in it.
+fn end_in_sample(sample: Option<&SourceSample>, name: &PartitionName) -> Option<(i64, i64)> {
+    let sample = sample?;
+    let end = sample.partitions.get(name)?.end()?;
+
+    Some((sample.time, end))
+}
+
+/// Copies a leader's report, and returns the offset of a truncation that it reports for the first time.
+fn apply_report(partition: &mut StoredPartition, leader: &MirrorLeaderStatus<'_>) -> Option<i64> {
+    if leader.mirrored_end_offset > partition.mirrored_end {
+        partition.last_append_time = Some(leader.last_append_time).filter(|time| *time >= 0);
+    }
+    partition.mirrored_end = leader.mirrored_end_offset;
+    partition.has_transactions |= leader.has_transactions;
+
+    if leader.source_end_offset >= 0 {
+        partition.source_end = partition.source_end.max(Some(leader.source_end_offset));
     }
 
-    fn describe_partition(
-        &self,
-        now: i64,
-        name: &PartitionName,
-        partition: &StoredPartition,
-        is_released: bool,
-    ) -> MirroredPartition<'static> {
-        let leader = self.leaders.get(name);
-        let (state, reason) = match leader {
-            _ if is_released => (MirrorPartitionState::Stopped.name().into(), "".into()),
-            Some(leader) => (leader.state.clone(), leader.reason.clone()),
-            None => (
-                MirrorPartitionState::Waiting.name().into(),
-                "the partition has no leader on this cluster".into(),
-            ),
-        };
-        let is_caught_up = self
-            .latest
-            .as_ref()
-            .is_some_and(|sample| Some(sample.time) == partition.caught_up_time);
-        // Producers choose the timestamps, so one from the future says nothing about the lag.
-        let last_timestamp = leader
-            .map(|leader| leader.last_timestamp)
-            .filter(|time| (0..=now).contains(time));
-        let complete_until = partition
-            .caught_up_time
-            .max(last_timestamp)
-            .unwrap_or(partition.attach_time);
-        let rollback_offset = partition.recovery.as_ref().map_or(0, |point| point.offset);
-        MirroredPartition {
-            partition_index: name.1,
-            state,
-            reason,
-            last_incident: partition.last_incident.clone().into(),
-            source_end_offset: partition.source_end.unwrap_or(-1),
-            mirrored_end_offset: partition.mirrored_end,
-            time_lag_ms: if is_caught_up || is_released {
-                0
-            } else {
-                (now - complete_until).max(1)
-            },
-            rollback_offset: if partition.has_transactions {
-                rollback_offset
-            } else {
-                -1
-            },
-            ..MirroredPartition::default()
-        }
+    let is_new_incident =
+        !leader.last_incident.is_empty() && leader.last_incident != partition.last_incident;
+    if !is_new_incident {
+        return None;
     }
+
+    partition.last_incident = leader.last_incident.to_string();
+    Some(leader.truncation_offset).filter(|offset| *offset >= 0)
 }
 
 #[cfg(test)]

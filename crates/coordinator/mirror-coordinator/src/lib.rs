@@ -3,6 +3,7 @@
 //! Offsets are plain `i64`, and times are milliseconds since the Unix epoch, as in the requests that carry them.
 
 mod acls;
+mod as_pairs;
 mod atomic_cut;
 mod coordinator;
 mod offset_origins;
@@ -10,7 +11,9 @@ mod origins;
 mod sample;
 mod settings;
 mod stored;
+mod timeline;
 mod topics;
+mod transaction_links;
 mod transaction_tracker;
 
 pub use acls::{AclPlan, AclPlanner, TopicRole, TopicRoles, acl_covers, local_acls};
@@ -22,5 +25,6 @@ pub use settings::{
     SettingChanges, SettingOwner, Settings, SettingsPlan, SettingsPlanner, local_settings,
 };
 pub use stored::{GroupOffset, GroupOffsets, Groups, PartitionName, StoredMirror};
-pub use topics::{SourceConfig, SourceTopic, TopicPlan, TopicPlanner};
+pub use timeline::{OngoingTransaction, RequestSpan, Tick, Timeline};
+pub use topics::{SourceConfig, SourceTopic, TopicPlan, TopicPlanner, TopicProblem};
 pub use transaction_tracker::TransactionTracker;

@@ -4,7 +4,8 @@
 //! one. A share group has no such record. Its start offset is a copy if the mirror has set that value, and no leader
 //! has delivered from it.
 
-use crate::stored::{GroupOffset, PartitionName, as_pairs};
+use crate::as_pairs;
+use crate::stored::{GroupOffset, PartitionName};
 use protocol::mirror::OffsetCommitMode;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

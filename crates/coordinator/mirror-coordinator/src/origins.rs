@@ -3,8 +3,8 @@
 //! A mirror changes and deletes only what came from its source. The record outlives the mirror for as long as the
 //! copies do, so that a later mirror of the same source continues with them.
 
+use crate::as_pairs;
 use crate::settings::{CopiedSetting, SettingKey, Settings};
-use crate::stored::as_pairs;
 use authorizer::Acl;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,15 +1,16 @@
 //! A sample of the source's offsets.
 
 use crate::stored::{Groups, PartitionName};
+use crate::timeline::Timeline;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The results of this sequence of requests, each of which starts after the previous one has completed on all brokers:
+/// The results of these steps, each of which starts after the previous one has completed on all brokers:
 ///
 /// ```text
-/// log start offsets, round 0, group offsets, ongoing 0, round 1, ongoing 1, ..., last round
+/// log start offsets, first round, group offsets, inner rounds and ongoing transactions, last round, producers
 /// ```
 ///
-/// A *round* lists high watermarks, and *ongoing* lists the producers that are in the middle of a transaction.
+/// A *round* lists high watermarks. The inner rounds may overlap each other.
 #[derive(Clone, Debug, Default)]
 pub struct SourceSample {
     /// The time before the first request.
@@ -18,8 +19,12 @@ pub struct SourceSample {
     pub partitions: BTreeMap<PartitionName, SampledPartition>,
     /// The mirrored topics that were deleted at the source.
     pub deleted_topics: BTreeSet<String>,
-    /// The producer IDs in state Ongoing between each two rounds. A source may report only some of them, or none.
-    pub ongoing: Vec<BTreeSet<i64>>,
+    /// The order of all rounds, and the transactions that were ongoing meanwhile.
+    pub timeline: Timeline,
+    /// The topics that the source has named in the transactions of each producer, whether they are mirrored or not.
+    pub transaction_topics: BTreeMap<i64, BTreeSet<String>>,
+    /// For each group of which it is known, all producers that may have committed its offsets in a transaction.
+    pub offset_producers: BTreeMap<String, BTreeSet<i64>>,
     /// The offsets of the mirrored groups.
     pub groups: Groups,
     /// The groups among them that have members at the source.
@@ -33,6 +38,26 @@ pub struct SourceSample {
     /// Whether the source mirrors one of the topics from a third cluster. The order of the requests then proves
     /// nothing, because the source's partitions advance independently.
     pub is_from_mirror: bool,
+}
+
+impl SourceSample {
+    /// Returns whether a group is known to have committed none of its offsets in a transaction.
+    pub(crate) fn is_plain_group(&self, id: &str) -> bool {
+        // A mirror commits the offsets of all groups without transactions.
+        if self.is_from_mirror {
+            return false;
+        }
+
+        let is_share_group = self
+            .groups
+            .get(id)
+            .is_some_and(|group| group.is_share_group);
+        is_share_group
+            || self
+                .offset_producers
+                .get(id)
+                .is_some_and(BTreeSet::is_empty)
+    }
 }
 
 /// The offsets of one partition in a [`SourceSample`].

@@ -1,7 +1,10 @@
 //! The progress of a mirror that must survive the loss of both its coordinator and its source.
 
+use crate::as_pairs;
 use crate::offset_origins::OffsetOrigins;
 use crate::origins::CopiedState;
+use crate::transaction_links::TransactionLinks;
+use protocol::mirror::is_exempt_from_rollback;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use types::ConfigError;
@@ -62,10 +65,21 @@ pub struct StoredMirror {
     /// The offsets to which partitions were truncated, until no local group is past them.
     #[serde(with = "as_pairs")]
     pub truncations: BTreeMap<PartitionName, i64>,
-    /// Warnings from the cutover.
+    /// Warnings from the latest cutover.
     pub cutover_notes: BTreeSet<String>,
+    /// The warning that the source has deleted input that a group would read from the recovery point.
+    #[serde(default)]
+    pub(crate) missing_input_note: Option<String>,
     #[serde(with = "as_pairs")]
     pub(crate) partitions: BTreeMap<PartitionName, StoredPartition>,
+    /// The partitions that a cutover has taken out of the mirror while it continued.
+    #[serde(default, with = "as_pairs")]
+    pub(crate) departed: BTreeMap<PartitionName, StoredPartition>,
+    #[serde(default)]
+    pub(crate) transaction_links: TransactionLinks,
+    /// The groups that had committed in no transaction since the recovery point when `groups` was read.
+    #[serde(default)]
+    pub(crate) plain_groups: BTreeSet<String>,
     pub(crate) source_contact_time: Option<i64>,
     pub(crate) recovery_point: Option<RecoveryPoint>,
     /// The latest offsets of the source's groups.
@@ -117,6 +131,29 @@ pub(crate) struct StoredPartition {
     pub(crate) last_incident: String,
     /// `None` if there is no recovery point, or if it is older than the partition.
     pub(crate) recovery: Option<PartitionRecoveryPoint>,
+    /// Stored just before the partition's topic moves to `Stopping`, and used only in that state.
+    #[serde(default)]
+    pub(crate) cutover: Option<PartitionCutover>,
+}
+
+impl StoredPartition {
+    /// Returns whether a failover may have to remove transactions from the partition with this name.
+    pub(crate) fn can_roll_back(&self, name: &PartitionName) -> bool {
+        self.has_transactions && !is_exempt_from_rollback(&name.0)
+    }
+}
+
+/// Where a cutover ends a partition. Unlike the recovery point, it does not move while other topics are mirrored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PartitionCutover {
+    /// A rollback truncates the log at the first commit marker at or after this offset.
+    pub(crate) offset: i64,
+    /// The first offsets of the transactions that must be committed after that truncation.
+    pub(crate) commits: Vec<i64>,
+    /// The offsets that match the rollback, by group ID. Any other group reads the partition again.
+    pub(crate) group_offsets: BTreeMap<String, GroupOffset>,
+    /// Whether any partition of the same cutover can roll back.
+    pub(crate) has_transactions: bool,
 }
 
 /// A state of all partitions in which every transaction is either complete or invisible.
@@ -175,28 +212,6 @@ impl GroupOffset {
             leader_epoch: -1,
             metadata: String::new(),
         }
-    }
-}
-
-/// Stores a map as a list of pairs, because JSON allows only strings as keys.
-pub(crate) mod as_pairs {
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-    use std::collections::BTreeMap;
-
-    pub(crate) fn serialize<K: Serialize, V: Serialize, S: Serializer>(
-        map: &BTreeMap<K, V>,
-        to: S,
-    ) -> Result<S::Ok, S::Error> {
-        to.collect_seq(map)
-    }
-
-    pub(crate) fn deserialize<'de, K, V, D>(from: D) -> Result<BTreeMap<K, V>, D::Error>
-    where
-        K: Deserialize<'de> + Ord,
-        V: Deserialize<'de>,
-        D: Deserializer<'de>,
-    {
-        Ok(Vec::<(K, V)>::deserialize(from)?.into_iter().collect())
     }
 }
 

@@ -1,7 +1,7 @@
 //! Decides how the local topics must change to follow the source's.
 
 use config::{ConfigSupport, MirrorConfig, topic_row};
-use metadata::{MetadataImage, MirrorLink, TopicImage};
+use metadata::{MetadataImage, Mirror, MirrorLink, TopicImage};
 use protocol::messages::alter_mirror_topics_request::{MirrorTopicChange, MirrorTopicConfig};
 use protocol::mirror::MirrorTopicAction;
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,15 +60,31 @@ pub struct TopicPlan {
     /// The mirrored topics whose source topic was deleted.
     pub orphans: BTreeSet<String>,
     /// The reasons why topics are not being mirrored.
-    pub problems: Vec<String>,
+    pub problems: Vec<TopicProblem>,
     /// Omissions that lose no records.
     pub notes: Vec<String>,
 }
 
+/// The reason why a topic is not being mirrored.
+#[derive(Debug)]
+pub struct TopicProblem {
+    /// The topic's name.
+    pub topic: String,
+    /// A sentence that names the topic.
+    pub message: String,
+}
+
+impl TopicPlan {
+    fn add_problem(&mut self, topic: &str, message: String) {
+        let topic = topic.to_owned();
+        self.problems.push(TopicProblem { topic, message });
+    }
+}
+
 /// The state of this cluster that a [`TopicPlan`] depends on.
 pub struct TopicPlanner<'a> {
-    /// The name of the mirror.
-    pub mirror: &'a str,
+    /// The mirror.
+    pub mirror: &'a Mirror,
     /// The mirror's settings.
     pub config: &'a MirrorConfig,
     /// The local metadata.
@@ -88,16 +104,22 @@ impl TopicPlanner<'_> {
     #[must_use]
     pub fn plan(&self, sources: &BTreeMap<String, SourceTopic>) -> TopicPlan {
         let mut plan = TopicPlan::default();
-        plan.notes.extend(sources.is_empty().then(|| {
-            "no topic of the source matches the patterns and may be described".to_owned()
-        }));
-        for (local, link) in self.image.mirrored_topics(self.mirror) {
+        plan.notes.extend(
+            (sources.is_empty() && self.mirror.departed.is_empty()).then(|| {
+                "no topic of the source matches the patterns and may be described".to_owned()
+            }),
+        );
+        for (local, link) in self.image.mirrored_topics(&self.mirror.name) {
             let name = &**local.name();
+            if self.mirror.departed.contains_key(name) {
+                continue;
+            }
+
             let source = sources.get(name);
             if !self.config.topics.matches(name) {
                 plan.notes.push(format!(
-                    "topic {name} is excluded, but is still mirrored. Only deleting it on this cluster ends that, and \
-                     destroys its records here"
+                    "topic {name} is excluded, but is still mirrored. To end that and keep its records, promote it or \
+                     fail it over with --topics"
                 ));
             }
             if link.is_reserved && (source.is_none() || (self.is_empty)(local) == Some(false)) {
@@ -116,19 +138,20 @@ impl TopicPlanner<'_> {
                 } else {
                     "deleted"
                 };
-                plan.problems.push(format!(
+                plan.add_problem(name, format!(
                     "topic {name} was {event} at the source. Its records remain here, and may be the only copy"
                 ));
                 plan.orphans.insert(name.to_owned());
             }
         }
-        for (name, source) in sources
-            .iter()
-            .filter(|(name, _)| !plan.orphans.contains(*name))
-        {
+        for (name, source) in sources {
+            if plan.orphans.contains(name) {
+                continue;
+            }
+
             match self.plan_topic(name, source, &mut plan.notes) {
                 Ok(change) => plan.changes.extend(change),
-                Err(reason) => plan.problems.push(format!("topic {name}: {reason}")),
+                Err(reason) => plan.add_problem(name, format!("topic {name}: {reason}")),
             }
         }
         plan
@@ -149,7 +172,7 @@ impl TopicPlanner<'_> {
             (Some(local), None) => {
                 self.plan_existing_topic(local, link, source, all_configs, notes)?
             }
-            (Some(_), Some(other)) if other != self.mirror => {
+            (Some(_), Some(other)) if other != self.mirror.name => {
                 return Err(format!(
                     "it belongs to mirror {other}; exclude it from this one"
                 ));

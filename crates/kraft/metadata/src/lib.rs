@@ -4,6 +4,7 @@
 //! only the entries that the record names. Every Kafka 4.4 record type is retained and written to snapshots, even if
 //! the corresponding API is not implemented yet, so no metadata in an existing data directory is lost.
 
+mod coordinator_partition;
 mod demotion;
 mod features;
 mod image;
@@ -13,6 +14,7 @@ mod names;
 mod snapshot;
 mod topics;
 
+pub use coordinator_partition::coordinator_partition;
 pub use demotion::{Demotion, DemotionReason};
 pub use features::{
     ELIGIBLE_REPLICAS, Feature, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION, MetadataVersion,

@@ -47,6 +47,17 @@ pub(super) struct GroupListing {
     problems: Vec<String>,
 }
 
+impl GroupListing {
+    /// Returns the coordinator of each group that a broker has listed.
+    pub(super) fn coordinators(&self) -> BTreeMap<String, i32> {
+        let groups = self.groups.iter();
+
+        groups
+            .filter_map(|(id, group)| Some((id.clone(), group.coordinator?)))
+            .collect()
+    }
+}
+
 struct ListedGroup {
     coordinator: Option<i32>,
     is_share_group: bool,
@@ -411,7 +422,7 @@ impl MirrorTask {
             ),
             false => format!("cannot copy the offsets of group {group}: {error}"),
         };
-        if self.mirror.state == MirrorState::Stopping
+        if self.has_stopping_topics()
             && !is_temporary
             && self.core.stored.cutover_notes.len() <= MAX_MESSAGES
         {

@@ -1,212 +1,251 @@
 //! Takes a [`SourceSample`]. The order of the requests is what makes a recovery point provable.
 
+mod producers;
+mod rounds;
+mod transactions;
+
 use super::MirrorTask;
-use crate::cluster::{Cluster, MirrorError, OffsetKind, PartitionsByTopic, check_code};
-use futures_util::future::join_all;
+use crate::cluster::{Cluster, MirrorError, OffsetKind, check_code};
+use futures_util::future::{join, join_all, join4};
 use mirror_coordinator::{PartitionName, SampledPartition, SourceSample};
-use protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
-use protocol::messages::describe_producers_response::PartitionResponse;
-use protocol::messages::list_transactions_request::ListTransactionsRequest;
 use protocol::messages::metadata_request::MetadataRequest;
 use protocol::mirror::MirrorState;
-use std::collections::{BTreeMap, BTreeSet};
-use tokio::time::Duration;
+use rounds::{Lane, Recorder};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use tokio::time::{Duration, Instant};
+use transactions::TransactionalIds;
 
-/// The number of rounds between the first and the last one, in which only transactional partitions take part.
-const INNER_ROUNDS: usize = 6;
-/// The pauses between rounds in successive samples. Short gaps fit between fast transactions, and a long sample
-/// outlasts slow commits.
-const ROUND_PAUSES_MS: [u64; 4] = [0, 3, 0, 20];
+/// The shortest round trip at which the inner rounds overlap. Below it, consecutive rounds are close enough.
+const MIN_DISTANT_ROUND_TRIP: Duration = Duration::from_millis(15);
+/// The number of samples over which the shortest round trip is taken, so that a busy moment does not count as distance.
+const ROUND_TRIP_HISTORY: usize = 4;
+/// The number of overlapping rounds within one round trip.
+const LANES: usize = 8;
 
-impl MirrorTask {
-    pub(super) async fn sample(&mut self, source: &Cluster) -> SourceSample {
-        let (time, is_paused) = (self.manager.now(), self.mirror.state == MirrorState::Paused);
-        let existing = || {
-            self.core
-                .partitions()
-                .filter(|(name, _)| !self.topics.orphans.contains(&name.0))
-        };
-        let mut all = source.by_leader(existing().map(|(name, _)| name));
-        let partitions = existing()
-            .map(|(name, _)| (name.clone(), SampledPartition::default()))
-            .collect();
-        let mut sample = SourceSample {
-            time,
-            partitions,
-            deleted_topics: self.topics.orphans.clone(),
-            ..SourceSample::default()
-        };
-        apply(
-            &mut sample,
-            source.list_offsets(&mut all, OffsetKind::LogStart).await,
-            |one, start| one.start = Some(start),
-        );
-        let groups = self.list_source_groups(source).await;
-        let mut is_complete =
-            add_round(source, &mut all, &mut sample).await == sample.partitions.len();
-        let problems = self.read_source_groups(source, groups, &mut sample).await;
-        let transactional: Vec<_> = existing()
-            .filter(|(_, has_transactions)| *has_transactions)
-            .map(|(name, _)| name)
-            .collect();
-        let (mut inner, pause) = (
-            source.by_leader(transactional.iter().copied()),
-            ROUND_PAUSES_MS[self.cycles % ROUND_PAUSES_MS.len()],
-        );
-        let has_inner_rounds = !transactional.is_empty() && !is_paused;
-        while has_inner_rounds && is_complete {
-            sample.ongoing.push(ongoing_producers(source).await);
-            if sample.ongoing.len() > INNER_ROUNDS {
-                break;
-            }
-            is_complete = add_round(source, &mut inner, &mut sample).await == transactional.len();
-            if pause > 0 {
-                tokio::time::sleep(Duration::from_millis(pause)).await;
-            }
+/// What one sample leaves for the next.
+#[derive(Default)]
+pub(super) struct Sampler {
+    round_trips: VecDeque<Duration>,
+    /// The additional connections to a distant source.
+    lanes: Vec<Lane>,
+    /// How long the last sample took, if its rounds overlapped. It has then spent that time waiting.
+    pub(super) distant_duration: Option<Duration>,
+}
+
+impl Sampler {
+    /// Records a round trip, and returns the shortest recent one.
+    fn add_round_trip(&mut self, latest: Duration) -> Duration {
+        if self.round_trips.len() == ROUND_TRIP_HISTORY {
+            self.round_trips.pop_front();
         }
-        is_complete &= add_round(source, &mut all, &mut sample).await == sample.partitions.len();
-        if self.mirror.state == MirrorState::Promoting {
-            apply(
-                &mut sample,
-                source.list_offsets(&mut all, OffsetKind::LastStable).await,
-                |one, end| one.stable_end = Some(end),
-            );
-        }
-        if has_inner_rounds && is_complete {
-            let lagging = existing()
-                .map(|(name, _)| name)
-                .filter(|name| self.core.should_check_producers(time, name));
-            apply(
-                &mut sample,
-                without_transactions(source, &source.by_leader(lagging)).await,
-                |one, ()| one.has_no_transactions = true,
-            );
-        }
-        sample.is_consistent = is_complete && brokers_agree(source).await;
-        self.messages.problems.extend(problems);
-        sample
+        self.round_trips.push_back(latest);
+
+        self.round_trips.iter().copied().fold(latest, Duration::min)
+    }
+
+    /// Closes the additional connections.
+    pub(super) fn disconnect(&mut self) {
+        self.lanes.clear();
+        self.distant_duration = None;
     }
 }
 
-/// Applies a result to each partition that is in the sample, and returns their number.
-fn apply<T>(
-    sample: &mut SourceSample,
-    results: BTreeMap<PartitionName, T>,
-    set: impl Fn(&mut SampledPartition, T),
-) -> usize {
-    results
-        .into_iter()
-        .filter_map(|(name, result)| sample.partitions.get_mut(&name).map(|one| set(one, result)))
-        .count()
-}
+impl MirrorTask {
+    pub(super) async fn sample(&mut self, source: &Cluster) -> SourceSample {
+        let started_at = Instant::now();
+        let (mut sample, transactional) = self.empty_sample();
+        let names: Vec<PartitionName> = sample.partitions.keys().cloned().collect();
+        let mut leaders = source.by_leader(&names);
+        let recorder = Recorder::default();
 
-async fn add_round(
-    source: &Cluster,
-    by_leader: &mut BTreeMap<i32, PartitionsByTopic<'_>>,
-    sample: &mut SourceSample,
-) -> usize {
-    apply(
-        sample,
-        source
-            .list_offsets(by_leader, OffsetKind::HighWatermark)
-            .await,
-        |one, end| one.ends.push(end),
-    )
-}
-
-/// Returns the producers that are known to be in the middle of a transaction (KIP-664). An error only makes the result
-/// smaller, which is safe.
-async fn ongoing_producers(source: &Cluster) -> BTreeSet<i64> {
-    let request = ListTransactionsRequest {
-        state_filters: vec!["Ongoing".into()],
-        ..Default::default()
-    };
-    let list = async |node| {
-        let frame = source.send(node, &request).await?;
-        let ongoing = frame
-            .decode()?
-            .transaction_states
-            .into_iter()
-            .filter(|one| one.transaction_state == "Ongoing");
-        Ok::<Vec<_>, MirrorError>(ongoing.map(|one| one.producer_id).collect())
-    };
-    join_all(source.brokers().into_iter().map(list))
-        .await
-        .into_iter()
-        .flatten()
-        .flatten()
-        .collect()
-}
-
-/// Returns the partitions that are known to have no transactional producer. An error only makes the result smaller.
-async fn without_transactions(
-    source: &Cluster,
-    by_leader: &BTreeMap<i32, PartitionsByTopic<'_>>,
-) -> BTreeMap<PartitionName, ()> {
-    let has_none = |partition: &&PartitionResponse<'_>| {
-        partition.error_code == 0
-            && partition
-                .active_producers
-                .iter()
-                .all(|one| one.coordinator_epoch < 0 && one.current_txn_start_offset < 0)
-    };
-    let describe = async |(node, topics): (&i32, &PartitionsByTopic<'_>)| {
-        let topics = topics.iter().map(|(name, partitions)| TopicRequest {
-            name: (*name).into(),
-            partition_indexes: partitions.iter().map(|(index, _)| *index).collect(),
-            ..TopicRequest::default()
-        });
-        let frame = source
-            .send(
-                *node,
-                &DescribeProducersRequest {
-                    topics: topics.collect(),
-                    ..Default::default()
-                },
-            )
-            .await?;
-        let mut found = Vec::new();
-        for topic in frame.decode()?.topics {
-            found.extend(
-                topic
-                    .partitions
-                    .iter()
-                    .filter(has_none)
-                    .map(|one| ((topic.name.to_string(), one.partition_index), ())),
-            );
+        let (starts, groups) = join(
+            source.list_offsets(&mut leaders, OffsetKind::LogStart),
+            self.list_source_groups(source),
+        )
+        .await;
+        for (name, start) in starts {
+            if let Some(partition) = sample.partitions.get_mut(&name) {
+                partition.start = Some(start);
+            }
         }
-        Ok::<_, MirrorError>(found)
-    };
-    join_all(by_leader.iter().map(describe))
-        .await
-        .into_iter()
-        .flatten()
-        .flatten()
-        .collect()
+
+        let first_round_at = Instant::now();
+        let first_round = recorder.round(source, &mut leaders).await;
+        let round_trip = self.sampler.add_round_trip(first_round_at.elapsed());
+        let mut is_complete = first_round.add_to(&mut sample) == names.len();
+
+        let has_inner_rounds =
+            is_complete && !transactional.is_empty() && self.mirror.state != MirrorState::Paused;
+        let mut producers = BTreeSet::new();
+        if has_inner_rounds {
+            producers = self.core.recent_producers();
+        }
+
+        let coordinators = groups.coordinators();
+        let (problems, ids) = join(
+            self.read_source_groups(source, groups, &mut sample),
+            TransactionalIds::find(source, &producers),
+        )
+        .await;
+        self.messages.problems.extend(problems);
+
+        let is_distant =
+            has_inner_rounds && round_trip >= MIN_DISTANT_ROUND_TRIP && self.open_lanes().await;
+        if has_inner_rounds {
+            let inner_leaders = source.by_leader(&transactional);
+            let rounds = if is_distant {
+                recorder
+                    .overlapping_rounds(&self.sampler.lanes, &inner_leaders, &ids, round_trip)
+                    .await
+            } else {
+                recorder
+                    .consecutive_rounds(source, inner_leaders, &ids, self.cycles)
+                    .await
+            };
+
+            for round in rounds {
+                is_complete &= round.add_to(&mut sample) == transactional.len();
+            }
+        }
+
+        let last_round = recorder.round(source, &mut leaders).await;
+        is_complete &= last_round.add_to(&mut sample) == names.len();
+        recorder.add_transactions_to(&mut sample);
+
+        let mut check = FinalCheck::default();
+        if self.mirror.state == MirrorState::Promoting {
+            check.stable_partitions = &names;
+        }
+        if has_inner_rounds && is_complete {
+            let is_due =
+                |name: &&PartitionName| self.core.should_check_producers(sample.time, name);
+            check.lagging_partitions = names.iter().filter(is_due).collect();
+            check.group_coordinators = coordinators;
+        }
+        let do_brokers_agree = check.run(source, &mut sample).await;
+        sample.is_consistent = is_complete && do_brokers_agree;
+
+        if !is_complete {
+            // The lanes may not know a new broker.
+            self.sampler.disconnect();
+        }
+        self.sampler.distant_duration = is_distant.then(|| started_at.elapsed());
+
+        sample
+    }
+
+    /// Returns a sample without offsets, and those of its partitions that have transactions.
+    fn empty_sample(&self) -> (SourceSample, Vec<PartitionName>) {
+        let mut sample = SourceSample {
+            time: self.manager.now(),
+            deleted_topics: self.topics.orphans.clone(),
+            ..SourceSample::default()
+        };
+        let mut transactional = Vec::new();
+
+        for (name, has_transactions) in self.core.partitions() {
+            if self.topics.orphans.contains(&name.0) {
+                continue;
+            }
+
+            sample
+                .partitions
+                .insert(name.clone(), SampledPartition::default());
+            if has_transactions {
+                transactional.push(name.clone());
+            }
+        }
+
+        (sample, transactional)
+    }
+
+    /// Connects the lanes unless they are connected. Returns false if the source refuses that.
+    async fn open_lanes(&mut self) -> bool {
+        if !self.sampler.lanes.is_empty() {
+            return true;
+        }
+
+        let connect = || {
+            self.manager
+                .connect_to_source(&self.config, Some(&self.mirror.source_cluster_id))
+        };
+        let connect_lane = async |_| {
+            let (offsets, transactions) = join(connect(), connect()).await;
+            Ok::<_, MirrorError>(Lane {
+                offsets: offsets?,
+                transactions: transactions?,
+            })
+        };
+
+        let lanes = join_all((0..LANES).map(connect_lane)).await;
+        match lanes.into_iter().collect() {
+            Ok(lanes) => self.sampler.lanes = lanes,
+            Err(error) => self.messages.notes.push(format!(
+                "cannot open the connections that frequent recovery points need: {error}"
+            )),
+        }
+        !self.sampler.lanes.is_empty()
+    }
+}
+
+/// The requests that follow the last round.
+#[derive(Default)]
+struct FinalCheck<'a> {
+    /// The partitions whose last stable offset is needed.
+    stable_partitions: &'a [PartitionName],
+    /// The partitions that need not reach the sample if they have no transactional producer.
+    lagging_partitions: Vec<&'a PartitionName>,
+    /// The groups whose transactional producers are needed, with their coordinators.
+    group_coordinators: BTreeMap<String, i32>,
+}
+
+impl FinalCheck<'_> {
+    /// Adds the results to `sample`, and returns whether the source's brokers agree on the cluster's members.
+    async fn run(self, source: &Cluster, sample: &mut SourceSample) -> bool {
+        let mut stable_leaders = source.by_leader(self.stable_partitions);
+
+        let (stable_ends, partition_producers, offset_producers, do_brokers_agree) = join4(
+            source.list_offsets(&mut stable_leaders, OffsetKind::LastStable),
+            producers::of_partitions(source, self.lagging_partitions),
+            producers::of_groups(source, &self.group_coordinators),
+            brokers_agree(source),
+        )
+        .await;
+
+        for (name, partition) in &mut sample.partitions {
+            partition.stable_end = stable_ends.get(name).copied();
+            partition.has_no_transactions = partition_producers
+                .get(name)
+                .is_some_and(BTreeSet::is_empty);
+        }
+        sample.offset_producers = offset_producers;
+
+        do_brokers_agree
+    }
 }
 
 /// Returns whether all brokers list the same brokers. One that has been fenced without noticing would report stale
 /// offsets and transactions.
 async fn brokers_agree(source: &Cluster) -> bool {
-    let (brokers, request) = (
-        source.brokers(),
-        MetadataRequest {
-            topics: Some(Vec::new()),
-            ..Default::default()
-        },
-    );
+    let brokers = source.brokers();
+    let request = MetadataRequest {
+        topics: Some(Vec::new()),
+        ..Default::default()
+    };
+
     let agrees = async |node: &i32| {
         let frame = source.send(*node, &request).await?;
         let response = frame.decode()?;
+        check_code("Metadata", response.error_code)?;
+
         let listed: BTreeSet<i32> = response
             .brokers
             .iter()
             .map(|broker| broker.node_id)
             .collect();
-        check_code("Metadata", response.error_code).map(|()| listed.iter().eq(&brokers))
+        Ok::<_, MirrorError>(listed.iter().eq(&brokers))
     };
-    join_all(brokers.iter().map(agrees))
-        .await
-        .into_iter()
-        .all(|result| result == Ok(true))
+
+    let results = join_all(brokers.iter().map(agrees)).await;
+    results.into_iter().all(|result| result == Ok(true))
 }

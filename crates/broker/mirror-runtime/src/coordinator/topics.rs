@@ -4,7 +4,9 @@ use super::MirrorTask;
 use crate::cluster::{Cluster, MirrorError, OffsetKind, check_code, send};
 use client::TopicMetadata;
 use metadata::{MetadataImage, MirrorLink, TopicImage};
-use mirror_coordinator::{SourceConfig, SourceSample, SourceTopic, TopicPlan, TopicPlanner};
+use mirror_coordinator::{
+    SourceConfig, SourceSample, SourceTopic, TopicPlan, TopicPlanner, TopicProblem,
+};
 use protocol::messages::describe_configs_request::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
@@ -82,7 +84,9 @@ impl MirrorTask {
                 .retain(|(topic, _), _| !orphans.contains(topic))
         });
         self.topics.orphans = orphans;
-        self.messages.problems.extend(problems);
+        for TopicProblem { topic, message } in problems {
+            self.report_topic_problem(&topic, message);
+        }
         self.messages.notes.extend(notes);
         if !self.mirror.state.is_fetching() {
             sample.is_consistent &= changes.is_empty();
@@ -119,11 +123,9 @@ impl MirrorTask {
             .collect();
         self.topics.has_changed = count > repeated.len();
         sample.is_consistent &= !self.topics.has_changed;
-        self.messages.problems.extend(
-            repeated
-                .iter()
-                .map(|(topic, reason)| format!("topic {topic}: {reason}")),
-        );
+        for (topic, reason) in repeated {
+            self.report_topic_problem(topic, format!("topic {topic}: {reason}"));
+        }
         self.topics.failures = failures;
         Ok(())
     }
@@ -148,7 +150,10 @@ impl MirrorTask {
         if !missing.is_empty() {
             errors.extend(source.refresh(Some(&missing)).await?);
         }
-        let is_wanted = |name: &str| mirrored.contains(name) || self.config.topics.matches(name);
+        let is_wanted = |name: &str| {
+            let has_departed = self.mirror.departed.contains_key(name);
+            !has_departed && (mirrored.contains(name) || self.config.topics.matches(name))
+        };
         let mut before = std::mem::take(&mut self.topics.sources);
         for topic in source
             .client
@@ -268,7 +273,7 @@ impl MirrorTask {
         let context = &self.manager.replicas.context;
         let defaults = context.topic_config_entries(image, "").into_iter();
         let planner = TopicPlanner {
-            mirror: &self.mirror.name,
+            mirror: &self.mirror,
             config: &self.config,
             image,
             defaults: &defaults

@@ -3,6 +3,7 @@
 mod cutover;
 mod fence;
 mod report;
+mod selection;
 
 use clap::{Args, Subcommand};
 use cli_common::confirm::ConfirmArgs;
@@ -15,6 +16,7 @@ use client::{Admin, MirrorChange};
 use cutover::TransactionPolicy;
 use protocol::mirror::{MirrorPartitionState, MirrorState};
 use report::{find_mirror, wait_for_progress};
+use selection::Selection;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -126,6 +128,9 @@ pub(crate) enum MirrorCommand {
     Promote {
         /// The mirror
         name: String,
+        /// Promote only these topics and their groups, and continue to mirror the others
+        #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+        topics: Vec<String>,
         #[command(flatten)]
         connection: ConnectionArgs,
     },
@@ -134,6 +139,9 @@ pub(crate) enum MirrorCommand {
     Failover {
         /// The mirror
         name: String,
+        /// Fail over only these topics and their groups, and continue to mirror the others
+        #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+        topics: Vec<String>,
         /// What to do with transactions that may have been mirrored only in part
         #[arg(long, value_enum, default_value_t = TransactionPolicy::RecentRecoveryPoint)]
         transactions: TransactionPolicy,
@@ -339,9 +347,12 @@ pub(crate) async fn run(command: MirrorCommand) -> Result<(), Failure> {
             true => fence::lift(&admin, &name, topics, &connection).await,
             false => fence::raise(&admin, &name, topics, &connection).await,
         },
-        MirrorCommand::Promote { name, .. } => cutover::promote(&admin, &name, &connection).await,
+        MirrorCommand::Promote { name, topics, .. } => {
+            cutover::promote(&admin, &name, &Selection::new(topics), &connection).await
+        }
         MirrorCommand::Failover {
             name,
+            topics,
             transactions,
             dry_run,
             confirm,
@@ -350,6 +361,7 @@ pub(crate) async fn run(command: MirrorCommand) -> Result<(), Failure> {
             cutover::fail_over(
                 &admin,
                 &name,
+                &Selection::new(topics),
                 transactions,
                 (!dry_run).then_some(confirm),
                 &connection,

@@ -1,93 +1,233 @@
-//! The conditions on which a promotion or failover advances.
+//! The conditions on which a promotion or failover advances, and the offsets at which it ends each partition.
+//!
+//! A cutover applies to the mirror's selection, or to all its topics. These are its *selected* partitions.
 
 use super::MirrorCoordinator;
 use crate::sample::SourceSample;
-use crate::stored::{PartitionName, RecoveryPoint};
-use metadata::TopicImage;
+use crate::stored::{
+    GroupOffset, Groups, PartitionCutover, PartitionName, RecoveryPoint, StoredPartition,
+};
+use metadata::{Mirror, TopicImage};
 use protocol::messages::alter_mirror_topics_request::{MirrorPartitionEpoch, MirrorTopicChange};
 use protocol::messages::sync_mirror_replicas_response::MirrorLeaderStatus;
-use protocol::mirror::{CutoverKind, MirrorPartitionState, MirrorTopicAction};
+use protocol::mirror::{CutoverKind, MirrorPartitionState, MirrorState, MirrorTopicAction};
+use std::collections::BTreeMap;
 
 /// How long the source must have had no writes and no offset commits before a promotion.
 const REQUIRED_IDLE_MS: i64 = 2_000;
 /// The most that the recovery point of a default failover may be older than the newest mirrored record.
 const MAX_DEFAULT_ROLLBACK_MS: i64 = 5_000;
 
-/// Describes one difference between two consecutive samples.
-pub(super) fn find_change(
-    previous: Option<&SourceSample>,
-    sample: &SourceSample,
-) -> Option<String> {
-    let Some(previous) = previous else {
-        return Some("the source has not been idle for long enough".to_owned());
-    };
-    let written = sample
-        .partitions
-        .iter()
-        .find(|(name, now)| previous.partitions.get(*name).map(|was| was.end()) != Some(now.end()));
-    let committed = || {
-        sample
-            .groups
+/// The recent writes and offset commits at the source.
+#[derive(Debug, Default)]
+pub(super) struct SourceActivity {
+    /// The time of the first sample since the source last failed to respond.
+    watched_since: i64,
+    /// The last change of each topic that has not been idle for long enough.
+    changes: BTreeMap<String, Change>,
+    /// The time of the last commit of each group that has not been idle for long enough.
+    commit_times: BTreeMap<String, i64>,
+}
+
+#[derive(Debug)]
+struct Change {
+    time: i64,
+    description: String,
+}
+
+impl SourceActivity {
+    /// Records the differences between two consecutive samples.
+    pub(super) fn record(&mut self, previous: Option<&SourceSample>, sample: &SourceSample) {
+        self.changes
+            .retain(|_, change| is_recent(change.time, sample));
+        self.commit_times.retain(|_, time| is_recent(*time, sample));
+
+        let Some(previous) = previous else {
+            self.watched_since = sample.time;
+            return;
+        };
+
+        for (id, group) in &sample.groups {
+            let earlier = previous.groups.get(id);
+
+            for (name, offset) in &group.offsets {
+                if earlier.and_then(|group| group.offsets.get(name)) != Some(offset) {
+                    let description = format!(
+                        "group {id} is still committing offsets at the source; stop its consumers"
+                    );
+                    self.set(&name.0, sample.time, description);
+                    self.commit_times.insert(id.clone(), sample.time);
+                }
+            }
+        }
+
+        // Writes come second, so that they replace the commits: a consumer has no more work once its producers stop.
+        for (name @ (topic, index), sampled) in sample.partitions.iter().rev() {
+            let earlier_end = previous.partitions.get(name).map(|earlier| earlier.end());
+
+            if earlier_end != Some(sampled.end()) {
+                let description = format!(
+                    "{topic}-{index} is still receiving records at the source; stop its producers"
+                );
+                self.set(topic, sample.time, description);
+            }
+        }
+    }
+
+    fn set(&mut self, topic: &str, time: i64, description: String) {
+        self.changes
+            .insert(topic.to_owned(), Change { time, description });
+    }
+
+    /// Returns why the selected topics were not idle at the time of `sample`.
+    fn blocker(&self, mirror: &Mirror, sample: &SourceSample) -> Option<String> {
+        let selected = self
+            .changes
             .iter()
-            .find(|(id, now)| previous.groups.get(*id) != Some(now))
-    };
-    written
-        .map(|((topic, index), _)| {
-            format!("{topic}-{index} is still receiving records at the source; stop its producers")
-        })
-        .or_else(|| {
-            committed().map(|(id, _)| {
-                format!("group {id} is still committing offsets at the source; stop its consumers")
-            })
-        })
+            .filter(|(topic, _)| is_selected(mirror, topic));
+        if let Some((_, change)) = selected.min_by_key(|(_, change)| -change.time) {
+            return Some(change.description.clone());
+        }
+
+        if is_recent(self.watched_since, sample) {
+            return Some("the source has not been idle for long enough".to_owned());
+        }
+        None
+    }
+}
+
+fn is_recent(time: i64, sample: &SourceSample) -> bool {
+    (0..REQUIRED_IDLE_MS).contains(&(sample.time - time))
+}
+
+fn is_selected(mirror: &Mirror, topic: &str) -> bool {
+    matches!(
+        mirror.state_of(topic),
+        MirrorState::Promoting | MirrorState::FailingOver
+    )
+}
+
+/// Returns the offset that each group has in one partition.
+fn offsets_in(groups: &Groups, name: &PartitionName) -> BTreeMap<String, GroupOffset> {
+    let mut offsets = BTreeMap::new();
+
+    for (id, group) in groups {
+        if let Some(offset) = group.offsets.get(name) {
+            offsets.insert(id.clone(), offset.clone());
+        }
+    }
+    offsets
 }
 
 impl MirrorCoordinator {
+    fn selected<'a>(
+        &'a self,
+        mirror: &'a Mirror,
+    ) -> impl Iterator<Item = (&'a PartitionName, &'a StoredPartition)> {
+        let partitions = self.stored.partitions.iter();
+
+        partitions.filter(|((topic, _), _)| is_selected(mirror, topic))
+    }
+
+    fn selects_transactions(&self, mirror: &Mirror) -> bool {
+        self.selected(mirror)
+            .any(|(name, partition)| partition.can_roll_back(name))
+    }
+
+    /// Returns why the mirror's selection cannot be cut over by itself.
+    fn split_refusals(&self, mirror: &Mirror) -> Vec<String> {
+        let links = self.topic_links();
+
+        links
+            .iter()
+            .filter_map(|link| link.refusal(&mirror.selection, mirror.cutover))
+            .collect()
+    }
+
     /// Returns the reasons why a promotion now could leave records behind.
     #[must_use]
-    pub fn promotion_blockers(&self) -> Vec<String> {
+    pub fn promotion_blockers(&self, mirror: &Mirror) -> Vec<String> {
         let Some(sample) = &self.latest else {
             return vec!["the source does not respond".to_owned()];
         };
-        let mut blockers = Vec::new();
-        if (0..REQUIRED_IDLE_MS).contains(&(sample.time - self.last_change.0)) {
-            blockers.push(self.last_change.1.clone());
-        }
-        for (name @ (topic, index), sampled) in &sample.partitions {
-            match (
-                self.leader_in_state(name, MirrorPartitionState::Mirroring),
-                sampled.end(),
-            ) {
-                (Err(reason), _) => blockers.push(reason),
-                (Ok(_), None) => {
-                    blockers.push(format!("{topic}-{index} is unavailable at the source"))
-                }
-                (Ok(leader), Some(end))
-                    if (leader.mirrored_end_offset, leader.log_end_offset) != (end, end) =>
-                {
-                    blockers.push(format!(
-                        "{topic}-{index} is at offset {} of {end}",
-                        leader.mirrored_end_offset
-                    ));
-                }
-                (Ok(_), end) if sampled.stable_end != end => {
-                    blockers.push(format!(
-                        "{topic}-{index} has an open transaction at the source"
-                    ));
-                }
-                (Ok(_), _) => {}
+
+        let mut blockers = self.split_refusals(mirror);
+        blockers.extend(self.activity.blocker(mirror, sample));
+
+        for (name, _) in self.selected(mirror) {
+            if !sample.deleted_topics.contains(&name.0) {
+                blockers.extend(self.partition_blocker(name, sample));
             }
         }
-        if blockers.is_empty()
-            && self
-                .stored
-                .recovery_point
-                .as_ref()
-                .is_none_or(|point| point.time != sample.time)
-        {
+
+        if self.selects_transactions(mirror) {
+            blockers.extend(self.outdated_group_blocker(mirror, sample));
+        }
+
+        if blockers.is_empty() && !sample.is_consistent {
             blockers.push("the source's offsets have not been confirmed yet".to_owned());
         }
         blockers
+    }
+
+    /// Returns why a partition does not have exactly the records that it has at the source.
+    fn partition_blocker(&self, name: &PartitionName, sample: &SourceSample) -> Option<String> {
+        let (topic, index) = name;
+
+        let leader = match self.leader_in_state(name, MirrorPartitionState::Mirroring) {
+            Ok(leader) => leader,
+            Err(reason) => return Some(reason),
+        };
+
+        let sampled = sample.partitions.get(name);
+        let Some(end) = sampled.and_then(|sampled| sampled.end()) else {
+            return Some(format!("{topic}-{index} is unavailable at the source"));
+        };
+
+        if leader.mirrored_end_offset != end || leader.log_end_offset != end {
+            return Some(format!(
+                "{topic}-{index} is at offset {} of {end}",
+                leader.mirrored_end_offset
+            ));
+        }
+
+        let stable_end = sampled.and_then(|sampled| sampled.stable_end);
+        if stable_end != Some(end) {
+            return Some(format!(
+                "{topic}-{index} has an open transaction at the source"
+            ));
+        }
+
+        None
+    }
+
+    /// Names a stopped group that would repeat work whose output the selected topics may already have. Its input stays
+    /// mirrored, so its offsets on this cluster are those of the recovery point.
+    fn outdated_group_blocker(&self, mirror: &Mirror, sample: &SourceSample) -> Option<String> {
+        let point = self.stored.recovery_point.as_ref()?;
+
+        for (id, group) in &sample.groups {
+            let is_running =
+                sample.active_groups.contains(id) || self.activity.commit_times.contains_key(id);
+            if is_running || self.stored.plain_groups.contains(id) {
+                continue;
+            }
+
+            let at_point = point.groups.get(id);
+            for (name, latest) in &group.offsets {
+                let is_outdated =
+                    at_point.and_then(|group| group.offsets.get(name)) != Some(latest);
+
+                if is_outdated && !is_selected(mirror, &name.0) {
+                    return Some(format!(
+                        "group {id} has stopped at the source, but the recovery point does not have its last offsets \
+                         yet"
+                    ));
+                }
+            }
+        }
+
+        None
     }
 
     /// Returns why a failover of this kind needs another decision by the operator, if it does.
@@ -97,12 +237,12 @@ impl MirrorCoordinator {
         }
 
         let Some(point) = &self.stored.recovery_point else {
-            return Some(
-                "the mirror has transactions but no recovery point. Choose --transactions keep-all, which removes \
+            return Some(format!(
+                "the mirror has transactions but no recovery point{}. Choose --transactions keep-all, which removes \
                  nothing but may leave transactions incomplete, or discard-all, which removes everything from the \
-                 first committed transaction on"
-                    .to_owned(),
-            );
+                 first committed transaction on",
+                self.stall_clause()
+            ));
         };
         if kind != CutoverKind::RecentRecoveryPoint {
             return None;
@@ -114,8 +254,9 @@ impl MirrorCoordinator {
             }
             Some(..=MAX_DEFAULT_ROLLBACK_MS) => return None,
             Some(span_ms) => format!(
-                "the recovery point is {:.1} s older than the newest mirrored record",
-                span_ms as f64 / 1_000.0
+                "the recovery point is {:.1} s older than the newest mirrored record{}",
+                span_ms as f64 / 1_000.0,
+                self.stall_clause()
             ),
             None => "a partition's leader is new or offline, so it is unknown how much a rollback would remove".to_owned(),
         };
@@ -125,11 +266,19 @@ impl MirrorCoordinator {
         ))
     }
 
+    fn stall_clause(&self) -> String {
+        match self.stall_reason() {
+            Some(reason) => format!(", because {reason}"),
+            None => String::new(),
+        }
+    }
+
     /// Returns the time from the recovery point to the newest record that a rollback may remove, if it is known.
     fn rollback_span_ms(&self, point: &RecoveryPoint) -> Option<i64> {
         let mut span_ms = 0;
+
         for (name, partition) in &self.stored.partitions {
-            if !partition.has_transactions {
+            if !self.has_later_commits(name, partition) {
                 continue;
             }
             // A leader that does not report may have continued to fetch.
@@ -145,27 +294,164 @@ impl MirrorCoordinator {
                 span_ms = span_ms.max(partition.last_append_time? - point.time);
             }
         }
+
         Some(span_ms)
     }
 
-    /// Returns the reasons why a failover cannot start.
-    #[must_use]
-    pub fn failover_blockers(&self, kind: CutoverKind) -> Vec<String> {
-        if let Some(refusal) = self.failover_refusal(kind) {
-            return vec![refusal];
+    /// Returns whether a partition may have a commit marker that a rollback to the recovery point would remove.
+    pub(super) fn has_later_commits(
+        &self,
+        name: &PartitionName,
+        partition: &StoredPartition,
+    ) -> bool {
+        if !partition.can_roll_back(name) {
+            return false;
         }
-        if !kind.uses_recovery_point() || self.stored.recovery_point.is_some() {
-            return Vec::new();
+
+        let (Some(leader), Some(point)) = (self.leaders.get(name), &partition.recovery) else {
+            return true;
+        };
+
+        let reports_all_later_markers = leader.transactions_from <= point.offset;
+        let mut commits = leader.transactions.iter().filter(|one| !one.is_aborted);
+        !reports_all_later_markers || commits.any(|one| one.marker_offset >= point.offset)
+    }
+
+    /// Returns the reasons why the mirror's failover cannot start.
+    #[must_use]
+    pub fn failover_blockers(&self, mirror: &Mirror) -> Vec<String> {
+        let mut blockers = self.split_refusals(mirror);
+
+        if self.selects_transactions(mirror) {
+            blockers.extend(self.failover_refusal(mirror.cutover));
+        }
+        if !blockers.is_empty() {
+            return blockers;
         }
 
         // Without a recovery point, every leader must confirm that it has no transactions.
-        let partitions = self.stored.partitions.keys();
-        partitions
-            .filter_map(|name| {
-                self.leader_in_state(name, MirrorPartitionState::Paused)
-                    .err()
-            })
-            .collect()
+        if mirror.cutover.uses_recovery_point() && self.stored.recovery_point.is_none() {
+            for (name, _) in self.selected(mirror) {
+                blockers.extend(
+                    self.leader_in_state(name, MirrorPartitionState::Paused)
+                        .err(),
+                );
+            }
+        }
+        blockers
+    }
+
+    /// Fixes where the cutover ends each selected partition. Call it once nothing blocks the cutover, and store the
+    /// result before the cutover advances.
+    pub fn plan_cutover(&mut self, mirror: &Mirror) {
+        let has_transactions = self.selects_transactions(mirror);
+
+        let mut cutovers = Vec::new();
+        for (name, partition) in self.selected(mirror) {
+            let cutover = match mirror.cutover {
+                // The source is idle, and has no open transaction in these partitions.
+                CutoverKind::Promotion => PartitionCutover {
+                    offset: partition.mirrored_end,
+                    commits: Vec::new(),
+                    group_offsets: offsets_in(&self.stored.groups, name),
+                    has_transactions,
+                },
+                kind => self.rollback_of(name, partition, kind, has_transactions),
+            };
+            cutovers.push((name.clone(), cutover));
+        }
+
+        for (name, cutover) in cutovers {
+            let partition = self
+                .stored
+                .partitions
+                .get_mut(&name)
+                .expect("it is selected");
+            partition.cutover = Some(cutover);
+        }
+
+        self.stored.cutover_notes.clear();
+        if mirror.cutover == CutoverKind::Promotion {
+            self.warn_of_active_groups(mirror);
+        }
+    }
+
+    fn warn_of_active_groups(&mut self, mirror: &Mirror) {
+        let Some(sample) = &self.latest else { return };
+
+        for id in &sample.active_groups {
+            let mut partitions = sample
+                .groups
+                .get(id)
+                .into_iter()
+                .flat_map(|group| group.offsets.keys());
+
+            if partitions.any(|(topic, _)| is_selected(mirror, topic)) {
+                let note = format!(
+                    "group {id} still has members at the source; their later commits are not copied"
+                );
+                self.stored.cutover_notes.insert(note);
+            }
+        }
+    }
+
+    /// Plans the cutover of the stopping partitions that [`Self::plan_cutover`] has not seen. They were added just
+    /// before the cutover advanced, or an earlier version of Thalweg has advanced it.
+    pub(super) fn plan_unplanned_partitions(&mut self, mirror: &Mirror) {
+        let has_transactions = self.has_transactions();
+
+        let mut cutovers = Vec::new();
+        for (name, partition) in self.stored.partitions.iter().chain(&self.stored.departed) {
+            if partition.cutover.is_none() && mirror.state_of(&name.0) == MirrorState::Stopping {
+                let kind = mirror.cutover_of(&name.0);
+                cutovers.push((
+                    name.clone(),
+                    self.rollback_of(name, partition, kind, has_transactions),
+                ));
+            }
+        }
+
+        for (name, cutover) in cutovers {
+            let partition = match self.stored.partitions.get_mut(&name) {
+                Some(partition) => partition,
+                None => self
+                    .stored
+                    .departed
+                    .get_mut(&name)
+                    .expect("it was in one of the two"),
+            };
+            partition.cutover = Some(cutover);
+        }
+    }
+
+    /// Returns where a failover of this `kind` ends a partition.
+    fn rollback_of(
+        &self,
+        name: &PartitionName,
+        partition: &StoredPartition,
+        kind: CutoverKind,
+        has_transactions: bool,
+    ) -> PartitionCutover {
+        let mut cutover = PartitionCutover {
+            has_transactions,
+            ..PartitionCutover::default()
+        };
+        if kind == CutoverKind::DiscardAll {
+            return cutover;
+        }
+
+        if let Some(recovery) = &partition.recovery {
+            cutover.offset = recovery.offset;
+            cutover.commits.clone_from(&recovery.commits);
+        }
+
+        for id in self.stored.groups.keys() {
+            if let Some(offset) = self.offset_at_recovery_point(id, name) {
+                cutover.group_offsets.insert(id.clone(), offset.clone());
+            }
+        }
+
+        cutover
     }
 
     /// Returns the change that makes a topic writable.

@@ -4,58 +4,100 @@ use super::MirrorCoordinator;
 use crate::offset_origins::{GroupCommit, GroupPartition, LocalOffsets, OffsetOrigin};
 use crate::stored::{GroupOffset, GroupOffsets, Groups, PartitionName};
 use metadata::Mirror;
+use protocol::messages::sync_mirror_replicas_response::MirrorLeaderStatus;
 use protocol::mirror::{CutoverKind, MirrorPartitionState, MirrorState, OffsetCommitMode};
-use std::collections::BTreeSet;
-use types::CollectMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 impl MirrorCoordinator {
     /// Returns the source's group offsets, lowered to the records that this cluster has.
-    ///
-    /// A mirror with transactions uses the offsets of the recovery point, because later ones would skip input whose
-    /// output a failover removes. For the same reason, a failover restarts a group that had no offset then.
     #[must_use]
     pub fn group_targets(&self, mirror: &Mirror) -> Groups {
-        let is_stopping = mirror.state == MirrorState::Stopping;
-        let point = self
-            .stored
-            .recovery_point
-            .as_ref()
-            .filter(|_| mirror.cutover != CutoverKind::DiscardAll);
-        let rolls_back = (is_stopping || point.is_some())
-            && mirror.cutover != CutoverKind::KeepAll
-            && self.has_transactions();
-        let target = |id: &String, name: &PartitionName, latest: &GroupOffset| {
-            let leader = self.leaders.get(name)?;
-            let is_ready = if is_stopping {
-                leader.state == MirrorPartitionState::Stopped.name()
-            } else {
-                leader.is_verified
-            };
-            let at_point = || point?.groups.get(id)?.offsets.get(name).cloned();
-            let offset = if rolls_back {
-                at_point().or(is_stopping.then(|| GroupOffset::at(leader.log_start_offset)))?
-            } else {
-                latest.clone()
-            };
-            is_ready.then(|| (name.clone(), lower_to(offset, leader.mirrored_end_offset)))
+        let has_transactions = self.has_transactions();
+        let mut targets = Groups::new();
+
+        for (id, group) in &self.stored.groups {
+            let mut offsets = BTreeMap::new();
+
+            for (name, latest) in &group.offsets {
+                let Some(leader) = self.leaders.get(name) else {
+                    continue;
+                };
+
+                let state = mirror.state_of(&name.0);
+                let offset = if state == MirrorState::Stopping {
+                    self.offset_after_cutover(mirror, id, name, leader)
+                } else if !state.is_fetching() || !leader.is_verified {
+                    None
+                } else if has_transactions && self.stored.recovery_point.is_some() {
+                    // A later offset would skip input whose output a failover removes.
+                    self.offset_at_recovery_point(id, name).cloned()
+                } else {
+                    Some(latest.clone())
+                };
+
+                if let Some(offset) = offset {
+                    offsets.insert(name.clone(), lower_to(offset, leader.mirrored_end_offset));
+                }
+            }
+
+            if !offsets.is_empty() {
+                let is_share_group = group.is_share_group;
+                targets.insert(
+                    id.clone(),
+                    GroupOffsets {
+                        is_share_group,
+                        offsets,
+                    },
+                );
+            }
+        }
+
+        targets
+    }
+
+    /// Returns the latest offset of a group that includes no transaction after the recovery point.
+    pub(super) fn offset_at_recovery_point(
+        &self,
+        group: &str,
+        name: &PartitionName,
+    ) -> Option<&GroupOffset> {
+        let groups = if self.stored.plain_groups.contains(group) {
+            &self.stored.groups
+        } else {
+            &self.stored.recovery_point.as_ref()?.groups
         };
-        let groups = self.stored.groups.iter().map(|(id, group)| {
-            let offsets = group
-                .offsets
-                .iter()
-                .filter_map(|(name, latest)| target(id, name, latest))
-                .collect_map();
-            (
-                id.clone(),
-                GroupOffsets {
-                    is_share_group: group.is_share_group,
-                    offsets,
-                },
-            )
-        });
-        groups
-            .filter(|(_, group)| !group.offsets.is_empty())
-            .collect_map()
+
+        groups.get(group)?.offsets.get(name)
+    }
+
+    /// Returns the offset from which a group continues in a stopping partition, once that has stopped.
+    fn offset_after_cutover(
+        &self,
+        mirror: &Mirror,
+        group: &str,
+        name: &PartitionName,
+        leader: &MirrorLeaderStatus<'_>,
+    ) -> Option<GroupOffset> {
+        if leader.state != MirrorPartitionState::Stopped.name() {
+            return None;
+        }
+
+        let cutover = self.partition(name)?.cutover.as_ref()?;
+        // A leader may report its first transaction only after the cutover was planned.
+        let has_late_transactions =
+            mirror.state == MirrorState::Stopping && self.has_transactions();
+        let keeps_all = mirror.cutover_of(&name.0) == CutoverKind::KeepAll;
+
+        let rolls_back = !keeps_all && (cutover.has_transactions || has_late_transactions);
+        if !rolls_back {
+            return self.stored.groups.get(group)?.offsets.get(name).cloned();
+        }
+
+        match cutover.group_offsets.get(group) {
+            Some(offset) => Some(offset.clone()),
+            // The failover removes all of this group's output, so it must read its input again.
+            None => Some(GroupOffset::at(leader.log_start_offset)),
+        }
     }
 
     /// Returns the changes for a group that has the `current` offsets on this cluster. The stored state must be written
@@ -269,7 +311,7 @@ impl MirrorCoordinator {
             .recovery_point
             .iter_mut()
             .for_each(|point| point.has_exact_groups = false);
-        self.stored.cutover_notes.insert(format!(
+        self.stored.missing_input_note = Some(format!(
             "the recovery point lacks input of group {id}: the source deleted records of topic {topic} before they \
              were mirrored, so the group's results may be incomplete after a failover"
         ));

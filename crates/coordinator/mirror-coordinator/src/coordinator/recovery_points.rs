@@ -7,7 +7,9 @@ use crate::atomic_cut::{
 use crate::sample::SourceSample;
 use crate::stored::{PartitionName, PartitionRecoveryPoint, RecoveryPoint};
 use protocol::messages::sync_mirror_replicas_response::TransactionFragment;
+use protocol::mirror::is_exempt_from_rollback;
 use std::collections::BTreeMap;
+use std::fmt;
 use types::CollectMap;
 
 const MAX_PENDING_SAMPLES: usize = 16;
@@ -15,9 +17,9 @@ const MAX_PENDING_SAMPLES: usize = 16;
 const EXPIRATION_MS: i64 = 3_600_000;
 /// The longest `sync.interval.ms`. A larger step of the wall clock does not age the recovery point any further.
 const MAX_SAMPLE_INTERVAL_MS: i64 = 300_000;
-/// How much older a recovery point with exact group offsets may be than one without, and still be preferred. It
-/// leaves a margin below the limit of a default failover.
-const EXACTNESS_PREFERENCE_MS: i64 = 3_000;
+/// A recovery point with exact group offsets is preferred to a later one without, for as long as it will be replaced
+/// before it reaches this age.
+const MAX_EXACT_POINT_AGE_MS: i64 = 2_000;
 /// The age from which users are told why the recovery point does not advance.
 const STALE_AFTER_MS: i64 = 10_000;
 
@@ -28,8 +30,43 @@ pub(super) struct PendingSample {
     fragments: BTreeMap<PartitionName, Vec<TransactionFragment>>,
 }
 
-/// The cut of each partition that had transactions in progress, and whether the sample's group offsets are exact.
-type Cut = (BTreeMap<PartitionName, PartitionCut>, bool);
+/// A state of the source in which no transaction is visible in part.
+struct Cut {
+    /// The partitions that had transactions in progress. Any other is cut at the last round.
+    partitions: BTreeMap<PartitionName, PartitionCut>,
+    /// Whether the sample's group offsets include every transaction that the cut includes.
+    has_exact_groups: bool,
+}
+
+/// The reason why a sample proves no cut.
+#[derive(Debug)]
+pub(super) enum NoCut {
+    /// A partition with transactions was not in the inner rounds.
+    FirstTransaction,
+    /// A partition's high watermark was lower than in an earlier round.
+    LostRecords(PartitionName),
+    Undecided(PartitionName, Undecided),
+}
+
+impl fmt::Display for NoCut {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            NoCut::FirstTransaction => write!(
+                formatter,
+                "a partition has just received its first transaction"
+            ),
+            NoCut::LostRecords((topic, index)) => {
+                write!(formatter, "{topic}-{index} has lost records at the source")
+            }
+            NoCut::Undecided((topic, index), fragment) => write!(
+                formatter,
+                "the transaction of producer {} at offset {} of {topic}-{index} cannot be told apart from the \
+                 producer's other transactions",
+                fragment.producer_id, fragment.first_offset
+            ),
+        }
+    }
+}
 
 impl PendingSample {
     /// Returns a partition that has not reached the sample.
@@ -49,85 +86,73 @@ impl PendingSample {
             .min()
     }
 
-    fn cut(&self) -> Result<Cut, String> {
+    fn cut(&self) -> Result<Cut, NoCut> {
         let sample = &self.sample;
-        let active = self
-            .fragments
-            .iter()
-            .filter(|(_, fragments)| !fragments.is_empty());
-        let (names, histories): (Vec<PartitionName>, Vec<_>) = active
-            .map(|(name, fragments)| {
-                (
-                    name.clone(),
-                    PartitionHistory {
-                        ends: &sample.partitions[name].ends,
-                        fragments,
-                    },
-                )
-            })
-            .unzip();
         let has_stable_groups = sample.has_all_groups && sample.has_stable_groups;
-        if names.is_empty() {
-            return Ok((BTreeMap::new(), has_stable_groups));
-        }
-        if sample.ongoing.len() < 2
-            || histories
-                .iter()
-                .any(|one| one.ends.len() <= sample.ongoing.len())
-        {
-            return Err("a partition has just received its first transaction".to_owned());
-        }
-        if is_idle_in_first_gap(&histories, &sample.ongoing[0]) {
-            let cuts = histories.iter().map(|one| PartitionCut {
-                offset: one.ends[1],
-                commits: Vec::new(),
-            });
-            return Ok((names.into_iter().zip(cuts).collect(), has_stable_groups));
-        }
-        // Start after the group offsets were read, so that the cut includes every transaction that they include.
-        let later: Vec<_> = histories
-            .iter()
-            .map(|one| PartitionHistory {
-                ends: &one.ends[1..],
-                ..*one
-            })
-            .collect();
-        match find_cut(&later, &sample.ongoing[1..]) {
-            Ok(cuts) => Ok((
-                names.into_iter().zip(cuts).collect(),
-                sample.has_all_groups && sample.groups.is_empty(),
-            )),
-            Err(Undecided {
-                partition,
-                producer_id,
-                first_offset,
-            }) => {
-                let (topic, index) = &names[partition];
-                Err(format!(
-                    "the transaction of producer {producer_id} at offset {first_offset} of {topic}-{index} cannot be \
-                     told apart from the producer's other transactions"
-                ))
+
+        let mut names = Vec::new();
+        let mut histories = Vec::new();
+        for (name, fragments) in &self.fragments {
+            if fragments.is_empty() {
+                continue;
             }
+
+            let ends = &sample.partitions[name].ends;
+            let has_inner_rounds = ends.len() > 2 && ends.len() == sample.timeline.rounds.len();
+            if !has_inner_rounds {
+                return Err(NoCut::FirstTransaction);
+            }
+            if !ends.is_sorted() {
+                return Err(NoCut::LostRecords(name.clone()));
+            }
+
+            names.push(name.clone());
+            histories.push(PartitionHistory { ends, fragments });
         }
+
+        if histories.is_empty() || is_idle_in_first_gap(&histories, &sample.timeline) {
+            let cuts = histories.iter().map(|one| PartitionCut::at(one.ends[1]));
+            return Ok(Cut {
+                partitions: names.into_iter().zip(cuts).collect(),
+                has_exact_groups: has_stable_groups,
+            });
+        }
+
+        // Start after the group offsets were read, so that the cut includes every transaction that they include.
+        for history in &mut histories {
+            history.ends = &history.ends[1..];
+        }
+        let cuts = find_cut(&histories, &sample.timeline.without_first_round())
+            .map_err(|fragment| NoCut::Undecided(names[fragment.partition].clone(), fragment))?;
+
+        let has_only_plain_groups = sample.groups.keys().all(|id| sample.is_plain_group(id));
+        Ok(Cut {
+            partitions: names.into_iter().zip(cuts).collect(),
+            has_exact_groups: sample.has_all_groups && has_only_plain_groups,
+        })
     }
 }
 
 impl MirrorCoordinator {
+    /// Returns whether the source still knows every producer that has written since the recovery point.
+    pub(super) fn has_recent_recovery_point(&self, now: i64) -> bool {
+        let point = self.stored.recovery_point.as_ref();
+
+        point.is_some_and(|point| now - point.time < EXPIRATION_MS)
+    }
+
     /// Returns whether to ask the source if a partition has transactional producers. If it has none, its lag need not
-    /// delay the recovery point. The source forgets idle producers, so this works only from a recent recovery point.
+    /// delay the recovery point.
     #[must_use]
     pub fn should_check_producers(&self, now: i64, name: &PartitionName) -> bool {
-        self.lag_targets.contains_key(name)
-            && self
-                .stored
-                .recovery_point
-                .as_ref()
-                .is_some_and(|point| now - point.time < EXPIRATION_MS)
-            && self
-                .stored
-                .partitions
-                .get(name)
-                .is_some_and(|one| one.recovery.is_some() && !one.has_transactions)
+        let Some(partition) = self.stored.partitions.get(name) else {
+            return false;
+        };
+
+        let had_no_transactions = partition.recovery.is_some() && !partition.has_transactions;
+        had_no_transactions
+            && self.lag_targets.contains_key(name)
+            && self.has_recent_recovery_point(now)
     }
 
     /// Counts the time between two consecutive samples toward the recovery point's expiration.
@@ -171,10 +196,9 @@ impl MirrorCoordinator {
         if !sample.is_consistent {
             return;
         }
-        let exempt = sample
-            .partitions
-            .iter()
-            .filter(|(_, partition)| partition.has_no_transactions);
+        let exempt = sample.partitions.iter().filter(|((topic, _), partition)| {
+            partition.has_no_transactions || is_exempt_from_rollback(topic)
+        });
         let fragments = exempt
             .map(|(name, _)| (name.clone(), Vec::new()))
             .collect_map();
@@ -279,27 +303,37 @@ impl MirrorCoordinator {
         true
     }
 
-    fn set_recovery_point(&mut self, pending: PendingSample, (mut cuts, has_exact_groups): Cut) {
+    /// Returns whether to keep the recovery point, because its group offsets are exact and those of `cut` are not.
+    fn prefers_exact_point(&self, sample: &SourceSample, cut: &Cut) -> bool {
+        let Some(point) = &self.stored.recovery_point else {
+            return false;
+        };
+        if cut.has_exact_groups || !point.has_exact_groups || !self.has_transactions() {
+            return false;
+        }
+
+        // The next sample starts after one interval, and takes less than another.
+        let age_ms = sample.time - point.time;
+        age_ms >= 0 && age_ms + 2 * self.sample_interval_ms < MAX_EXACT_POINT_AGE_MS
+    }
+
+    fn set_recovery_point(&mut self, pending: PendingSample, mut cut: Cut) {
         let sample = &pending.sample;
         self.undecided = None;
-        let is_better = |point: &RecoveryPoint| {
-            point.has_exact_groups
-                && !has_exact_groups
-                && (0..EXACTNESS_PREFERENCE_MS).contains(&(sample.time - point.time))
-        };
-        if self.has_transactions() && self.stored.recovery_point.as_ref().is_some_and(is_better) {
+        if self.prefers_exact_point(sample, &cut) {
             return;
         }
+
         for (name, partition) in &mut self.stored.partitions {
             let sampled = sample.partitions.get(name);
             // A partition whose topic was deleted at the source keeps all its records.
             let offset = sampled
                 .and_then(|sampled| sampled.end())
                 .unwrap_or(partition.mirrored_end);
-            let PartitionCut { offset, commits } = cuts.remove(name).unwrap_or(PartitionCut {
-                offset,
-                commits: Vec::new(),
-            });
+            let PartitionCut { offset, commits } = cut
+                .partitions
+                .remove(name)
+                .unwrap_or(PartitionCut::at(offset));
             let stable_offset = pending
                 .first_unstable_offset(name)
                 .map_or(offset, |first| first.min(offset));
@@ -325,39 +359,44 @@ impl MirrorCoordinator {
             time,
             outdated_ms: 0,
             groups,
-            has_exact_groups,
+            has_exact_groups: cut.has_exact_groups,
             is_from_mirror,
         });
     }
 
+    /// Returns a warning if a mirror with transactions has had no new recovery point for some time.
     pub(super) fn stale_recovery_point_reason(&self) -> Option<String> {
-        let now = self
-            .latest
-            .as_ref()
-            .filter(|_| self.has_transactions())?
-            .time;
-        if self
-            .stored
-            .recovery_point
-            .as_ref()
-            .is_some_and(|point| now - point.time < STALE_AFTER_MS)
-        {
+        let now = self.latest.as_ref()?.time;
+        let point = self.stored.recovery_point.as_ref();
+
+        let is_recent = point.is_some_and(|point| now - point.time < STALE_AFTER_MS);
+        if is_recent || !self.has_transactions() {
             return None;
         }
-        let lagging = self
-            .pending
-            .first()
-            .and_then(PendingSample::lagging_partition);
-        let reason = match self.latest.as_ref()?.is_consistent {
-            true => self
-                .undecided
-                .clone()
-                .or(lagging.map(|(topic, index)| format!("{topic}-{index} is behind")))?,
-            false => {
+
+        Some(format!(
+            "the recovery point cannot advance: {}",
+            self.stall_reason()?
+        ))
+    }
+
+    /// Returns why the last samples have not become the recovery point, if that is known.
+    pub(super) fn stall_reason(&self) -> Option<String> {
+        if self
+            .latest
+            .as_ref()
+            .is_some_and(|sample| !sample.is_consistent)
+        {
+            return Some(
                 "a broker or partition of the source is unavailable, or its topics are changing"
-                    .to_owned()
-            }
-        };
-        Some(format!("the recovery point cannot advance: {reason}"))
+                    .to_owned(),
+            );
+        }
+        if let Some(reason) = &self.undecided {
+            return Some(reason.to_string());
+        }
+
+        let (topic, index) = self.pending.first()?.lagging_partition()?;
+        Some(format!("{topic}-{index} is behind"))
     }
 }

@@ -1,8 +1,12 @@
 //! Tests when samples become recovery points. Partition 0 has transactions, and partition 1 has none.
 
+mod cutovers;
+
 use super::MirrorCoordinator;
 use crate::stored::StoredPartition;
-use crate::{GroupOffset, GroupOffsets, SampledPartition, SourceSample, StoredMirror};
+use crate::{
+    GroupOffset, GroupOffsets, RequestSpan, SampledPartition, SourceSample, StoredMirror, Tick,
+};
 use metadata::Mirror;
 use protocol::messages::sync_mirror_replicas_response::{MirrorLeaderStatus, TransactionFragment};
 use protocol::mirror::{CutoverKind, MirrorState};
@@ -18,6 +22,23 @@ fn new_coordinator() -> MirrorCoordinator {
         partitions,
         ..StoredMirror::default()
     })
+}
+
+fn mirror() -> Mirror {
+    Mirror::new(String::new(), Uuid::ZERO, String::new(), [].into())
+}
+
+/// Returns a mirror that waits for a cutover of `topics`, or of all topics if that is empty.
+fn cutting_over(cutover: CutoverKind, topics: &[&str]) -> Mirror {
+    Mirror {
+        state: match cutover {
+            CutoverKind::Promotion => MirrorState::Promoting,
+            _ => MirrorState::FailingOver,
+        },
+        selection: topics.iter().map(|topic| (*topic).to_owned()).collect(),
+        cutover,
+        ..mirror()
+    }
 }
 
 fn sample(time: i64, end: i64) -> SourceSample {
@@ -50,6 +71,17 @@ fn leaders(ends: [i64; 2]) -> Vec<MirrorLeaderStatus<'static>> {
     ends.into_iter().zip(0..).map(leader).collect()
 }
 
+/// Returns a transaction with one record, whose commit marker is at `marker_offset`.
+fn commit(producer_id: i64, marker_offset: i64) -> TransactionFragment {
+    TransactionFragment {
+        producer_id,
+        first_offset: marker_offset - 1,
+        last_offset: marker_offset - 1,
+        marker_offset,
+        ..TransactionFragment::default()
+    }
+}
+
 /// Runs a cycle, and returns the time of the recovery point.
 fn cycle(
     coordinator: &mut MirrorCoordinator,
@@ -67,8 +99,7 @@ fn cycle(
 
 /// Returns the rollback offset and the log start offset that partition 0 is given.
 fn directive(coordinator: &MirrorCoordinator) -> (i64, i64) {
-    let mirror = Mirror::new(String::new(), Uuid::ZERO, String::new(), [].into());
-    let first = coordinator.directives(&mirror).next().unwrap();
+    let first = coordinator.directives(&mirror()).next().unwrap();
     (first.rollback_offset, first.log_start_offset)
 }
 
@@ -131,7 +162,7 @@ fn recovery_point_is_not_exact_once_a_groups_input_was_skipped() {
                 .has_exact_groups,
             is_exact
         );
-        assert_eq!(coordinator.stored.cutover_notes.is_empty(), is_exact);
+        assert_eq!(coordinator.stored.missing_input_note.is_none(), is_exact);
     }
 }
 
@@ -228,23 +259,24 @@ fn recovery_point_expires_only_after_holding_back_new_records_for_an_hour() {
 }
 
 #[test]
-fn exact_group_offsets_are_preferred_for_three_seconds() {
-    let coordinator = &mut new_coordinator();
-    let inexact = |time| {
-        Some(SourceSample {
-            has_stable_groups: false,
-            ..sample(time, 20)
-        })
-    };
-    cycle(coordinator, Some(sample(0, 10)), leaders([10, 10]));
-    assert_eq!(
-        cycle(coordinator, inexact(2_999), leaders([20, 20])),
-        Some(0)
-    );
-    assert_eq!(
-        cycle(coordinator, inexact(3_000), leaders([20, 20])),
-        Some(3_000)
-    );
+fn exact_group_offsets_are_preferred_unless_that_would_lose_two_seconds() {
+    for (interval, first_inexact_point) in [(250, 1_500), (1_000, 1_000)] {
+        let coordinator = &mut new_coordinator();
+        cycle(coordinator, Some(sample(0, 10)), leaders([10, 10]));
+
+        let mut points = (1..10).map(|index| {
+            let inexact = SourceSample {
+                has_stable_groups: false,
+                ..sample(index * interval, 20)
+            };
+            cycle(coordinator, Some(inexact), leaders([20, 20]))
+        });
+
+        assert_eq!(
+            points.find(|time| *time != Some(0)),
+            Some(Some(first_inexact_point))
+        );
+    }
 }
 
 #[test]
@@ -260,7 +292,12 @@ fn truncation_below_the_recovery_point_discards_it() {
 #[test]
 fn compaction_stays_below_a_transaction_that_a_rollback_would_abort() {
     let (coordinator, mut spanned) = (&mut new_coordinator(), sample(1, 10));
-    spanned.ongoing = vec![[7].into(); 2];
+    for round in 0..3 {
+        spanned.timeline.rounds.push(RequestSpan {
+            sent: Tick(round * 10),
+            received: Tick(round * 10 + 1),
+        });
+    }
     spanned
         .partitions
         .values_mut()
@@ -299,7 +336,9 @@ fn compaction_stays_below_a_transaction_that_a_rollback_would_abort() {
 }
 
 fn is_refused(coordinator: &MirrorCoordinator, kind: CutoverKind) -> bool {
-    !coordinator.failover_blockers(kind).is_empty()
+    !coordinator
+        .failover_blockers(&cutting_over(kind, &[]))
+        .is_empty()
 }
 
 #[test]
@@ -311,6 +350,7 @@ fn default_failover_rolls_back_at_most_five_seconds() {
 
         let mut reports = leaders([20, 20]);
         reports[0].last_append_time = last_append_time;
+        reports[0].transactions.push(commit(7, 15));
         // A partition without transactions is not rolled back.
         reports[1].last_append_time = HOUR_MS;
         cycle(coordinator, None, reports);

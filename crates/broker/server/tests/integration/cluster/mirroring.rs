@@ -1,6 +1,7 @@
 //! Mirroring between two clusters: what is copied, and the lifecycle of a mirror.
 
 mod access;
+mod by_topic;
 mod cutover;
 mod faults;
 

@@ -4,6 +4,7 @@ use super::report::{
     NO_COORDINATOR, find_mirror, format_offset, print_field, print_partition_messages, print_times,
     wait_for_progress,
 };
+use super::selection::{Selection, Stage};
 use admin_tools::mirror_to_json;
 use clap::ValueEnum;
 use cli_common::confirm::ConfirmArgs;
@@ -14,7 +15,9 @@ use client::{Admin, MirrorChange};
 use protocol::messages::describe_mirrors_response::{
     DescribedMirror, MirrorProgress, MirroredPartition,
 };
-use protocol::mirror::{CutoverKind, MirrorLag, MirrorState};
+use protocol::mirror::{
+    CutoverKind, KEEP_ALL_CAVEAT, MirrorLag, MirrorState, is_exempt_from_rollback,
+};
 use tokio::time::{Duration, Instant};
 
 /// The least time between two lines that say what a cutover is waiting for.
@@ -32,47 +35,128 @@ pub(crate) enum TransactionPolicy {
     DiscardAll,
 }
 
-fn is_irreversible(mirror: &DescribedMirror<'_>) -> bool {
-    MirrorState::from_name(&mirror.state)
-        .is_some_and(|state| state == MirrorState::Stopping || state.is_finished())
+impl TransactionPolicy {
+    fn kind(self) -> CutoverKind {
+        match self {
+            TransactionPolicy::RecentRecoveryPoint => CutoverKind::RecentRecoveryPoint,
+            TransactionPolicy::RecoveryPoint => CutoverKind::RecoveryPoint,
+            TransactionPolicy::KeepAll => CutoverKind::KeepAll,
+            TransactionPolicy::DiscardAll => CutoverKind::DiscardAll,
+        }
+    }
+}
+
+/// How the wait for a cutover has ended.
+enum WaitResult {
+    Finished(Box<DescribedMirror<'static>>),
+    /// Someone has canceled the cutover, and the mirror is in this state.
+    Canceled(String),
+    /// A timeout or a signal has ended the wait. The cutover was waiting for this condition.
+    Interrupted(String),
+}
+
+/// Describes a mirror with its progress, and returns how far the cutover of `selection` has come.
+async fn describe(
+    admin: &Admin,
+    name: &str,
+    selection: &Selection,
+    connection: &ConnectionArgs,
+) -> Result<(DescribedMirror<'static>, Stage), Failure> {
+    find_mirror(admin, name).await?;
+
+    let described = tokio::time::timeout(
+        connection.timeout(),
+        wait_for_progress(admin, name, |_| true),
+    );
+    let mut mirror = described
+        .await
+        .map_err(|_| Failure::msg(NO_COORDINATOR))??;
+
+    // The definition can be newer than the progress.
+    let progress = mirror.progress.get_or_insert_default();
+    progress.state = mirror.state.clone();
+    let stage = selection.stage(progress);
+
+    Ok((mirror, stage))
 }
 
 pub(super) async fn promote(
     admin: &Admin,
     name: &str,
+    selection: &Selection,
     connection: &ConnectionArgs,
 ) -> Result<(), Failure> {
-    let (before, mut signals) = (find_mirror(admin, name).await?, ShutdownSignals::new()?);
-    if !is_irreversible(&before) {
+    let (mut before, stage) = describe(admin, name, selection, connection).await?;
+    let mut signals = ShutdownSignals::new()?;
+    let subject = selection.describe(name);
+
+    if matches!(stage, Stage::NotStarted | Stage::Waiting) {
+        selection.check(
+            before.progress.get_or_insert_default(),
+            CutoverKind::Promotion,
+        )?;
         admin
-            .alter_mirror(name, &MirrorChange::Cutover(CutoverKind::Promotion))
+            .alter_mirror(name, &selection.change(CutoverKind::Promotion))
             .await?;
     }
-    match wait_for_cutover(admin, name, connection, &mut signals)
-        .await
-        .unwrap_or_else(|error| Err(error.into_message()))
-    {
-        Ok(mirror) if mirror.state == MirrorState::Promoted.name() => {
-            print_result(&mirror, connection.output)
+
+    let reason = match wait_for_cutover(admin, name, selection, connection, &mut signals).await {
+        Ok(WaitResult::Finished(mut mirror)) => {
+            if !selection.was_promoted(mirror.progress.get_or_insert_default()) {
+                return Err(Failure::msg(format!(
+                    "{subject} was not promoted: it has failed over"
+                )));
+            }
+            return print_result(*mirror, selection, connection.output);
         }
-        Ok(mirror) => Err(Failure::msg(format!(
-            "mirror {name} was not promoted: its state is {}",
-            mirror.state
-        ))),
-        Err(reason) => {
-            // Otherwise the mirror would promote itself in the source's next idle moment.
-            let undo = if before.state == MirrorState::Paused.name() {
-                MirrorChange::Pause
-            } else {
-                MirrorChange::Resume
-            };
-            Err(Failure::msg(match admin.alter_mirror(name, &undo).await {
-                Ok(()) => format!("canceled the promotion of mirror {name}: {reason}"),
-                Err(error) => {
-                    format!("the promotion of mirror {name} continues in the background: {error}")
-                }
-            }))
+        Ok(WaitResult::Canceled(state)) => {
+            return Err(Failure::msg(format!(
+                "{subject} was not promoted: its state is {state}"
+            )));
         }
+        Ok(WaitResult::Interrupted(reason)) => reason,
+        Err(error) => error.into_message(),
+    };
+
+    // Otherwise the mirror would promote itself in the source's next idle moment.
+    let undo = if before.state == MirrorState::Paused.name() {
+        MirrorChange::Pause
+    } else {
+        MirrorChange::Resume
+    };
+    let message = match cancel(admin, name, selection, &undo, connection).await {
+        Ok(()) => format!("canceled the promotion of {subject}: {reason}"),
+        Err(error) => format!(
+            "the promotion of {subject} continues in the background: {}",
+            error.into_message()
+        ),
+    };
+    Err(Failure::msg(message))
+}
+
+/// Cancels a cutover with `undo`, and fails if that was too late.
+async fn cancel(
+    admin: &Admin,
+    name: &str,
+    selection: &Selection,
+    undo: &MirrorChange,
+    connection: &ConnectionArgs,
+) -> Result<(), Failure> {
+    admin.alter_mirror(name, undo).await?;
+    if let Selection::All = selection {
+        return Ok(());
+    }
+
+    // A mirror accepts the change also when the selected topics have just left it.
+    let settled = wait_for_progress(admin, name, |progress| {
+        selection.stage(progress) != Stage::Waiting
+    });
+    let settled = tokio::time::timeout(connection.timeout(), settled).await;
+    let mirror = settled.map_err(|_| Failure::msg(NO_COORDINATOR))??;
+
+    match selection.stage(&mirror.progress.unwrap_or_default()) {
+        Stage::NotStarted => Ok(()),
+        _ => Err(Failure::msg("the topics have already left the mirror")),
     }
 }
 
@@ -80,44 +164,53 @@ pub(super) async fn promote(
 pub(super) async fn fail_over(
     admin: &Admin,
     name: &str,
+    selection: &Selection,
     policy: TransactionPolicy,
     confirm: Option<ConfirmArgs>,
     connection: &ConnectionArgs,
 ) -> Result<(), Failure> {
-    if !is_irreversible(&find_mirror(admin, name).await?) {
-        let described = tokio::time::timeout(
-            connection.timeout(),
-            wait_for_progress(admin, name, |_| true),
-        )
-        .await;
-        let mut preview = described.map_err(|_| Failure::msg(NO_COORDINATOR))??;
+    let (mut preview, stage) = describe(admin, name, selection, connection).await?;
+    let subject = selection.describe(name);
+
+    if matches!(stage, Stage::NotStarted | Stage::Waiting) {
         let progress = preview.progress.get_or_insert_default();
-        let (kind, removed) = apply_policy(progress, policy)?;
+        selection.check(progress, policy.kind())?;
+        selection.narrow(progress);
+
+        let removed = apply_policy(progress, policy)?;
         let summary = format!(
-            "{name}: up to {} known to be missing, of which {removed} would be rolled back",
+            "up to {} known to be missing, of which {removed} would be rolled back",
             format_count(progress.lag().records, "record")
         );
         progress.notes.iter().for_each(output::print_warning);
+
         let Some(confirm) = confirm else {
-            return print_missing(
-                &preview,
-                &format!("dry run of mirror {summary}"),
-                connection.output,
-            );
+            let headline = format!("dry run of {subject}: {summary}");
+            print_missing(&preview, &headline, connection.output)?;
+            return match (&preview.progress, connection.output) {
+                (Some(progress), OutputFormat::Text) => print_partition_messages(progress),
+                _ => Ok(()),
+            };
         };
-        confirm.ask("fail over", "mirror", &[summary])?;
+
+        let action = match selection {
+            Selection::All => "fail over",
+            Selection::Topics(_) => "fail over part of",
+        };
+        confirm.ask(action, "mirror", &[format!("{name}: {summary}")])?;
         admin
-            .alter_mirror(name, &MirrorChange::Cutover(kind))
+            .alter_mirror(name, &selection.change(policy.kind()))
             .await?;
     }
-    match wait_for_cutover(admin, name, connection, &mut ShutdownSignals::new()?).await? {
-        Ok(mirror) if is_irreversible(&mirror) => print_result(&mirror, connection.output),
-        Ok(mirror) => Err(Failure::msg(format!(
-            "the failover was canceled: the state of mirror {name} is {}",
-            mirror.state
+
+    let mut signals = ShutdownSignals::new()?;
+    match wait_for_cutover(admin, name, selection, connection, &mut signals).await? {
+        WaitResult::Finished(mirror) => print_result(*mirror, selection, connection.output),
+        WaitResult::Canceled(state) => Err(Failure::msg(format!(
+            "the failover was canceled: the state of mirror {name} is {state}"
         ))),
-        Err(reason) => Err(Failure::msg(format!(
-            "the failover of mirror {name} continues in the background: {reason}"
+        WaitResult::Interrupted(reason) => Err(Failure::msg(format!(
+            "the failover of {subject} continues in the background: {reason}"
         ))),
     }
 }
@@ -126,12 +219,20 @@ pub(super) async fn fail_over(
 fn apply_policy(
     progress: &mut MirrorProgress<'_>,
     policy: TransactionPolicy,
-) -> Result<(CutoverKind, i64), Failure> {
+) -> Result<i64, Failure> {
+    let can_roll_back = |topic: &str, one: &MirroredPartition<'_>| {
+        one.rollback_offset >= 0 && !is_exempt_from_rollback(topic)
+    };
+    if !progress
+        .partitions()
+        .any(|(topic, one)| can_roll_back(topic, one))
+    {
+        return Ok(0);
+    }
+
     let is_refused = match policy {
         TransactionPolicy::RecentRecoveryPoint => !progress.failover_refusal.is_empty(),
-        TransactionPolicy::RecoveryPoint => {
-            progress.has_transactions() && progress.recovery_point_time < 0
-        }
+        TransactionPolicy::RecoveryPoint => progress.recovery_point_time < 0,
         TransactionPolicy::KeepAll | TransactionPolicy::DiscardAll => false,
     };
     if is_refused {
@@ -141,94 +242,129 @@ fn apply_policy(
         )));
     }
 
-    let kind = match policy {
-        TransactionPolicy::RecentRecoveryPoint => CutoverKind::RecentRecoveryPoint,
-        TransactionPolicy::RecoveryPoint => CutoverKind::RecoveryPoint,
-        TransactionPolicy::KeepAll => return Ok((CutoverKind::KeepAll, 0)),
-        TransactionPolicy::DiscardAll => CutoverKind::DiscardAll,
-    };
-    let lower = |one: &mut MirroredPartition<'_>| {
-        let end = if kind == CutoverKind::DiscardAll {
-            0
-        } else {
-            one.rollback_offset.min(one.mirrored_end_offset)
-        };
-        std::mem::replace(&mut one.mirrored_end_offset, end) - end
-    };
-    let partitions = progress
-        .topics
-        .iter_mut()
-        .flat_map(|topic| &mut topic.partitions);
-    Ok((
-        kind,
-        partitions
-            .filter(|one| one.rollback_offset >= 0)
-            .map(lower)
-            .fold(0, i64::saturating_add),
-    ))
+    if policy == TransactionPolicy::KeepAll {
+        progress.atomicity_caveat = KEEP_ALL_CAVEAT.into();
+        return Ok(0);
+    }
+
+    let mut total = 0_i64;
+    for topic in &mut progress.topics {
+        for one in topic
+            .partitions
+            .iter_mut()
+            .filter(|one| can_roll_back(&topic.name, one))
+        {
+            let end = match policy {
+                TransactionPolicy::DiscardAll => 0,
+                _ => one.rollback_offset.min(one.mirrored_end_offset),
+            };
+            let removed = one.mirrored_end_offset - end;
+            one.mirrored_end_offset = end;
+
+            if removed > 0 {
+                let records = format_count(removed, "record");
+                one.last_incident =
+                    format!("would roll back up to {records} from offset {end}").into();
+            }
+            total = total.saturating_add(removed);
+        }
+    }
+    Ok(total)
 }
 
-/// Waits until a cutover has ended or was canceled. After a timeout or a signal, returns what it was waiting for.
+/// Waits until a cutover has ended or was canceled, and prints what it is waiting for.
 async fn wait_for_cutover(
     admin: &Admin,
     name: &str,
+    selection: &Selection,
     connection: &ConnectionArgs,
     signals: &mut ShutdownSignals,
-) -> Result<Result<DescribedMirror<'static>, String>, Failure> {
-    let (mut reason, mut has_started) = (NO_COORDINATOR.to_owned(), false);
-    let mut reported = (String::new(), Instant::now());
+) -> Result<WaitResult, Failure> {
+    let mut reason = NO_COORDINATOR.to_owned();
+    let mut stage = Stage::NotStarted;
+    let mut reported_reason = String::new();
+    let mut reported_at = Instant::now();
+
     let ended = wait_for_progress(admin, name, |progress| {
-        let state = MirrorState::from_name(&progress.state);
-        let is_running = matches!(
-            state,
-            Some(MirrorState::Promoting | MirrorState::FailingOver | MirrorState::Stopping)
-        );
-        has_started |= is_running;
         reason = match &progress.waiting_for[..] {
             [] => "the mirror is checking the source and its partitions".to_owned(),
             [only] => only.to_string(),
             [first, ..] => format!("{first} (`thalweg mirror describe {name}` shows more)"),
         };
-        if !progress.waiting_for.is_empty()
-            && reason != reported.0
-            && reported.1.elapsed() >= REPORT_INTERVAL
-        {
+
+        let is_news = !progress.waiting_for.is_empty() && reason != reported_reason;
+        if is_news && reported_at.elapsed() >= REPORT_INTERVAL {
             eprintln!("waiting: {reason}");
-            reported = (reason.clone(), Instant::now());
+            reported_reason.clone_from(&reason);
+            reported_at = Instant::now();
         }
-        state.is_some_and(MirrorState::is_finished) || (has_started && !is_running)
+
+        let had_started = stage != Stage::NotStarted;
+        stage = selection.stage(progress);
+        stage == Stage::Finished || (had_started && stage == Stage::NotStarted)
     });
-    tokio::select! {
-        mirror = ended => return mirror.map(Ok),
-        () = tokio::time::sleep(connection.timeout()), if connection.explicit_timeout().is_some() => {}
-        () = signals.next() => {}
-    }
-    Ok(Err(reason))
+
+    let mirror = tokio::select! {
+        mirror = ended => Some(mirror?),
+        () = tokio::time::sleep(connection.timeout()), if connection.explicit_timeout().is_some() => None,
+        () = signals.next() => None,
+    };
+
+    Ok(match mirror {
+        Some(mirror) if stage == Stage::Finished => WaitResult::Finished(Box::new(mirror)),
+        Some(mirror) => WaitResult::Canceled(mirror.state.into_owned()),
+        None => WaitResult::Interrupted(reason),
+    })
 }
 
-fn print_result(mirror: &DescribedMirror<'_>, format: OutputFormat) -> Result<(), Failure> {
-    let (name, progress) = (&mirror.name, mirror.progress.clone().unwrap_or_default());
-    let (topics, missing) = (
-        format_count(progress.topics.len(), "writable topic"),
-        progress.lag().records,
-    );
-    if mirror.state == MirrorState::Promoted.name() && missing == 0 {
-        let sentence = format!(
-            "promoted mirror {name}: {topics}, {}, nothing missing",
-            format_count(progress.group_count, "group")
-        );
+fn print_result(
+    mut mirror: DescribedMirror<'_>,
+    selection: &Selection,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    let mut progress = mirror.progress.take().unwrap_or_default();
+    let was_promoted = selection.was_promoted(&progress);
+    let remaining = progress
+        .topics
+        .iter()
+        .filter(|topic| topic.earlier_cutover.is_empty())
+        .count();
+
+    selection.narrow(&mut progress);
+    mirror.progress = Some(progress.clone());
+    let mirror = &mirror;
+
+    let subject = selection.describe(&mirror.name);
+    let topics = format_count(progress.topics.len(), "writable topic");
+    let missing = progress.lag().records;
+
+    if was_promoted && missing == 0 {
+        let completeness = "nothing missing";
+        let sentence = match selection {
+            Selection::All => {
+                let groups = format_count(progress.group_count, "group");
+                format!("promoted {subject}: {topics}, {groups}, {completeness}")
+            }
+            Selection::Topics(_) => {
+                let remaining = format_count(remaining, "topic");
+                format!("promoted {subject}: {topics}, {completeness}; still mirroring {remaining}")
+            }
+        };
         output::print_result(format, mirror_to_json(mirror), sentence)?;
     } else {
-        let verb = mirror.state.replace('-', " ");
+        let verb = if was_promoted {
+            "promoted"
+        } else {
+            "failed over"
+        };
+        let missing = format_count(missing, "record");
         print_missing(
             mirror,
-            &format!(
-                "{verb} mirror {name}: {topics}, {} known to be missing",
-                format_count(missing, "record")
-            ),
+            &format!("{verb} {subject}: {topics}, {missing} known to be missing"),
             format,
         )?;
     }
+
     if format == OutputFormat::Text {
         print_partition_messages(&progress)?;
     }

@@ -11,7 +11,7 @@ use client::Admin;
 use protocol::messages::describe_mirrors_response::{
     DescribedMirror, MirrorProgress, MirroredPartition, MirroredTopic,
 };
-use protocol::mirror::{MirrorLag, MirrorState};
+use protocol::mirror::{CutoverKind, MirrorLag, MirrorPartitionState, MirrorState};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -149,7 +149,14 @@ pub(super) fn print_mirror(
         return output::print_json_line(&mirror_to_json(mirror));
     }
     print_field("mirror", &mirror.name)?;
-    print_field("state", &mirror.state)?;
+    if mirror.selection.is_empty() {
+        print_field("state", &mirror.state)?;
+    } else {
+        print_field(
+            "state",
+            format!("{} {}", mirror.state, mirror.selection.join(", ")),
+        )?;
+    }
     print_field(
         "source",
         format!("{} (cluster {})", mirror.source(), mirror.source_cluster_id),
@@ -232,6 +239,12 @@ pub(super) fn print_times(progress: &MirrorProgress<'_>) -> Result<(), Failure> 
     if !progress.has_transactions() {
         return Ok(());
     }
+    if !progress.atomicity_caveat.is_empty() {
+        print_field(
+            "transactions",
+            format!("may be visible in part: {}", progress.atomicity_caveat),
+        )?;
+    }
     let offsets = if progress.has_exact_group_offsets {
         "exact group offsets"
     } else {
@@ -273,10 +286,17 @@ fn topic_row(topic: &MirroredTopic<'_>) -> Vec<String> {
             format!("{count} {state}")
         }
     });
+    let mut state = states.collect::<Vec<_>>().join(", ");
+    if !topic.earlier_cutover.is_empty() && state == MirrorPartitionState::Stopped.name() {
+        state = match CutoverKind::from_name(&topic.earlier_cutover) {
+            Some(CutoverKind::Promotion) => MirrorState::Promoted.name().to_owned(),
+            _ => MirrorState::FailedOver.name().to_owned(),
+        };
+    }
     let cells = [
         topic.name.to_string(),
         topic.partitions.len().to_string(),
-        states.collect::<Vec<_>>().join(", "),
+        state,
     ];
     cells
         .into_iter()
