@@ -4,7 +4,7 @@ use protocol::messages::metadata_response::{MetadataResponse, MetadataResponseTo
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::Instant;
-use types::{ErrorCode, Uuid};
+use types::{ErrorCode, LeaderEpoch, Uuid};
 
 /// A broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,6 +65,20 @@ pub struct TopicMetadata {
     pub internal: bool,
     /// The partitions, sorted by number.
     pub partitions: Vec<PartitionMetadata>,
+}
+
+impl TopicMetadata {
+    /// Returns a number that grows whenever a Thalweg mirror takes over or releases the topic, and when the topic is
+    /// restored from a backup. It is 0 for a topic whose records were all written to this cluster.
+    ///
+    /// Each of these events can give an offset to another record, even if the topic keeps its ID.
+    #[must_use]
+    pub fn generation(&self) -> u32 {
+        let epochs = self.partitions.iter().map(|one| one.leader_epoch);
+        let highest = epochs.fold(0, i32::max);
+
+        (highest / LeaderEpoch::CLUSTER_GAP).unsigned_abs()
+    }
 }
 
 /// Cached metadata of a cluster.

@@ -146,6 +146,8 @@ pub(crate) struct InputPartition {
     fetch_position: i64,
     /// The group's committed offset, or 0 if there is none. A restart resumes here.
     pub(crate) committed: i64,
+    /// The committed offset at the last purge of the repartition topics. The next one deletes the records below it.
+    pub(crate) purgeable: i64,
     /// Whether the consumer has fetched all records that are currently available in this partition.
     pub(crate) is_fully_fetched: bool,
     pub(crate) is_paused: bool,
@@ -168,6 +170,7 @@ impl InputPartition {
             next,
             fetch_position,
             committed,
+            purgeable: 0,
             is_fully_fetched,
             is_paused,
         }

@@ -65,8 +65,8 @@ pub struct StreamsOptions {
     /// `commit.interval.ms`: the minimum time between commits. The first record after an idle period is committed
     /// immediately.
     pub commit_interval: Duration,
-    /// `repartition.purge.interval.ms`: how often records below the committed offsets are deleted from repartition
-    /// topics.
+    /// `repartition.purge.interval.ms`: how often processed records are deleted from repartition topics, and how long
+    /// they stay at least.
     pub purge_interval: Duration,
     /// `num.stream.threads`.
     pub threads: usize,

@@ -76,7 +76,8 @@ impl SourceTopicIds {
         Ok(())
     }
 
-    /// Fails if a source topic has another ID than in `original`, unless the whole cluster was restored from a backup.
+    /// Fails if a source topic has another ID than in `original`, unless it was mirrored or restored together with
+    /// the group's offsets.
     pub(crate) async fn check_original(
         &self,
         original: &BTreeMap<String, Uuid>,
@@ -95,7 +96,11 @@ impl SourceTopicIds {
             let Err(recreated) = self.check_id(name, *id) else {
                 continue;
             };
-            if !may_be_restored {
+
+            // A mirror keeps the IDs of only some topics.
+            let topic = metadata.topics.get(name);
+            let is_from_another_cluster = topic.is_some_and(|topic| topic.generation() > 0);
+            if !may_be_restored && !is_from_another_cluster {
                 return Err(recreated);
             }
 

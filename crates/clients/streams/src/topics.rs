@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::options::StreamsOptions;
 use crate::resolved_topology::InternalTopic;
-use client::{Admin, Client, ClusterMetadata, ConfigResource, NewTopic};
+use client::{Admin, Client, ClusterMetadata, ConfigResource, NewTopic, TopicMetadata};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{CollectMap, ErrorCode, Uuid};
@@ -11,8 +11,7 @@ use types::{CollectMap, ErrorCode, Uuid};
 /// The topic config that limits how far a record's timestamp may be ahead of the broker's clock.
 pub(crate) const TIMESTAMP_LIMIT_CONFIG: &str = "message.timestamp.after.max.ms";
 
-/// Creates the topics that are missing from `known`. Returns each topic's ID, which distinguishes a re-created topic
-/// from its predecessor.
+/// Creates the topics that are missing from `known`. Returns each topic's [`history_id`].
 ///
 /// # Errors
 ///
@@ -25,11 +24,12 @@ pub(crate) async fn ensure_topics(
 ) -> Result<BTreeMap<Arc<str>, Uuid>, Error> {
     let mut ids = BTreeMap::new();
     for topic in topics {
-        let found = known.topics.get(&*topic.name);
-        let (id, partitions) = match found {
-            Some(found) => (found.id, found.partitions.len()),
+        let found = match known.topics.get(&*topic.name) {
+            Some(found) => found.clone(),
             None => create_internal_topic(admin, topic, options).await?,
         };
+
+        let partitions = found.partitions.len();
         if i32::try_from(partitions) != Ok(topic.partitions) {
             return Err(Error::partitions_changed(format!(
                 "internal topic {} has {partitions} partitions, but the application needs {} because its input \
@@ -39,9 +39,15 @@ pub(crate) async fn ensure_topics(
         }
 
         enforce_configs(admin, &topic.name, options).await?;
-        ids.insert(topic.name.clone(), id);
+        ids.insert(topic.name.clone(), history_id(&found));
     }
     Ok(ids)
+}
+
+/// Returns an ID that changes whenever local state from a topic may no longer match its records: when the topic is
+/// created again, and after a failover or failback, which keep the topic ID but reuse offsets.
+fn history_id(topic: &TopicMetadata) -> Uuid {
+    Uuid(topic.id.0 ^ u128::from(topic.generation()))
 }
 
 /// Sets [`StreamsOptions::enforced_topic_configs`] on a topic.
@@ -65,7 +71,7 @@ async fn create_internal_topic(
     admin: &Admin,
     topic: &InternalTopic,
     options: &StreamsOptions,
-) -> Result<(Uuid, usize), Error> {
+) -> Result<TopicMetadata, Error> {
     let new = NewTopic {
         name: topic.name.to_string(),
         partitions: Some(topic.partitions),
@@ -111,7 +117,7 @@ pub(crate) async fn ensure_single_partition_topic(
     enforce_configs(&admin, name, options).await
 }
 
-async fn create_if_missing(admin: &Admin, new: &NewTopic) -> Result<(Uuid, usize), Error> {
+async fn create_if_missing(admin: &Admin, new: &NewTopic) -> Result<TopicMetadata, Error> {
     match admin.create_topic(new, false).await {
         Ok(_) => {}
         // Another instance created it first.
@@ -120,6 +126,37 @@ async fn create_if_missing(admin: &Admin, new: &NewTopic) -> Result<(Uuid, usize
     }
     // Passing `true` makes the call wait until the broker's metadata includes the new topic. It cannot auto-create a
     // topic here, because the topic already exists.
-    let created = admin.client().refresh_topic(&new.name, true).await?;
-    Ok((created.id, created.partitions.len()))
+    Ok(admin.client().refresh_topic(&new.name, true).await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::history_id;
+    use client::{PartitionMetadata, TopicMetadata};
+    use types::Uuid;
+
+    #[test]
+    fn local_state_survives_elections_but_not_a_cutover() {
+        let id_in_epoch = |leader_epoch| {
+            let partition = PartitionMetadata {
+                partition: 0,
+                leader: 1,
+                leader_epoch,
+                replicas: vec![1],
+                isr: vec![1],
+                offline: Vec::new(),
+            };
+            history_id(&TopicMetadata {
+                name: "app-counts-changelog".to_owned(),
+                id: Uuid(77),
+                internal: false,
+                partitions: vec![partition],
+            })
+        };
+
+        assert_eq!([-1, 0, 500].map(id_in_epoch), [Uuid(77); 3]);
+        assert_eq!(id_in_epoch(201_000), id_in_epoch(201_500));
+        assert_ne!(id_in_epoch(201_000), id_in_epoch(0));
+        assert_ne!(id_in_epoch(201_000), id_in_epoch(402_000));
+    }
 }

@@ -78,7 +78,7 @@ pub(crate) struct SharedAppState {
     pub(crate) options: StreamsOptions,
     pub(crate) stores: Arc<StoreManager>,
     pub(crate) global_tables: GlobalTables,
-    /// The IDs of the application's internal topics, by name.
+    /// The application's internal topics by name, each with an ID that changes when its records are replaced.
     pub(crate) internal: BTreeMap<Arc<str>, Uuid>,
     pub(crate) source_topic_ids: SourceTopicIds,
     /// The tasks whose state is up to date in this process.

@@ -346,22 +346,29 @@ impl Worker {
     /// Records are deleted only up to the committed offsets, because the application resumes there after a restart. The
     /// consumer's position would not be a safe limit: skipping transaction markers and aborted records can move it past
     /// the committed offset without triggering a commit.
+    ///
+    /// A record also stays for one interval after its commit, so that a mirror that lags by less than that copies it.
+    /// Such a mirror fails over to earlier offsets, from which the application needs the record again.
     pub(super) fn purge_repartition_topics(&mut self) {
         if self.repartition_purged_at.elapsed() < self.shared.options.purge_interval {
             return;
         }
         self.repartition_purged_at = Instant::now();
-        let mut done = Vec::new();
-        for task in self.tasks.values() {
-            let ours = task
-                .inputs
-                .iter()
-                .filter(|input| self.shared.topology.is_internal(input.topic));
-            done.extend(ours.map(|input| (input.name.clone(), task.id.partition, input.committed)));
+
+        let mut processed = Vec::new();
+        for task in self.tasks.values_mut() {
+            for input in &mut task.inputs {
+                let offset = std::mem::replace(&mut input.purgeable, input.committed);
+
+                if offset > 0 && self.shared.topology.is_internal(input.topic) {
+                    processed.push((input.name.clone(), task.id.partition, offset));
+                }
+            }
         }
+
         let admin = Admin::new(self.client.clone());
         tokio::task::spawn_local(async move {
-            for (topic, partition, offset) in done.into_iter().filter(|(.., offset)| *offset > 0) {
+            for (topic, partition, offset) in processed {
                 if let Err(error) = admin.delete_records(&topic, partition, offset).await {
                     tracing::warn!(%topic, partition, %error, "failed to purge a repartition topic; will retry");
                 }
