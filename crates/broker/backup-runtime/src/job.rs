@@ -3,6 +3,7 @@
 mod groups;
 mod leaders;
 mod log_copy;
+mod repartition;
 mod size_limit;
 
 pub use leaders::MAX_PARTITIONS_PER_REQUEST;
@@ -16,9 +17,12 @@ use backup::{
 use client::Admin;
 use metadata::MetadataImage;
 use remote_storage::MAX_DOCUMENT_BYTES;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use types::Uuid;
+
+const MAX_CONCURRENT_COPIES: usize = 4;
 
 /// The inputs of one backup.
 pub struct BackupJob<'a> {
@@ -57,6 +61,32 @@ struct PartitionTask<'a> {
     backup: &'a mut PartitionBackup,
 }
 
+/// The steps in which a backup stores records, in order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    /// Repartition topics come first, because the results of the records that they have deleted are in other topics.
+    Repartition,
+    /// Some compacted topics hold the progress of what is written to the remaining topics.
+    Copied,
+    Remaining,
+    /// The schemas come last, so that they include the schema of every record.
+    Schemas,
+}
+
+impl PartitionTask<'_> {
+    fn stage(&self) -> Stage {
+        if self.topic == SCHEMAS_TOPIC {
+            Stage::Schemas
+        } else if self.coverage != Coverage::Copied {
+            Stage::Remaining
+        } else if backup::is_repartition_topic(self.topic) {
+            Stage::Repartition
+        } else {
+            Stage::Copied
+        }
+    }
+}
+
 impl BackupJob<'_> {
     /// Takes a backup of cluster `instance`, with the random ID `id`.
     ///
@@ -91,29 +121,18 @@ impl BackupJob<'_> {
             },
         };
 
+        if self.compacted_max_bytes > 0 {
+            backup.cover_application_topics(&self.known_group_ids(previous.as_ref()).await);
+        }
         backup.inherit(
             previous,
             &self.store.list(&backup::records_dir(instance)).await?,
         );
+
         self.read_groups(&mut backup).await;
-        // Compacted topics come first, because some hold the progress of what is written to other topics. The schemas
-        // come last, so that they include the schema of every record.
-        let (schemas, others): (Vec<_>, Vec<_>) =
-            tasks(&mut backup.topics).partition(|task| task.topic == SCHEMAS_TOPIC);
-        let (copied, others): (Vec<_>, Vec<_>) = others
-            .into_iter()
-            .partition(|task| task.coverage == Coverage::Copied);
-        let mut truncated = None;
-        for mut stage in [copied, others, schemas] {
-            self.prepare_partitions(&mut stage).await;
-            self.copy_logs(name, &mut stage).await;
-            let lost = stage.iter().find(|task| task.has_lost_records);
-            truncated = truncated.or(lost.map(|task| format!("{}-{}", task.topic, task.index)));
-            let complete = stage
-                .into_iter()
-                .filter(|task| task.backup.problem.is_none());
-            complete.for_each(|task| task.backup.complete_at_ms = self.time_ms);
-        }
+        let truncated = self.store_records(name, &mut backup).await;
+        self.mark_running_applications(&mut backup).await;
+
         if let Some((partition, previous)) = truncated.zip(previous_name) {
             backup.add_loss(partition, previous.id);
         }
@@ -128,6 +147,35 @@ impl BackupJob<'_> {
             .write(&name.key(), &to_json(&backup), self.bytes_per_second)
             .await?;
         Ok((name, backup))
+    }
+
+    /// Stores the records of all partitions. Returns the name of a partition that has lost records, if there is one.
+    async fn store_records(&self, name: BackupName, backup: &mut Backup) -> Option<String> {
+        let mut stages = BTreeMap::<Stage, Vec<_>>::new();
+        for task in tasks(&mut backup.topics) {
+            stages.entry(task.stage()).or_default().push(task);
+        }
+
+        let mut truncated = None;
+        for (stage, mut tasks) in stages {
+            if stage == Stage::Repartition {
+                self.copy_repartition_logs(name, &mut tasks).await;
+            } else {
+                self.prepare_partitions(tasks.iter_mut().collect()).await;
+                self.copy_logs(name, &mut tasks).await;
+            }
+
+            for task in tasks {
+                if task.has_lost_records && truncated.is_none() {
+                    truncated = Some(format!("{}-{}", task.topic, task.index));
+                }
+                if task.backup.problem.is_none() {
+                    task.backup.complete_at_ms = self.time_ms;
+                }
+            }
+        }
+
+        truncated
     }
 
     /// Reads the newest of `names`, from which the next backup inherits.

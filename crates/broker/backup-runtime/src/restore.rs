@@ -237,6 +237,9 @@ impl RestorePlan {
                 .push(format!("the backup is incomplete: {problem}"));
         }
 
+        self.warnings
+            .extend(self.backup.running_applications_warning());
+
         for DataLoss {
             partition,
             backup_id,

@@ -289,17 +289,29 @@ impl Coverage {
 }
 
 impl PartitionBackup {
+    /// Returns false if the log has lost the last record of its copy, other than by advancing its start offset. The
+    /// other fields must describe the current log.
+    #[must_use]
+    pub fn is_copy_in_log(&self) -> bool {
+        let Some(last) = self.copy.chunks.last() else {
+            return true;
+        };
+        if last.end_offset <= self.log_start {
+            return true;
+        }
+
+        let epoch = self
+            .epoch_history()
+            .epoch_for_offset(Offset(last.end_offset - 1));
+        last.end_offset <= self.high_watermark && epoch == Some(LeaderEpoch(last.last_epoch))
+    }
+
     /// Returns the offset from which the log copy can be continued, or `None` if the log must be copied in full. The
     /// other fields must describe the current log.
     #[must_use]
     pub fn copy_resume_offset(&self, now_ms: i64, delete_retention_ms: i64) -> Option<i64> {
         let last = self.copy.chunks.last()?;
-        let is_prefix = self.log_start < last.end_offset
-            && last.end_offset <= self.high_watermark
-            && self
-                .epoch_history()
-                .epoch_for_offset(Offset(last.end_offset - 1))
-                == Some(LeaderEpoch(last.last_epoch));
+        let is_prefix = self.log_start < last.end_offset && self.is_copy_in_log();
         let (full, increments) = self
             .copy
             .chunks

@@ -98,7 +98,7 @@ pub enum Coverage {
     Tiered,
     /// The topic is tiered, but its configs delay or disable uploads.
     TieredWithDelay,
-    /// The topic is compacted, and each backup copies its batches.
+    /// The topic is compacted or belongs to a streams application, and each backup copies its batches.
     Copied,
     /// The topic is compacted, but copying is disabled.
     CopyDisabled,
@@ -202,10 +202,13 @@ pub struct GroupBackup {
     pub is_share_group: bool,
     /// The offsets.
     pub offsets: Vec<GroupOffset>,
+    /// Whether the group is a streams application whose topics in the backup may include input past these offsets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_later_state: bool,
 }
 
 /// A group's offset in one partition.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupOffset {
     /// The topic ID, so that the offset is never applied to another topic with the same name.
     #[serde(with = "uuid_text")]

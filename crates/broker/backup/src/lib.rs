@@ -2,6 +2,7 @@
 //!
 //! This crate does no I/O. The `backup-runtime` crate accesses the cluster and the object store.
 
+mod applications;
 mod bucket;
 mod capture;
 mod format;
@@ -11,6 +12,7 @@ mod recovery;
 mod retention;
 mod selection;
 
+pub use applications::is_repartition_topic;
 pub use bucket::{StoredTopic, stored_topics};
 pub use capture::{
     SCHEMAS_TOPIC, backups_being_restored, is_backed_up, is_restore_in_progress, truncated_segments,

@@ -272,6 +272,69 @@ fn topic(id: u128, partition: PartitionBackup) -> TopicBackup {
 }
 
 #[test]
+fn internal_topics_of_existing_groups_are_copied() {
+    use Coverage::{Copied, NotTiered, Tiered};
+
+    let cases = [
+        ("my-app-by-user-repartition", NotTiered, Copied),
+        ("my-app-by-city-repartition", Tiered, Copied),
+        ("my-app-join-changelog", NotTiered, Copied),
+        ("my-app-tiered-changelog", Tiered, Tiered),
+        (
+            "my-app-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-0000000014-topic",
+            NotTiered,
+            Copied,
+        ),
+        ("my-app-events", NotTiered, NotTiered),
+        ("my-apples-changelog", NotTiered, NotTiered),
+    ];
+
+    for (name, coverage, expected) in cases {
+        let topic = TopicBackup {
+            name: name.to_owned(),
+            coverage,
+            ..topic(1, PartitionBackup::default())
+        };
+        let mut backup = Backup {
+            topics: vec![topic],
+            ..Backup::default()
+        };
+
+        backup.cover_application_topics(&["my-app".to_owned()].into());
+
+        assert_eq!(backup.topics[0].coverage, expected, "{name}");
+    }
+}
+
+#[test]
+fn restore_names_the_applications_that_ran_during_the_backup() {
+    let changelog = TopicBackup {
+        name: "my-app-counts-changelog".to_owned(),
+        ..topic(1, PartitionBackup::default())
+    };
+    let mut backup = Backup {
+        topics: vec![changelog],
+        ..Backup::default()
+    };
+    for id in ["my-app", "out-sql-7", "reader", "sql-CSAS_OUT_2"] {
+        let group = crate::GroupBackup {
+            is_share_group: false,
+            offsets: Vec::new(),
+            has_later_state: id == "my-app",
+        };
+        backup.groups.insert(id.to_owned(), group);
+    }
+
+    assert_eq!(
+        Vec::from_iter(backup.application_groups()),
+        ["my-app", "out-sql-7", "sql-CSAS_OUT_2"]
+    );
+
+    let warning = backup.running_applications_warning().unwrap();
+    assert!(warning.contains("second time: my-app. "), "{warning}");
+}
+
+#[test]
 fn restored_epochs_are_above_those_of_all_records() {
     let epochs = |of_record| {
         let mut topic = topic(1, PartitionBackup::default());

@@ -22,7 +22,7 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 impl BackupJob<'_> {
     /// Updates each partition from its leader. A partition has a problem afterward if that did not succeed in time.
-    pub(super) async fn prepare_partitions(&self, tasks: &mut [PartitionTask<'_>]) {
+    pub(super) async fn prepare_partitions(&self, mut tasks: Vec<&mut PartitionTask<'_>>) {
         tasks
             .iter_mut()
             .for_each(|task| task.backup.problem = Some("the partition has no leader".to_owned()));
@@ -30,7 +30,7 @@ impl BackupJob<'_> {
         while started.elapsed() < self.upload_timeout {
             let (image, mut by_leader) = ((self.image)(), BTreeMap::<NodeId, Vec<_>>::new());
             let may_describe = started.elapsed() < DESCRIBE_TIMEOUT;
-            for task in tasks.iter_mut() {
+            for task in &mut tasks {
                 let is_pending =
                     task.backup.problem.is_some() && (may_describe || task.local_bytes.is_some());
                 let partition = image
@@ -38,7 +38,10 @@ impl BackupJob<'_> {
                     .by_id(task.topic_id)
                     .and_then(|topic| topic.partition(task.index));
                 if let Some(partition) = partition.filter(|_| is_pending) {
-                    by_leader.entry(partition.leader).or_default().push(task);
+                    by_leader
+                        .entry(partition.leader)
+                        .or_default()
+                        .push(&mut **task);
                 }
             }
             if by_leader.is_empty() {

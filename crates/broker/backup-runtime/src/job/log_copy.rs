@@ -1,6 +1,6 @@
 //! Copies the batches of compacted partitions to the object store, including markers and aborted transactions.
 
-use super::{BackupJob, PartitionTask};
+use super::{BackupJob, MAX_CONCURRENT_COPIES, PartitionTask};
 use crate::error::BackupError;
 use backup::{BackupName, Coverage, LogCopy, RecordChunk, SCHEMAS_TOPIC};
 use client::{Consumer, ConsumerOptions, Start};
@@ -10,7 +10,6 @@ use tokio::time::Instant;
 
 /// The size at which a chunk is written. A chunk exceeds it by at most one fetch.
 const CHUNK_BYTES: usize = 2 << 20;
-const MAX_CONCURRENT_COPIES: usize = 4;
 
 impl BackupJob<'_> {
     /// Updates the copies of the compacted partitions that their leaders have described.
@@ -36,7 +35,7 @@ impl BackupJob<'_> {
             .await;
     }
 
-    async fn copy_log(
+    pub(super) async fn copy_log(
         &self,
         name: BackupName,
         task: &PartitionTask<'_>,
@@ -72,7 +71,7 @@ impl BackupJob<'_> {
         Ok(copy)
     }
 
-    async fn copy_from(
+    pub(super) async fn copy_from(
         &self,
         name: BackupName,
         task: &PartitionTask<'_>,

@@ -214,6 +214,7 @@ mod tests {
         let offsets = GroupBackup {
             is_share_group: false,
             offsets: vec![offset],
+            has_later_state: false,
         };
         backup.groups.insert(group, offsets);
     }

@@ -350,6 +350,12 @@ async fn interrupted_restore_continues_its_backup_and_never_changes_the_source()
     )
     .await;
     old.create("local", &[("retention.ms", "-1")], 0..10).await;
+    old.create("g-1-repartition", &[("retention.ms", "-1")], 0..10)
+        .await;
+    old.admin
+        .delete_records("g-1-repartition", 0, 6)
+        .await
+        .unwrap();
     old.admin.delete_records("t", 0, 4).await.unwrap();
     old.admin.delete_records("c", 0, 4).await.unwrap();
     let offsets = |offsets: [i64; 3]| {
@@ -434,6 +440,8 @@ async fn interrupted_restore_continues_its_backup_and_never_changes_the_source()
     assert_warns(&plan, "topic local: records are not backed up");
     new.assert_values("t", 4..16).await;
     new.assert_values("c", 4..10).await;
+    new.assert_values("g-1-repartition", 6..10).await;
+    assert_eq!(plan.backup.running_applications_warning(), None);
     assert_eq!(
         new.admin
             .client()
