@@ -54,6 +54,7 @@ mod schema_races;
 mod schemas;
 mod service_supervision;
 mod share_tools;
+mod sql_cutover;
 mod sql_dbt;
 mod sql_front_ends;
 mod sql_scans;
@@ -334,6 +335,7 @@ pub(crate) const ALL_SCENARIOS: &[(&str, Scenario)] = &[
     ("sql_over_http_applies_settings_and_exports", sql_service::http_applies_settings_and_exports),
     ("sql_queries_stop_when_canceled_or_abandoned", sql_service::queries_stop_when_canceled_or_abandoned),
     ("sql_queries_report_skipped_records_and_dead_letters", sql_service::skipped_records_are_reported),
+    ("sql_queries_continue_after_a_cutover_and_a_failback", sql_cutover::queries_continue),
     ("sql_postgres_port_enforces_acls", permissions::postgres_acls_apply),
     ("services_free_the_postgres_sessions_of_dead_clients", service_supervision::postgres_sessions),
     ("services_with_an_invalid_config_fail_startup", service_supervision::invalid_service_configs),

@@ -63,11 +63,13 @@ const TOKEN_ENDPOINT: &str = "sasl.oauthbearer.token.endpoint.url";
 
 /// The topic configs that describe the cluster rather than the records. A mirror leaves them to the destination.
 const LOCAL_TOPIC_CONFIGS: &str = r"min\.insync\.replicas,unclean\..*,.*\.throttled\.replicas,durability,flush\..*,
-    preallocate,remote\..*,local\.retention\..*,thalweg\..*";
+    preallocate,remote\..*,local\.retention\..*,thalweg\.mirror\..*,thalweg\.remote\..*";
 /// The topics that hold the state of one cluster, whatever the patterns say.
 const LOCAL_TOPICS: &str =
     "__consumer_offsets,__transaction_state,__share_group_state,__remote_log_metadata,
-    __cluster_metadata,__thalweg.*,_thalweg_sql,_thalweg_sql_status";
+    __cluster_metadata,__thalweg.*,_thalweg_sql_status";
+/// The topic that stores the streams, tables, views and persistent queries of Thalweg SQL.
+pub const SQL_CATALOG_TOPIC: &str = "_thalweg_sql";
 
 /// Selects names by regular expressions that match the whole name. An exclusion takes precedence.
 #[derive(Clone, Debug)]
@@ -99,6 +101,8 @@ pub struct MirrorConfig {
     pub security: BTreeMap<String, String>,
     /// The topics to mirror.
     pub topics: NameFilter,
+    /// Whether `topics.include` lists [`SQL_CATALOG_TOPIC`] by its name, instead of only matching it with a pattern.
+    pub names_sql_catalog: bool,
     /// The groups whose offsets are copied.
     pub groups: NameFilter,
     /// The ACLs to copy, matched as `resource-type:name`.
@@ -177,6 +181,8 @@ impl MirrorConfig {
                 .map(|(name, value)| (name.clone(), value.clone()))
                 .collect(),
             topics: values.filter("topics", LOCAL_TOPICS)?,
+            names_sql_catalog: list_items(values.text("topics.include"))
+                .any(|pattern| pattern == SQL_CATALOG_TOPIC),
             groups: values.filter("groups", "")?,
             acls: values.filter("acls", "")?,
             acl_fence: AclFence::parse(values.text(AclFence::SETTING))?,
@@ -336,6 +342,21 @@ mod tests {
             [false, true, false, true, true, false, false]
         );
         assert!(parse("groups.include", "").unwrap().groups.is_empty());
+    }
+
+    #[test]
+    fn sql_catalog_and_the_protection_of_its_topics_are_mirrored() {
+        let by_pattern = parse("topics.include", ".*").unwrap();
+        let by_name = parse("topics.include", ".*, _thalweg_sql").unwrap();
+
+        assert!(by_pattern.topics.matches("_thalweg_sql"));
+        assert!(!by_pattern.topics.matches("_thalweg_sql_status"));
+        assert!(by_name.names_sql_catalog && !by_pattern.names_sql_catalog);
+
+        let is_copied = |name| by_pattern.topic_configs.matches(name);
+        assert!(is_copied(crate::DERIVED_FROM_CONFIG));
+        assert!(!is_copied(crate::RestoreSource::CONFIG_NAME));
+        assert!(!is_copied("thalweg.mirror.name"));
     }
 
     #[test]

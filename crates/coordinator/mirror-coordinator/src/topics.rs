@@ -1,6 +1,6 @@
 //! Decides how the local topics must change to follow the source's.
 
-use config::{ConfigSupport, MirrorConfig, topic_row};
+use config::{ConfigSupport, MirrorConfig, SQL_CATALOG_TOPIC, topic_row};
 use metadata::{MetadataImage, Mirror, MirrorLink, TopicImage};
 use protocol::messages::alter_mirror_topics_request::{MirrorTopicChange, MirrorTopicConfig};
 use protocol::mirror::MirrorTopicAction;
@@ -27,6 +27,10 @@ const TIERING_CONFIGS: [&str; 3] = [
     "local.retention.ms",
     "remote.storage.enable",
 ];
+
+const UNTRUSTED_SQL_CATALOG: &str = "its SQL queries would run here as the users that its records name. If only \
+    administrators can write to it at the source, as in a Thalweg cluster with ACLs, add it to topics.include by its \
+    name. Otherwise exclude it";
 
 /// A topic of the source cluster.
 #[derive(Clone, Debug)]
@@ -93,6 +97,8 @@ pub struct TopicPlanner<'a> {
     pub defaults: &'a BTreeMap<String, String>,
     /// Whether this cluster has tiered storage.
     pub has_tiered_storage: bool,
+    /// Whether this cluster enforces ACLs.
+    pub has_authorizer: bool,
     /// Whether existing topics that share their history with the source may be taken over.
     pub may_fail_back: bool,
     /// Returns whether a local topic has never had a record, if that is known.
@@ -165,6 +171,12 @@ impl TopicPlanner<'_> {
     ) -> Result<Option<MirrorTopicChange<'static>>, String> {
         let local = self.image.topics().by_name(name);
         let link = local.and_then(|local| self.image.mirror_link(local.id()));
+
+        let is_mirrored = link.as_ref().is_some_and(|link| link.mirror.is_some());
+        if name == SQL_CATALOG_TOPIC && !is_mirrored && !self.trusts_sql_catalog() {
+            return Err(UNTRUSTED_SQL_CATALOG.to_owned());
+        }
+
         let all_configs = source.configs.as_ref().map_err(Clone::clone)?;
         let configs = self.copied_configs(name, all_configs, local.is_none(), notes);
         let action = match (local, link.as_ref().and_then(|link| link.mirror.as_deref())) {
@@ -202,6 +214,12 @@ impl TopicPlanner<'_> {
             configs,
             ..MirrorTopicChange::default()
         }))
+    }
+
+    /// Returns whether the source's SQL catalog may be copied. Its records name the users as whom queries run, so
+    /// anyone who can write to it at the source could act as any user here.
+    fn trusts_sql_catalog(&self) -> bool {
+        !self.has_authorizer || self.config.names_sql_catalog
     }
 
     /// Decides whether to take over a writable topic that has the source topic's name.
@@ -297,6 +315,10 @@ fn name_conflict(topic: &str, difference: &str) -> String {
             ", but do not decode mirrored records with this cluster's schema IDs. Deleting it instead destroys all \
              schemas here, without which the records of other topics cannot be decoded"
         }
+        SQL_CATALOG_TOPIC => {
+            ", and run the source's SQL statements here after the cutover, with SET 'query.resume' = 'true'. Deleting \
+             it instead destroys all streams, tables, views and queries here"
+        }
         _ => ". Deleting it instead lets the mirror copy it, but destroys its records here",
     };
     format!("it exists here with {difference}. Exclude it to keep it{consequence}")
@@ -304,13 +326,54 @@ fn name_conflict(topic: &str, difference: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::name_conflict;
+    use super::{SourceTopic, TopicPlanner, name_conflict};
+    use config::{MirrorConfig, SQL_CATALOG_TOPIC};
+    use metadata::MetadataImage;
+    use std::collections::BTreeMap;
+    use types::Uuid;
+
+    #[test]
+    fn cluster_with_acls_copies_the_sql_catalog_only_if_it_is_named() {
+        let catalog = SourceTopic {
+            id: Uuid(9),
+            partition_count: 1,
+            replication_factor: 1,
+            leader_epoch: 0,
+            configs: Ok(BTreeMap::new()),
+        };
+        let sources = BTreeMap::from([(SQL_CATALOG_TOPIC.to_owned(), catalog)]);
+
+        for (has_authorizer, include, is_copied) in [
+            (false, ".*", true),
+            (true, ".*", false),
+            (true, ".*,_thalweg_sql", true),
+        ] {
+            let settings = [("bootstrap.servers", "a:1"), ("topics.include", include)]
+                .map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let planner = TopicPlanner {
+                mirror: "m",
+                config: &MirrorConfig::parse(&settings.into()).unwrap(),
+                image: &MetadataImage::default(),
+                defaults: &BTreeMap::new(),
+                has_tiered_storage: false,
+                has_authorizer,
+                may_fail_back: false,
+                is_empty: &|_| None,
+            };
+
+            let plan = planner.plan(&sources);
+
+            assert_eq!(plan.changes.len(), usize::from(is_copied), "{include}");
+            assert_eq!(plan.problems.is_empty(), is_copied, "{:?}", plan.problems);
+        }
+    }
 
     #[test]
     fn name_conflict_offers_the_safe_step_first_and_says_what_the_other_destroys() {
         for (topic, loss) in [
             ("t", "destroys its records"),
             ("_schemas", "destroys all schemas"),
+            ("_thalweg_sql", "destroys all streams"),
         ] {
             let message = name_conflict(topic, "other records");
 

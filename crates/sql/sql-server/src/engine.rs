@@ -5,21 +5,20 @@ use crate::error::Error;
 use crate::materialized::MaterializedTables;
 use crate::permissions::{Authorizer, User};
 use crate::query_feed::QueryTimeouts;
-use crate::query_runner::{QueryIdentity, QueryRunner, QuerySettings, QueryState};
+use crate::query_runner::{QueryRunner, QueryState};
 use crate::query_status::{ClusterQueryStatus, StatusReporter};
+use crate::reconciler::{RECONCILE_INTERVAL, Reconciler};
 use crate::registry::BuiltInRegistry;
 use crate::session::{EngineHandle, Session};
 use crate::shared_state::{CatchUpRequests, CommandResult, EngineRequest, SharedEngineState};
 use crate::statements::CommandTopic;
-use crate::stored_state::StoredQuery;
 use crate::threads::{CLIENT_ID, QueryThreadPool};
 use crate::time::now_millis;
 use crate::user_clients::{BrokerIdentity, UserClient, UserClients, channel_options};
 use client::Client;
 use parking_lot::Mutex;
 use schema_registry::ClusterConnectionConfig;
-use sql_planner::{Catalog, QueryControl};
-use std::collections::BTreeMap;
+use sql_planner::Catalog;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -27,6 +26,7 @@ use std::time::Duration;
 use streams::{SharedStateDir, StreamsOptions};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 /// Maximum number of queued statements, and of statements in progress.
 const MAX_QUEUED_STATEMENTS: usize = 100;
@@ -251,25 +251,33 @@ async fn report_status(
 async fn run_engine_loop(
     clients: EngineClients,
     shared: Arc<SharedEngineState>,
-    mut queries: QueryRunner,
+    queries: QueryRunner,
     mut requests: mpsc::Receiver<EngineRequest>,
     mut stopped: watch::Receiver<bool>,
 ) {
-    let statements = CommandTopic::new(clients.server, clients.users, Arc::clone(&shared));
+    let mut reconciler = Reconciler::new(queries, Arc::clone(&shared), clients.server.clone());
+    let statements = CommandTopic::new(clients.server, clients.users, shared);
     let mut positions = statements.watch_position();
-    let mut running = BTreeMap::new();
+
     let work = async {
         let following = tokio::task::spawn_local(Rc::clone(&statements).consume());
         let mut applying = JoinSet::new();
+        let mut reconcile_at = Instant::now() + RECONCILE_INTERVAL;
 
         loop {
             tokio::select! {
+                () = tokio::time::sleep_until(reconcile_at) => {
+                    if *positions.borrow() >= 0 {
+                        reconciler.reconcile().await;
+                    }
+                    reconcile_at = Instant::now() + RECONCILE_INTERVAL;
+                }
                 moved = positions.changed() => {
                     if moved.is_err() {
                         break;
                     }
                     if *positions.borrow_and_update() >= 0 {
-                        reconcile_queries(&shared, &mut queries, &mut running).await;
+                        reconciler.reconcile().await;
                     }
                 }
                 request = requests.recv(), if applying.len() < MAX_QUEUED_STATEMENTS => {
@@ -284,9 +292,9 @@ async fn run_engine_loop(
                 Some(applied) = applying.join_next() => match applied {
                     Ok((request, outcome)) => {
                         if outcome.is_ok() {
-                            reconcile_queries(&shared, &mut queries, &mut running).await;
+                            reconciler.reconcile().await;
                         }
-                        respond(&queries, request, outcome);
+                        respond(&reconciler.queries, request, outcome);
                     }
                     Err(error) => tracing::error!(%error, "a statement panicked"),
                 },
@@ -299,7 +307,7 @@ async fn run_engine_loop(
         () = work => {}
         _ = stopped.wait_for(|stopped| *stopped) => {}
     }
-    if let Err(error) = queries.stop_all().await {
+    if let Err(error) = reconciler.queries.stop_all().await {
         tracing::info!(%error, "some queries were in a failed state when the engine stopped");
     }
 }
@@ -320,74 +328,4 @@ fn respond(queries: &QueryRunner, request: EngineRequest, outcome: Result<Comman
         // Ignore the error if the client has disconnected.
         drop(request.reply.send(outcome));
     });
-}
-
-/// Starts, pauses, resumes and terminates queries so that they match the definitions stored in the command topic.
-/// `running` holds the definitions that were last applied.
-async fn reconcile_queries(
-    shared: &SharedEngineState,
-    queries: &mut QueryRunner,
-    running: &mut BTreeMap<String, Arc<StoredQuery>>,
-) {
-    let stored = shared.stored_state().await;
-    let removed: Vec<String> = running
-        .keys()
-        .filter(|id| !stored.queries.contains_key(*id))
-        .cloned()
-        .collect();
-    for id in removed {
-        running.remove(&id);
-        queries.terminate_and_purge(&id).await;
-    }
-    for (id, query) in &stored.queries {
-        let known = running.get(id);
-        if known.is_some_and(|known| Arc::ptr_eq(known, query) || **known == **query) {
-            continue;
-        }
-        let is_steered = known.is_some_and(|known| known.with_paused(query.is_paused) == **query);
-        if is_steered && queries.contains_query(id) {
-            let action = if query.is_paused {
-                QueryControl::Pause
-            } else {
-                QueryControl::Resume
-            };
-            if let Err(error) = queries.apply_control_action(action, Some(id)).await {
-                tracing::warn!(%error, "failed to pause or resume query {id}");
-            }
-        } else {
-            // Stop the query that is being replaced, but do not delete its offsets or state, because the new version of
-            // the query resumes from them.
-            queries.stop(id);
-            start_query(shared, queries, query).await;
-        }
-        running.insert(id.clone(), Arc::clone(query));
-    }
-    *shared.states.lock() = Some(queries.states());
-}
-
-async fn start_query(shared: &SharedEngineState, queries: &mut QueryRunner, query: &StoredQuery) {
-    // A query from before the cluster had ACLs gets no more than any other client from that time.
-    let user = query.author.clone().unwrap_or_else(User::anonymous);
-
-    let identity = QueryIdentity {
-        id: query.id.clone(),
-        application: query.application.clone(),
-        user: user.clone(),
-    };
-    let plan = match query.plan(&shared.planning_services(&user)) {
-        Ok(plan) => plan,
-        Err(error) => return queries.record_start_failure(identity, &error),
-    };
-
-    // With ACLs, a copy of a record needs the consent of the query's author.
-    let copies_dead_letters = query
-        .copies_dead_letters()
-        .unwrap_or(shared.authorizer.is_none());
-    let settings = QuerySettings {
-        permissions: shared.permissions(user),
-        is_paused: query.is_paused,
-        copies_dead_letters,
-        original_topic_ids: query.original_topic_ids(),
-    };
-    queries.start_as_user(identity, plan, settings).await;
 }

@@ -9,6 +9,7 @@
 mod bounded;
 mod clients;
 mod copy;
+mod cutover;
 mod datums;
 mod engine;
 mod error;
@@ -22,6 +23,7 @@ mod query_feed;
 mod query_resources;
 mod query_runner;
 mod query_status;
+mod reconciler;
 mod registry;
 mod rest;
 mod routing;

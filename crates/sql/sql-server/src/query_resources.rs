@@ -43,6 +43,24 @@ pub(crate) fn authored_application_id(
     Ok(format!("{}{number}", application_prefix(query)))
 }
 
+/// Returns the application ID of a query that has no author, because the cluster has no ACLs.
+pub(crate) fn unauthored_application_id(query: &PersistentQuery, number: i64) -> String {
+    format!("{}{number}", unauthored_prefix(query))
+}
+
+/// Returns what the query's application ID has before its number, with and without an author.
+pub(crate) fn application_prefixes(query: &PersistentQuery) -> [String; 2] {
+    [application_prefix(query), unauthored_prefix(query)]
+}
+
+fn unauthored_prefix(query: &PersistentQuery) -> String {
+    let is_invalid_in_topic =
+        |character: char| !character.is_ascii_alphanumeric() && character != '_';
+    let name = query.into.name.replace(is_invalid_in_topic, "-");
+
+    format!("sql-{}_{name}_", query.kind)
+}
+
 fn application_prefix(query: &PersistentQuery) -> String {
     format!("{}{MARKER}", query.into.topic)
 }

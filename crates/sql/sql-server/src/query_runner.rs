@@ -1,6 +1,7 @@
 //! Runs persistent queries on a few shared threads. Each query is a streams application with its own consumer group,
 //! because queries consume their input independently.
 
+use crate::cutover::check_progress_is_complete;
 use crate::error::Error;
 use crate::permissions::{Permissions, RECHECK_INTERVAL, User};
 use crate::query_resources::{DEAD_LETTER_POLICY, dead_letter_topic, derived_from_config};
@@ -53,6 +54,8 @@ pub enum QueryState {
     Running,
     /// The query is paused until it is resumed.
     Paused,
+    /// The query waits for a cutover, because a mirror keeps one of its topics read-only. The text names both.
+    ReadOnly(String),
     /// The query has failed with this error.
     Failed(String),
 }
@@ -63,8 +66,16 @@ impl QueryState {
     pub fn ksql_name(&self) -> &'static str {
         match self {
             QueryState::Running => "RUNNING",
-            QueryState::Paused => "PAUSED",
+            QueryState::Paused | QueryState::ReadOnly(_) => "PAUSED",
             QueryState::Failed(_) => "ERROR",
+        }
+    }
+
+    /// Returns why the query does not run, unless a user has paused it.
+    pub(crate) fn reason(&self) -> Option<&str> {
+        match self {
+            QueryState::Running | QueryState::Paused => None,
+            QueryState::ReadOnly(reason) | QueryState::Failed(reason) => Some(reason),
         }
     }
 }
@@ -126,6 +137,15 @@ pub(crate) struct QuerySettings {
     pub(crate) copies_dead_letters: bool,
     /// The IDs that the query's topics had when it was created, if they were stored.
     pub(crate) original_topic_ids: BTreeMap<String, Uuid>,
+    pub(crate) origin: QueryOrigin,
+}
+
+/// Where a query was created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum QueryOrigin {
+    ThisCluster,
+    /// A mirror or a restore has copied the query, and may have omitted some of its progress.
+    OtherCluster,
 }
 
 struct RunningQuery {
@@ -143,8 +163,8 @@ type QueryFailureCallback = Arc<dyn Fn(&str, &Error) + Send + Sync>;
 /// The persistent queries of this process.
 pub struct QueryRunner {
     running: BTreeMap<String, RunningQuery>,
-    /// Queries that could not be started, each with its error.
-    start_failures: BTreeMap<String, (QueryIdentity, LocalQueryStatus)>,
+    /// Queries that cannot be started, each with a state that gives the reason.
+    held: BTreeMap<String, (QueryIdentity, LocalQueryStatus)>,
     /// The states of the stopped queries that may still be committing. Each channel closes when its query has finished.
     stopping: BTreeMap<String, watch::Receiver<QueryState>>,
     options: StreamsOptions,
@@ -171,12 +191,11 @@ impl QueryRunner {
     ) -> Result<QueryRunner, Error> {
         let clients = UserClients::new(cluster.clone(), BrokerIdentity::Server, CLIENT_ID);
         let threads = QueryThreadPool::start(1, &clients).map_err(Error::other)?;
-        let (running, start_failures, spawner) =
-            (BTreeMap::new(), BTreeMap::new(), threads.spawner());
+        let (running, held, spawner) = (BTreeMap::new(), BTreeMap::new(), threads.spawner());
         let (on_failure, auto_restart, _threads) = (Arc::new(on_failure), false, Some(threads));
         Ok(QueryRunner {
             running,
-            start_failures,
+            held,
             stopping: BTreeMap::new(),
             options,
             report: on_failure,
@@ -191,10 +210,10 @@ impl QueryRunner {
     pub(crate) fn for_engine(spawner: JobSpawner, options: StreamsOptions) -> QueryRunner {
         let on_failure =
             |id: &str, error: &Error| tracing::warn!(%error, "query {id} failed; will retry");
-        let (running, start_failures) = (BTreeMap::new(), BTreeMap::new());
+        let (running, held) = (BTreeMap::new(), BTreeMap::new());
         QueryRunner {
             running,
-            start_failures,
+            held,
             stopping: BTreeMap::new(),
             options,
             report: Arc::new(on_failure),
@@ -226,6 +245,7 @@ impl QueryRunner {
             is_paused,
             copies_dead_letters,
             original_topic_ids: BTreeMap::new(),
+            origin: QueryOrigin::ThisCluster,
         };
         self.start_as_user(identity, query, settings).await;
     }
@@ -242,6 +262,7 @@ impl QueryRunner {
             is_paused,
             copies_dead_letters,
             original_topic_ids,
+            origin,
         } = settings;
 
         let skipped = Arc::new(SkipCounters::default());
@@ -269,6 +290,7 @@ impl QueryRunner {
             query: Arc::clone(&query),
             options,
             permissions,
+            origin,
             report: Arc::clone(&self.report),
             auto_restart: self.auto_restart,
             desired_state: desired_state.subscribe(),
@@ -369,17 +391,22 @@ impl QueryRunner {
         Ok(ids)
     }
 
-    /// Records a query that could not be started.
-    pub(crate) fn record_start_failure(&mut self, identity: QueryIdentity, error: &Error) {
-        tracing::error!(%error, "failed to start query {}", identity.id);
+    /// Records a query that cannot be started. `state` gives the reason.
+    pub(crate) fn hold(&mut self, identity: QueryIdentity, state: QueryState) {
+        let id = &identity.id;
+        let reason = state.reason().expect("a held query should have a reason");
+        if matches!(state, QueryState::Failed(_)) {
+            tracing::error!(error = %reason, "failed to start query {id}");
+        } else {
+            tracing::info!(%reason, "query {id} does not run");
+        }
 
-        let (_, state) = watch::channel(QueryState::Failed(error.to_string()));
+        let (_, state) = watch::channel(state);
         let status = LocalQueryStatus {
             state,
             skipped: Arc::default(),
         };
-        self.start_failures
-            .insert(identity.id.clone(), (identity, status));
+        self.held.insert(identity.id.clone(), (identity, status));
     }
 
     /// Terminates a query permanently and deletes its state.
@@ -389,7 +416,7 @@ impl QueryRunner {
                 .desired_state
                 .send_replace(DesiredQueryState::Terminate);
         }
-        if let Some((identity, _)) = self.start_failures.remove(id) {
+        if let Some((identity, _)) = self.held.remove(id) {
             let options = self.options.clone();
             let account = identity.user.account();
             self.spawner
@@ -402,7 +429,7 @@ impl QueryRunner {
 
     /// Asks a query to stop without deleting its state, so that it can be replaced. Its successor waits for it.
     pub(crate) fn stop(&mut self, id: &str) {
-        self.start_failures.remove(id);
+        self.held.remove(id);
         self.stopping.retain(|_, state| state.has_changed().is_ok());
 
         if let Some(running) = self.running.remove(id) {
@@ -440,7 +467,7 @@ impl QueryRunner {
     /// Returns the live status of each query.
     pub(crate) fn states(&self) -> BTreeMap<String, LocalQueryStatus> {
         let failed = self
-            .start_failures
+            .held
             .iter()
             .map(|(id, (_, status))| (id.clone(), status.clone()));
         let running = self.running.iter().map(|(id, running)| {
@@ -525,6 +552,7 @@ struct PersistentQueryTask {
     query: Arc<PersistentQuery>,
     options: StreamsOptions,
     permissions: Option<Permissions>,
+    origin: QueryOrigin,
     report: QueryFailureCallback,
     auto_restart: bool,
     desired_state: watch::Receiver<DesiredQueryState>,
@@ -569,6 +597,12 @@ impl PersistentQueryTask {
     async fn run_once(&self, clients: &UserClients) -> Result<(), Error> {
         self.authorize()?;
         let client = clients.get(&self.identity.user).await?;
+
+        if self.origin == QueryOrigin::OtherCluster {
+            let check =
+                check_progress_is_complete(&client, &self.query, &self.identity.application);
+            Box::pin(check).await?;
+        }
 
         let app = App::new(
             &self.identity.application,

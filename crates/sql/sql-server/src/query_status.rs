@@ -260,7 +260,7 @@ fn next_record(
     }
     let error: Option<String> = match &*status.state.borrow() {
         QueryState::Failed(error) => Some(error.chars().take(ERROR_CHARS_MAX).collect()),
-        QueryState::Running | QueryState::Paused => None,
+        QueryState::Running | QueryState::Paused | QueryState::ReadOnly(_) => None,
     };
     let is_refresh_due = error.is_some() && own.written.age_ms(now_ms) >= ERROR_REFRESH_MS;
     if !is_refresh_due && error == own.written.error && counts == own.written.counts() {

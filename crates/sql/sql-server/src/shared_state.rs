@@ -160,7 +160,7 @@ impl SharedEngineState {
                 .as_ref()
                 .and_then(|states| states.get(&query.id).cloned());
             match local.map(|local| local.state.borrow().clone()) {
-                Some(failed @ QueryState::Failed(_)) => failed,
+                Some(state @ (QueryState::Failed(_) | QueryState::ReadOnly(_))) => state,
                 _ if query.is_paused => QueryState::Paused,
                 _ => QueryState::Running,
             }

@@ -10,8 +10,10 @@
 
 mod dependencies;
 mod plan_change;
+mod resumption;
 mod topic_deletion;
 
+use crate::cutover::TopicOrigins;
 use crate::error::Error;
 use crate::registry::SchemaRegistrar;
 use crate::shared_state::{
@@ -261,6 +263,11 @@ impl CommandTopic {
         let permissions = self.shared.permissions(request.user.clone());
 
         let plan = async {
+            let origins = TopicOrigins::describe(self.log.client(), &[])
+                .await
+                .map_err(ApplyChangeError::retriable)?;
+            origins.check_catalog_is_writable()?;
+
             let client = self
                 .user_clients
                 .get(&request.user)
@@ -280,6 +287,7 @@ impl CommandTopic {
                 registrar: SchemaRegistrar::built_in(self.log.client()),
                 topic_names: &topic_names,
                 number: end,
+                catalog_generation: origins.catalog_generation(),
             };
             Ok(planner.plan(request).await?)
         };

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use types::Uuid;
 
 /// Name of the command topic, which stores the cluster's SQL statements.
-pub const COMMAND_TOPIC: &str = "_thalweg_sql";
+pub const COMMAND_TOPIC: &str = config::SQL_CATALOG_TOPIC;
 
 /// Maximum combined size of a record's key and value. Keeps its batch below the default `max.message.bytes`.
 const RECORD_BYTES_MAX: usize = 1_000_000;
@@ -66,6 +66,9 @@ pub struct StoredQuery {
     /// The IDs that the source topics and the result topic had when the query was created, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) topic_ids: BTreeMap<String, String>,
+    /// The generation of the command topic when the query was created. See [`client::TopicMetadata::generation`].
+    #[serde(default)]
+    pub(crate) catalog_generation: u32,
     /// Present if the query maintains a materialized view.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     view: Option<StoredView>,
@@ -144,6 +147,7 @@ impl StoredQuery {
                 Partitioning::Repartitioned => Some(true),
             },
             topic_ids: BTreeMap::new(),
+            catalog_generation: 0,
             view: query.view_dataflow().map(|dataflow| StoredView {
                 declaration: query.into.to_create_statement(),
                 plan: dataflow.stored_plan(),
@@ -217,6 +221,11 @@ impl StoredQuery {
     /// Returns whether the query maintains a materialized view.
     pub(crate) fn is_view(&self) -> bool {
         self.view.is_some()
+    }
+
+    /// Returns whether a mirror or a restore has copied the query, given the command topic's present generation.
+    pub(crate) fn has_moved(&self, catalog_generation: u32) -> bool {
+        catalog_generation > self.catalog_generation
     }
 
     /// Returns the topics that a view reads, or none if the query is not a view.

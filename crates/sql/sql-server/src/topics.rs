@@ -15,6 +15,9 @@ use types::ErrorCode;
 /// Kafka's default retention. Results often summarize a source that is kept only briefly.
 const MIN_RESULT_RETENTION_MS: u64 = 7 * 24 * 3_600_000;
 
+/// The topic config that enables tiered storage.
+const TIERING_CONFIG: &str = "remote.storage.enable";
+
 /// Prepares topics for statements.
 pub(crate) struct TopicPreparer<'a> {
     pub(crate) client: &'a Client,
@@ -51,7 +54,7 @@ impl TopicPreparer<'_> {
     }
 
     /// Prepares the result topic of a query. It inherits the highest partition count, replication factor and retention
-    /// of the sources, unless the statement sets them.
+    /// of the sources, unless the statement sets them, and their tiered storage.
     pub(crate) async fn prepare_result_topic(&self, query: &PersistentQuery) -> Result<(), Error> {
         self.permissions
             .map_or(Ok(()), |permissions| permissions.require_to_run(query))?;
@@ -149,12 +152,21 @@ impl TopicPreparer<'_> {
         }
 
         let is_compacted = source.is_table && source.windowing().is_none();
-        let configs = match (requested.retention_ms, writer) {
+        let mut configs = match (requested.retention_ms, writer) {
             _ if is_compacted => vec![("cleanup.policy".to_owned(), "compact".to_owned())],
             (Some(millis), _) => vec![("retention.ms".to_owned(), millis.to_string())],
             (None, Some(query)) => self.inherited_retention(query).await?.into_configs(),
             (None, None) => Vec::new(),
         };
+
+        // Backups contain only compacted and tiered topics. A restored query does not write its lost results again.
+        if let Some(query) = writer
+            && !is_compacted
+            && self.has_tiered_source(query).await?
+        {
+            configs.push(("cleanup.policy".to_owned(), "delete".to_owned()));
+            configs.push((TIERING_CONFIG.to_owned(), "true".to_owned()));
+        }
 
         let inherited = writer.map_or_else(TopicSettings::default, |query| {
             max_topic_settings(metadata, &query.topics())
@@ -170,6 +182,19 @@ impl TopicPreparer<'_> {
             .create_topic(&topic, false)
             .await?;
         Ok(())
+    }
+
+    /// Returns whether the query reads a topic with tiered storage, among those whose configs the user may describe.
+    async fn has_tiered_source(&self, query: &PersistentQuery) -> Result<bool, Error> {
+        let sources = query.topics();
+        let names: Vec<&str> = sources.iter().map(String::as_str).collect();
+
+        let values = Admin::new(self.client.clone())
+            .describe_topic_config(&names, TIERING_CONFIG)
+            .await?;
+        Ok(values
+            .values()
+            .any(|value| value.eq_ignore_ascii_case("true")))
     }
 
     /// Returns the retention with which a query's results last as long as the records that they came from.
@@ -300,7 +325,10 @@ impl Retention {
 }
 
 /// Returns whether a topic has a record apart from those of aborted and open transactions.
-async fn has_committed_records(client: &Client, topic: &TopicMetadata) -> Result<bool, Error> {
+pub(crate) async fn has_committed_records(
+    client: &Client,
+    topic: &TopicMetadata,
+) -> Result<bool, Error> {
     for partition in &topic.partitions {
         let partition = partition.partition;
         let (start, end) = client

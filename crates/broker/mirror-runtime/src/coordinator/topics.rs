@@ -280,6 +280,7 @@ impl MirrorTask {
                 .filter_map(|entry| Some((entry.name.into_owned(), entry.value?)))
                 .collect(),
             has_tiered_storage: context.config.tiered_storage.is_some(),
+            has_authorizer: context.config.has_authorizer,
             may_fail_back: self.config.is_failback && !self.core.stored.has_attached_topics,
             is_empty: &is_empty,
         };

@@ -80,9 +80,9 @@ fn skipped_records_json(session: &Session, query: &StoredQuery) -> Json {
 }
 
 fn query_errors_json(state: &QueryState) -> Json {
-    match state {
-        QueryState::Failed(reason) => json!([{ "errorMessage": reason, "type": "SYSTEM" }]),
-        QueryState::Running | QueryState::Paused => json!([]),
+    match state.reason() {
+        Some(reason) => json!([{ "errorMessage": reason, "type": "SYSTEM" }]),
+        None => json!([]),
     }
 }
 

@@ -220,6 +220,7 @@ impl Session {
         let problem = match state {
             Some((_, QueryState::Running)) => return Ok(()),
             Some((_, QueryState::Paused)) => format!("it is paused; run RESUME {}", view.id),
+            Some((_, QueryState::ReadOnly(reason))) => reason,
             Some((_, QueryState::Failed(error))) => format!("it has failed: {error}"),
             None => "it was dropped".to_owned(),
         };

@@ -6,7 +6,7 @@ use crate::copy::CopyStatement;
 use crate::error::Error;
 use crate::interrupt::check_interrupt;
 use crate::plain_views::create_plain_view;
-use crate::query_runner::{QueryState, query_not_found};
+use crate::query_runner::query_not_found;
 use crate::routing::Tokens;
 use crate::settings::{Assignment, Deadline, LIMIT_SETTINGS};
 use authorizer::{Operation, Resource};
@@ -361,11 +361,7 @@ impl Session {
                 state.ksql_name().to_owned(),
                 self.skipped_records(&query).to_string(),
             );
-            let error = if let QueryState::Failed(error) = state {
-                error
-            } else {
-                String::new()
-            };
+            let error = state.reason().unwrap_or_default().to_owned();
             vec![
                 query.id.clone(),
                 name,
@@ -390,10 +386,9 @@ impl Session {
         let ((query, state), engine) = found
             .zip(self.engine.as_ref())
             .ok_or_else(|| query_not_found(id))?;
-        let error = if let QueryState::Failed(error) = &state {
-            format!(" ({error})")
-        } else {
-            String::new()
+        let error = match state.reason() {
+            Some(reason) => format!(" ({reason})"),
+            None => String::new(),
         };
         let status = format!(
             "State: {}{error}\nSkipped: {}",

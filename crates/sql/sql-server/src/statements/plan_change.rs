@@ -1,6 +1,7 @@
 //! Validates a statement against the current state and computes the records that apply it.
 
 use super::dependencies;
+use super::resumption::ApplicationChooser;
 use super::topic_deletion::TopicDeletion;
 use crate::bounded::BoundedResources;
 use crate::error::Error;
@@ -95,6 +96,8 @@ pub(super) struct ChangePlanner<'a> {
     pub(super) topic_names: &'a [String],
     /// The change's unique sequence number.
     pub(super) number: i64,
+    /// The generation of the command topic.
+    pub(super) catalog_generation: u32,
 }
 
 impl ChangePlanner<'_> {
@@ -132,7 +135,8 @@ impl ChangePlanner<'_> {
                 PlannedChange::new(records, self.number, command, message)
             }
             StatementOutcome::StartPersistentQuery(query) => {
-                self.plan_query_start(&catalog, &statement, query, records)?
+                self.plan_query_start(&catalog, &statement, query, records)
+                    .await?
             }
             StatementOutcome::ControlQuery { action, query } => {
                 plan_query_control(self.stored, *action, query.as_deref(), self.number)?
@@ -177,8 +181,9 @@ impl ChangePlanner<'_> {
         Ok(change)
     }
 
-    /// Adds the IDs of a new query's topics, which must exist, to its record in `change`. `next` is the state after the
-    /// change. A replacement keeps the IDs of its predecessor, because it keeps its state.
+    /// Adds the IDs of a new query's topics, which must exist, and the command topic's generation to the query's record
+    /// in `change`. `next` is the state after the change. A replacement keeps those of its predecessor, because it
+    /// keeps its state.
     async fn record_topic_ids(
         &self,
         query: &PersistentQuery,
@@ -194,7 +199,10 @@ impl ChangePlanner<'_> {
 
         if let Some(old) = self.replaced_by(query) {
             stored.topic_ids.clone_from(&old.topic_ids);
+            stored.catalog_generation = old.catalog_generation;
         } else {
+            stored.catalog_generation = self.catalog_generation;
+
             let mut topics = query.topics();
             topics.push(query.into.topic.clone());
 
@@ -327,14 +335,14 @@ impl ChangePlanner<'_> {
     }
 
     /// Computes the records that start a persistent query or replace an existing one.
-    fn plan_query_start(
+    async fn plan_query_start(
         &self,
         catalog: &Catalog,
         statement: &str,
         query: &PersistentQuery,
         mut records: Vec<CommandRecord>,
     ) -> Result<PlannedChange, Error> {
-        let identity = self.identity_of(query)?;
+        let identity = self.identity_of(query, catalog).await?;
         check_internal_topic_names(query, &identity.application)?;
         if let Some(author) = self.permissions {
             query_resources::authorize(author, query, &identity.application)?;
@@ -361,7 +369,11 @@ impl ChangePlanner<'_> {
     }
 
     /// Returns the identity of a new query. A replacement keeps the IDs of its predecessor, and thereby its state.
-    fn identity_of(&self, query: &PersistentQuery) -> Result<NewQueryIdentity, Error> {
+    async fn identity_of(
+        &self,
+        query: &PersistentQuery,
+        catalog: &Catalog,
+    ) -> Result<NewQueryIdentity, Error> {
         let name = &query.into.name;
         let author = self.permissions.map(|permissions| permissions.user.clone());
 
@@ -381,10 +393,18 @@ impl ChangePlanner<'_> {
         }
 
         let id = format!("{}_{name}_{}", query.kind, self.number);
-        let application = match author {
+        let default_application = match author {
             Some(_) => query_resources::authored_application_id(query, self.number)?,
-            None => format!("sql-{}", sanitize_id(&id)),
+            None => query_resources::unauthored_application_id(query, self.number),
         };
+
+        let chooser = ApplicationChooser {
+            client: self.client,
+            stored: self.stored,
+            query,
+        };
+        let application = chooser.choose(default_application, catalog).await?;
+
         Ok(NewQueryIdentity {
             id,
             application,
@@ -569,19 +589,6 @@ impl StoredQuery {
     pub(super) fn creates_output(&self, name: &str) -> bool {
         self.into == name && !self.id.starts_with("INSERTQUERY")
     }
-}
-
-/// Replaces the characters of a query ID that are not valid in group and topic names.
-fn sanitize_id(id: &str) -> String {
-    id.chars()
-        .map(|c| {
-            if c.is_ascii_alphanumeric() || c == '_' {
-                c
-            } else {
-                '-'
-            }
-        })
-        .collect()
 }
 
 fn plan_query_control(
