@@ -76,8 +76,8 @@ impl SourceTopicIds {
         Ok(())
     }
 
-    /// Fails if a source topic has another ID than in `original`, unless it was mirrored or restored together with
-    /// the group's offsets.
+    /// Fails if a source topic has another ID than in `original`, unless all those topics were mirrored or restored
+    /// together with the group's offsets.
     pub(crate) async fn check_original(
         &self,
         original: &BTreeMap<String, Uuid>,
@@ -92,15 +92,17 @@ impl SourceTopicIds {
         // A restore gives every topic a new ID, and keeps the group's offsets.
         let may_be_restored = !original.iter().any(has_same_id);
 
+        // A mirror keeps the IDs of only some topics. One topic that was restored alone is older than the state.
+        let may_be_mirrored = original.keys().all(|name| {
+            let topic = metadata.topics.get(name);
+            topic.is_some_and(|topic| topic.generation() > 0)
+        });
+
         for (name, id) in original {
             let Err(recreated) = self.check_id(name, *id) else {
                 continue;
             };
-
-            // A mirror keeps the IDs of only some topics.
-            let topic = metadata.topics.get(name);
-            let is_from_another_cluster = topic.is_some_and(|topic| topic.generation() > 0);
-            if !may_be_restored && !is_from_another_cluster {
+            if !may_be_restored && !may_be_mirrored {
                 return Err(recreated);
             }
 

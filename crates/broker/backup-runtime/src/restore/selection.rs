@@ -59,12 +59,22 @@ impl RestorePlan {
     ) -> Result<(), BackupError> {
         let unknown = self.backup.unknown_topics(stored);
         let schemas = self.backup.topic(backup::SCHEMAS_TOPIC).cloned();
+        let applications = self.backup.application_groups();
 
         self.selected =
             self.backup
                 .select(&selection.topics, selection.new_name.as_deref(), &unknown)?;
         if selection.skips_groups {
             self.backup.groups.clear();
+        }
+
+        for group in applications {
+            if self.backup.groups.contains_key(&group) {
+                self.warnings.push(format!(
+                    "group {group} belongs to a streams application or SQL query, which processes some records a \
+                     second time unless you restore its internal topics and results too"
+                ));
+            }
         }
 
         for topic in &self.selected {
