@@ -328,7 +328,7 @@ fn name_conflict(topic: &str, difference: &str) -> String {
 mod tests {
     use super::{SourceTopic, TopicPlanner, name_conflict};
     use config::{MirrorConfig, SQL_CATALOG_TOPIC};
-    use metadata::MetadataImage;
+    use metadata::{MetadataImage, Mirror};
     use std::collections::BTreeMap;
     use types::Uuid;
 
@@ -351,7 +351,7 @@ mod tests {
             let settings = [("bootstrap.servers", "a:1"), ("topics.include", include)]
                 .map(|(name, value)| (name.to_owned(), value.to_owned()));
             let planner = TopicPlanner {
-                mirror: "m",
+                mirror: &Mirror::new("m".to_owned(), Uuid::ZERO, String::new(), [].into()),
                 config: &MirrorConfig::parse(&settings.into()).unwrap(),
                 image: &MetadataImage::default(),
                 defaults: &BTreeMap::new(),
