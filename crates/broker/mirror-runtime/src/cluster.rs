@@ -1,16 +1,21 @@
 //! A connection to the source or to this cluster. It sends only requests that any Kafka client may send.
 
-use client::{Channel, ChannelError, ChannelOptions, Client, ClientOptions, PoolId, ResponseFrame};
+use client::{
+    Channel, ChannelError, ChannelOptions, Client, ClientOptions, ClusterMetadata, PoolId,
+    ResponseFrame,
+};
 use futures_util::future::join_all;
+use metadata::MIRROR_STATE_TOPIC;
 use mirror_coordinator::PartitionName;
+use node_context::NodeContext;
 use protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use protocol::wire::{Encode, Request};
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Duration;
-use types::{ApiError, ErrorCode};
+use types::{ApiError, ErrorCode, Uuid};
 
 /// The largest response that is accepted. Kafka's default limit for a request, and so for a batch, is 100 MiB.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 256 << 20;
@@ -96,9 +101,66 @@ pub(crate) fn list_offsets_request<'a>(
     }
 }
 
+/// What tells this cluster from a source with the same cluster ID, such as the default ID of the container images.
+pub(crate) struct LocalIdentity {
+    cluster_id: String,
+    /// The hosts and ports that the brokers advertise on any listener.
+    endpoints: BTreeSet<(String, i32)>,
+    /// This topic is never mirrored, so its ID reveals this cluster even behind a proxy that rewrites addresses.
+    state_topic_id: Option<Uuid>,
+}
+
+impl LocalIdentity {
+    pub(crate) fn of(context: &NodeContext) -> LocalIdentity {
+        let image = context.image();
+
+        let mut endpoints = BTreeSet::new();
+        for endpoint in image.brokers().flat_map(|broker| &broker.record.end_points) {
+            endpoints.insert((endpoint.host.to_string(), i32::from(endpoint.port)));
+        }
+
+        let state_topic = image.topics().by_name(MIRROR_STATE_TOPIC);
+        LocalIdentity {
+            cluster_id: context.cluster_id.to_string(),
+            endpoints,
+            state_topic_id: state_topic.map(|topic| topic.id()),
+        }
+    }
+
+    /// Fails if `metadata` may describe this cluster.
+    fn check_is_other(&self, metadata: &ClusterMetadata) -> Result<(), MirrorError> {
+        if metadata.cluster_id.as_ref() != Some(&self.cluster_id) {
+            return Ok(());
+        }
+        let address = &metadata.source_address;
+
+        let state_topic = metadata.topics.get(MIRROR_STATE_TOPIC);
+        if state_topic.is_some_and(|topic| Some(topic.id) == self.state_topic_id) {
+            return Err(
+                format!("{address} belongs to this cluster, which cannot mirror itself").into(),
+            );
+        }
+
+        for broker in metadata.brokers.values() {
+            if self.endpoints.contains(&(broker.host.clone(), broker.port)) {
+                return Err(format!(
+                    "{address} has this cluster's ID and advertises its address {}:{}; a cluster cannot mirror \
+                     itself. If it is another cluster, set its advertised.listeners to addresses at which this \
+                     cluster reaches it",
+                    broker.host, broker.port
+                )
+                .into());
+            }
+        }
+        Ok(())
+    }
+}
+
 pub(crate) struct Cluster {
     pub(crate) client: Client,
     id: String,
+    /// For a source, the cluster that it must not turn out to be.
+    local: Option<LocalIdentity>,
     /// The broker that was last asked for metadata.
     refreshed_from: Cell<i32>,
 }
@@ -125,6 +187,7 @@ impl Cluster {
         let cluster = Cluster {
             client,
             id,
+            local: None,
             refreshed_from: Cell::new(-1),
         };
         cluster.check_id()?;
@@ -135,20 +198,31 @@ impl Cluster {
         self.id.clone()
     }
 
-    fn check_id(&self) -> Result<(), MirrorError> {
+    /// Makes this connection fail, now or later, if it leads to the `local` cluster.
+    pub(crate) fn apart_from(mut self, local: LocalIdentity) -> Result<Cluster, MirrorError> {
+        self.local = Some(local);
+
+        self.check_id()?;
+        Ok(self)
+    }
+
+    /// Fails if the last metadata came from another cluster than the expected one.
+    pub(crate) fn check_id(&self) -> Result<(), MirrorError> {
         let metadata = self.client.metadata();
-        let (found, address) = (
-            metadata.cluster_id.as_deref().unwrap_or_default(),
-            &metadata.source_address,
-        );
-        if found == self.id {
-            return Ok(());
+
+        let found = metadata.cluster_id.as_deref().unwrap_or_default();
+        if found != self.id {
+            return Err(format!(
+                "{} belongs to cluster {found}, but the mirror was created for cluster {}",
+                metadata.source_address, self.id
+            )
+            .into());
         }
-        Err(format!(
-            "{address} belongs to cluster {found}, but the mirror was created for cluster {}",
-            self.id
-        )
-        .into())
+
+        match &self.local {
+            Some(local) => local.check_is_other(&metadata),
+            None => Ok(()),
+        }
     }
 
     /// Refreshes the metadata of `topics`, or of all topics, and returns those that have errors. Each call starts with

@@ -9,14 +9,16 @@
 
 mod acls;
 mod groups;
+mod promotion_check;
 mod sampling;
+mod schemas;
 mod settings;
 mod state_topic;
-mod topics;
+pub(crate) mod topics;
 
 use crate::cluster::{Cluster, MirrorError, check_code};
+use crate::verification::LocalAccess;
 use crate::{LOCAL_TIMEOUT, MirrorManager, TICK, TaskGuard};
-use client::ChannelOptions;
 use config::MirrorConfig;
 use futures_util::future::join_all;
 use metadata::{MetadataImage, Mirror};
@@ -73,9 +75,9 @@ impl PublishedProgress {
     }
 }
 
-pub(crate) async fn run(manager: Arc<MirrorManager>, bootstrap: String, options: ChannelOptions) {
+pub(crate) async fn run(manager: Arc<MirrorManager>, access: &LocalAccess) {
     loop {
-        let result = coordinate(&manager, &bootstrap, &options).await;
+        let result = coordinate(&manager, access).await;
         manager.progress.lock().clear();
         let backoff = result.inspect_err(
             |error| tracing::warn!(%error, "the mirror coordinator is unavailable; retrying"),
@@ -85,15 +87,11 @@ pub(crate) async fn run(manager: Arc<MirrorManager>, bootstrap: String, options:
 }
 
 /// Runs a task for each mirror, for as long as this node is the coordinator in one epoch.
-async fn coordinate(
-    manager: &Arc<MirrorManager>,
-    bootstrap: &str,
-    options: &ChannelOptions,
-) -> Result<(), MirrorError> {
+async fn coordinate(manager: &Arc<MirrorManager>, access: &LocalAccess) -> Result<(), MirrorError> {
     let Some(state_topic) = StateTopic::open(manager).await?.map(Rc::new) else {
         return Ok(());
     };
-    let local = Rc::new(Cluster::connect(bootstrap, options.clone(), None).await?);
+    let local = Rc::new(Cluster::connect(&access.bootstrap, access.options.clone(), None).await?);
     let (mut stored, mut tasks) = (state_topic.load().await?, BTreeMap::new());
     let mut prune_at = Instant::now();
     while state_topic.is_leader() {
@@ -128,6 +126,7 @@ async fn coordinate(
                     manager,
                     &state_topic,
                     &local,
+                    access,
                     mirror,
                     stored.remove(&id).unwrap_or_default(),
                 )?;
@@ -153,6 +152,7 @@ struct MirrorTask {
     manager: Arc<MirrorManager>,
     state_topic: Rc<StateTopic>,
     local: Rc<Cluster>,
+    local_access: LocalAccess,
     source: Option<Rc<Cluster>>,
     mirror: Mirror,
     config: MirrorConfig,
@@ -165,6 +165,8 @@ struct MirrorTask {
     acls: acls::AclSync,
     settings: settings::SettingsSync,
     configs_due_at: Instant,
+    schemas: Option<schemas::SchemaSync>,
+    promotion_check: promotion_check::PromotionCheck,
     cycles: usize,
     messages: Messages,
     logged_problems: Vec<Cow<'static, str>>,
@@ -175,6 +177,7 @@ impl MirrorTask {
         manager: &Arc<MirrorManager>,
         state_topic: &Rc<StateTopic>,
         local: &Rc<Cluster>,
+        local_access: &LocalAccess,
         mirror: Mirror,
         mut stored: StoredMirror,
     ) -> Result<Self, MirrorError> {
@@ -184,6 +187,7 @@ impl MirrorTask {
             manager: Arc::clone(manager),
             state_topic: Rc::clone(state_topic),
             local: Rc::clone(local),
+            local_access: local_access.clone(),
             source: None,
             config: parse_settings(&mirror)?,
             mirror,
@@ -195,6 +199,8 @@ impl MirrorTask {
             acls: acls::AclSync::default(),
             settings: settings::SettingsSync::default(),
             configs_due_at: Instant::now(),
+            schemas: None,
+            promotion_check: promotion_check::PromotionCheck::default(),
             cycles: 0,
             messages: Messages::default(),
             logged_problems: Vec::new(),
@@ -372,7 +378,13 @@ impl MirrorTask {
     async fn sync_replicas(&mut self, image: &MetadataImage) {
         let mut requests: BTreeMap<i32, SyncMirrorReplicasRequest> = BTreeMap::new();
         let registration = |id, index| image.topics().by_id(id)?.partition(index);
-        for directive in self.core.directives(&self.mirror) {
+        for mut directive in self.core.directives(&self.mirror) {
+            let link = image.mirror_link(directive.topic_id);
+            if link.is_some_and(|link| link.has_unknown_configs) {
+                // Only the operator's configs delete records of this topic.
+                directive.log_start_offset = -1;
+            }
+
             let replicas = registration(directive.topic_id, directive.partition_index)
                 .into_iter()
                 .flat_map(|one| &one.replicas);
@@ -451,11 +463,11 @@ impl MirrorTask {
         }
 
         let blockers = match self.mirror.state {
-            MirrorState::Promoting => [
-                self.promotion_problems(),
-                self.core.promotion_blockers(&self.mirror),
-            ]
-            .concat(),
+            MirrorState::Promoting => {
+                let mut blockers = self.promotion_problems();
+                blockers.extend(self.core.promotion_blockers(&self.mirror));
+                self.verify_promotion(blockers)
+            }
             MirrorState::FailingOver => self.core.failover_blockers(&self.mirror),
             MirrorState::Stopping => stopping_blockers,
             MirrorState::Mirroring
@@ -473,6 +485,7 @@ impl MirrorTask {
 
         if self.mirror.state != MirrorState::Stopping {
             self.core.plan_cutover(&self.mirror);
+            self.note_verification_warnings();
             self.store().await?;
         }
 
@@ -586,7 +599,8 @@ impl MirrorTask {
         if let Some((stored, _)) = &self.last_stored {
             progress.acl_fence = stored.acl_fence.clone().into();
         }
-        progress.has_synced_topics = self.source.is_some() && !self.topics.has_changed;
+        progress.has_synced_topics =
+            self.source.is_some() && !self.topics.has_changed && !self.topics.awaits_schemas;
         let Messages {
             mut problems,
             notes,
@@ -637,7 +651,7 @@ impl MirrorTask {
     }
 }
 
-fn parse_settings(mirror: &Mirror) -> Result<MirrorConfig, MirrorError> {
+pub(crate) fn parse_settings(mirror: &Mirror) -> Result<MirrorConfig, MirrorError> {
     MirrorConfig::parse(&mirror.settings)
         .map_err(|error| format!("mirror {}: {error}", mirror.name).into())
 }

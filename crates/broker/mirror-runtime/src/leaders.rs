@@ -170,7 +170,7 @@ impl LocalMirror {
                     .map(|leader| (Rc::clone(leader), directive)),
             );
         }
-        cutover::advance(manager, &led).await;
+        cutover::advance(manager, &self.definition, &led).await;
         led.iter()
             .filter_map(|(leader, directive)| leader.sync(directive))
             .collect()

@@ -4,15 +4,18 @@
 //!
 //! - [`MirrorManager::run_leaders`] fetches the mirrored partitions that the broker leads.
 //! - [`MirrorManager::run_coordinator`] is idle unless the broker leads `__thalweg_mirrors`. It then copies topics,
-//!   configs, ACLs and group offsets, maintains the recovery point, and drives cutovers.
+//!   configs, ACLs and group offsets, maintains the recovery point, and drives cutovers. On every broker, it also
+//!   responds to VerifyMirror.
 
 mod cluster;
 mod coordinator;
 mod leaders;
+mod schema_log;
 mod source_security;
+mod verification;
 
 use client::{ChannelOptions, ClientSecurity};
-use cluster::{Cluster, MirrorError};
+use cluster::{Cluster, LocalIdentity, MirrorError};
 use config::MirrorConfig;
 use coordinator::PublishedProgress;
 use leaders::SyncRequest;
@@ -23,11 +26,14 @@ use partition::ReplicaManager;
 use protocol::messages::describe_mirrors_response::{DescribedMirror, DescribedMirrorSetting};
 use protocol::messages::sync_mirror_replicas_request::SyncMirrorReplicasRequest;
 use protocol::messages::sync_mirror_replicas_response::SyncMirrorReplicasResponse;
+use protocol::messages::verify_mirror_request::VerifyMirrorRequest;
+use protocol::messages::verify_mirror_response::VerifyMirrorResponse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Duration;
 use types::{ApiError, ErrorCode, NodeId, Uuid};
+use verification::{LocalAccess, QueuedVerification};
 
 /// How often the tasks check the metadata and their retry times.
 const TICK: Duration = Duration::from_millis(50);
@@ -36,6 +42,7 @@ const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The largest key store or trust store.
 const MAX_STORE_BYTES: u64 = 16 << 20;
 const MAX_QUEUED_SYNC_REQUESTS: usize = 256;
+const MAX_QUEUED_VERIFICATIONS: usize = 8;
 
 /// The mirroring state of one node.
 pub struct MirrorManager {
@@ -44,6 +51,8 @@ pub struct MirrorManager {
     transport: Option<Arc<dyn PeerTransport>>,
     sync_requests: mpsc::Sender<SyncRequest>,
     sync_receiver: Mutex<Option<mpsc::Receiver<SyncRequest>>>,
+    verifications: mpsc::Sender<QueuedVerification>,
+    verification_receiver: Mutex<Option<mpsc::Receiver<QueuedVerification>>>,
     /// The progress of each mirror, while this node is the coordinator.
     progress: Mutex<BTreeMap<Uuid, Arc<PublishedProgress>>>,
 }
@@ -56,11 +65,14 @@ impl MirrorManager {
     ) -> Arc<Self> {
         let (sync_requests, receiver) = mpsc::channel(MAX_QUEUED_SYNC_REQUESTS);
         let sync_receiver = Mutex::new(Some(receiver));
+        let (verifications, verification_receiver) = mpsc::channel(MAX_QUEUED_VERIFICATIONS);
         Arc::new(Self {
             replicas,
             transport,
             sync_requests,
             sync_receiver,
+            verifications,
+            verification_receiver: Mutex::new(Some(verification_receiver)),
             progress: Mutex::default(),
         })
     }
@@ -87,22 +99,72 @@ impl MirrorManager {
 
     /// Coordinates all mirrors whenever this node is their coordinator, until the future is dropped. Needs a
     /// `LocalSet`. `bootstrap` and `security` connect to the inter-broker listener of this cluster.
+    ///
+    /// # Panics
+    ///
+    /// Panics if it is called twice.
     pub async fn run_coordinator(
         self: Arc<Self>,
         bootstrap: String,
         security: Option<Arc<ClientSecurity>>,
     ) {
         let options = self.channel_options(security, LOCAL_TIMEOUT);
-        coordinator::run(self, bootstrap, options).await;
+        let access = LocalAccess { bootstrap, options };
+
+        let queue = self.verification_receiver.lock().take();
+        let queue = queue.expect("the task is started once");
+
+        futures_util::future::join(
+            coordinator::run(Arc::clone(&self), &access),
+            verification::serve(&self, &access, queue),
+        )
+        .await;
+    }
+
+    /// Handles VerifyMirror on the coordinator's thread.
+    ///
+    /// # Errors
+    ///
+    /// Returns RESOURCE_NOT_FOUND for an unknown mirror, INVALID_REQUEST for an unknown topic or if a cluster cannot
+    /// be read, and BROKER_NOT_AVAILABLE if that thread is not running or is overloaded.
+    pub async fn verify(
+        &self,
+        request: VerifyMirrorRequest<'static>,
+    ) -> Result<VerifyMirrorResponse<'static>, ApiError> {
+        // Without any mirror, the thread has not started.
+        if self
+            .replicas
+            .context
+            .image()
+            .mirror(&request.name)
+            .is_none()
+        {
+            return Err(verification::unknown_mirror());
+        }
+
+        let unavailable = || {
+            let reason = "the broker cannot take another verification now";
+            ApiError::new(ErrorCode::BrokerNotAvailable, reason)
+        };
+        let (sender, response) = oneshot::channel();
+        let queued = self.verifications.try_send((request, sender));
+        queued.map_err(|_| unavailable())?;
+
+        response.await.map_err(|_| unavailable())?
     }
 
     /// Connects to a source, and returns its cluster ID.
     ///
     /// # Errors
     ///
-    /// Returns INVALID_CONFIG if a secret cannot be resolved, or the source is unreachable or rejects the credentials.
-    pub async fn check_source(&self, config: &MirrorConfig) -> Result<String, ApiError> {
-        let source = self.connect_to_source(config, None).await;
+    /// Returns INVALID_CONFIG if a secret cannot be resolved, or the source is unreachable, rejects the credentials, is
+    /// this cluster, or does not have the `expected_id`.
+    pub async fn check_source(
+        &self,
+        config: &MirrorConfig,
+        expected_id: Option<&str>,
+    ) -> Result<String, ApiError> {
+        let source = self.connect_to_source(config, expected_id).await;
         source
             .map(|source| source.id())
             .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))
@@ -168,12 +230,10 @@ impl MirrorManager {
         config: &MirrorConfig,
         cluster_id: Option<&str>,
     ) -> Result<Cluster, MirrorError> {
-        Cluster::connect(
-            &config.bootstrap_servers,
-            self.source_options(config)?,
-            cluster_id,
-        )
-        .await
+        let options = self.source_options(config)?;
+        let source = Cluster::connect(&config.bootstrap_servers, options, cluster_id).await?;
+
+        source.apart_from(LocalIdentity::of(&self.replicas.context))
     }
 
     fn source_options(&self, config: &MirrorConfig) -> Result<ChannelOptions, MirrorError> {

@@ -507,9 +507,15 @@ impl PartitionRegistry {
             .iter()
             .filter(|(kind, _)| *kind == metadata::MIRROR_LINK_RESOURCE_TYPE);
         let linked = links.filter_map(|(_, id)| image.topics().by_id(id.parse().ok()?));
+        let mirrors = changes
+            .configs
+            .iter()
+            .filter(|(kind, _)| *kind == metadata::MIRROR_RESOURCE_TYPE);
+        let mirrored = mirrors.flat_map(|(_, name)| image.mirrored_topics(name));
         let topics = named
             .filter_map(|(_, name)| image.topics().by_name(name))
-            .chain(linked);
+            .chain(linked)
+            .chain(mirrored.map(|(topic, _)| topic));
         let partitions = if affects_all {
             self.all_with_keys()
         } else {
@@ -702,6 +708,12 @@ fn resolve_config(
             .expect("the default configs should be valid")
     });
     resolved.mirror = image.mirror_of_topic(topic);
+    if follows_source_log_start(image, topic) {
+        // The mirror moves the log start offset after the source's. With its own retention, the topic would lose
+        // records that the source keeps, for example because the source's retention was raised during a pause.
+        resolved.retention_ms = -1;
+        resolved.retention_bytes = -1;
+    }
     if metadata::is_internal_topic(topic) || topic == remote_log::METADATA_TOPIC {
         // Always use fsync durability for internal topics and the remote log metadata topic. Clients rely on committed
         // offsets, so a crash must not roll them back. The remote log metadata must not be rolled back either, because
@@ -712,4 +724,17 @@ fn resolve_config(
     let expiration_ms = node_context::DynamicConfig::new(config, image).producer_id_expiration_ms();
     let log = log_config(&resolved, expiration_ms);
     (resolved, log)
+}
+
+/// Returns whether a topic is mirrored, and only its source decides which records expire.
+fn follows_source_log_start(image: &MetadataImage, topic: &str) -> bool {
+    let Some(link) = image.active_mirror_link(topic) else {
+        return false;
+    };
+    if link.is_reserved || link.has_unknown_configs {
+        return false;
+    }
+
+    let mirror = link.mirror.and_then(|name| image.mirror(&name));
+    mirror.is_some_and(|mirror| config::has_source_retention(&mirror.settings))
 }

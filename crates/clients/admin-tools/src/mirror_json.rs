@@ -17,6 +17,7 @@ pub fn mirror_to_json(mirror: &DescribedMirror<'_>) -> Value {
             "last_incident": one.last_incident, "source_end_offset": known(one.source_end_offset),
             "mirrored_end_offset": one.mirrored_end_offset, "rollback_offset": known(one.rollback_offset),
             "lag": MirrorLag::of([one]).records, "time_lag_ms": one.time_lag_ms,
+            "missing_oldest": one.missing_oldest,
         })
     };
     let topic = |one: &MirroredTopic<'_>| {

@@ -182,7 +182,11 @@ impl StateTopic {
     }
 
     /// Creates the topic unless it exists.
-    async fn create_if_missing(&self) -> Result<(), Error> {
+    ///
+    /// # Errors
+    ///
+    /// Fails if the topic cannot be created, or has more than one partition.
+    pub async fn create_if_missing(&self) -> Result<(), Error> {
         let admin = Admin::new(self.client.clone());
         match admin.describe_topic(self.name).await {
             Ok(topic) if topic.partitions.len() == 1 => return Ok(()),

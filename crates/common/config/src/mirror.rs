@@ -8,7 +8,7 @@ use std::time::Duration;
 use types::ConfigError;
 
 /// The settings of a mirror other than the client security settings, with their defaults.
-pub const MIRROR_SETTINGS: [(&str, &str); 19] = [
+pub const MIRROR_SETTINGS: [(&str, &str); 20] = [
     ("bootstrap.servers", ""),
     ("topics.include", ".*"),
     ("topics.exclude", "__.*,_confluent.*,_redpanda.*"),
@@ -28,6 +28,7 @@ pub const MIRROR_SETTINGS: [(&str, &str); 19] = [
     ("mirror.num.replica.fetchers", "1"),
     ("sync.interval.ms", "1000"),
     ("request.timeout.ms", "10000"),
+    ("differences.accepted", ""),
 ];
 
 /// The client security settings whose values must come from a config provider.
@@ -133,6 +134,8 @@ pub struct MirrorConfig {
     pub sync_interval: Duration,
     /// How long a request to the source may make no progress.
     pub request_timeout: Duration,
+    /// The differences that neither fail a verification nor block a promotion, matched as `check:name`.
+    pub accepted_differences: NameFilter,
 }
 
 impl MirrorConfig {
@@ -204,8 +207,32 @@ impl MirrorConfig {
             fetchers: values.number("mirror.num.replica.fetchers", 1..=32)? as usize,
             sync_interval: millis("sync.interval.ms", 10..=300_000)?,
             request_timeout: millis("request.timeout.ms", 100..=600_000)?,
+            accepted_differences: NameFilter {
+                include: values.patterns("differences.accepted", "")?,
+                exclude: RegexSet::empty(),
+            },
         })
     }
+}
+
+/// Returns whether the topics of a mirror with these `settings` have the source's retention, as opposed to one that
+/// the operator has chosen for this cluster. It avoids the cost of parsing all settings.
+#[must_use]
+pub fn has_source_retention(settings: &BTreeMap<String, String>) -> bool {
+    let values = SettingValues(settings);
+
+    if values
+        .get("standby.retention.ms")
+        .is_some_and(|ms| ms != "0")
+    {
+        return false;
+    }
+    if values.text("topic.properties.exclude").is_empty() {
+        return true;
+    }
+
+    let excluded = values.patterns("topic.properties.exclude", "");
+    excluded.is_ok_and(|set| !set.is_match("retention.ms") && !set.is_match("retention.bytes"))
 }
 
 /// Returns whether the value of a mirror's setting must never be shown.
@@ -291,16 +318,19 @@ impl SettingValues<'_> {
     }
 
     fn filter(&self, prefix: &str, always_excluded: &str) -> Result<NameFilter, ConfigError> {
-        let compile = |suffix: &str, built_in: &str| {
-            let name = format!("{prefix}.{suffix}");
-            let patterns = list_items(self.get(&name).unwrap_or(".*")).chain(list_items(built_in));
-            RegexSet::new(patterns.map(|pattern| format!("^(?s:{pattern})$"))).map_err(|error| {
-                format!("{name} must be a comma-separated list of regular expressions: {error}")
-            })
-        };
         Ok(NameFilter {
-            include: compile("include", "")?,
-            exclude: compile("exclude", always_excluded)?,
+            include: self.patterns(&format!("{prefix}.include"), "")?,
+            exclude: self.patterns(&format!("{prefix}.exclude"), always_excluded)?,
+        })
+    }
+
+    /// Compiles the patterns of a setting, together with the `built_in` ones.
+    fn patterns(&self, name: &str, built_in: &str) -> Result<RegexSet, ConfigError> {
+        let patterns = list_items(self.get(name).unwrap_or(".*")).chain(list_items(built_in));
+
+        let compiled = RegexSet::new(patterns.map(|pattern| format!("^(?s:{pattern})$")));
+        compiled.map_err(|error| {
+            format!("{name} must be a comma-separated list of regular expressions: {error}").into()
         })
     }
 }
@@ -357,6 +387,20 @@ mod tests {
         assert!(is_copied(crate::DERIVED_FROM_CONFIG));
         assert!(!is_copied(crate::RestoreSource::CONFIG_NAME));
         assert!(!is_copied("thalweg.mirror.name"));
+    }
+
+    #[test]
+    fn topics_have_the_retention_of_the_source_unless_the_operator_has_chosen_one() {
+        let has_source_retention = |name: &str, value: &str| {
+            super::has_source_retention(&[(name.to_owned(), value.to_owned())].into())
+        };
+
+        assert!(has_source_retention(
+            "topic.properties.exclude",
+            "segment.*"
+        ));
+        assert!(!has_source_retention("topic.properties.exclude", ".*bytes"));
+        assert!(!has_source_retention("standby.retention.ms", "-1"));
     }
 
     #[test]

@@ -196,6 +196,8 @@ pub enum ApiKey {
     AlterMirrorTopics = 20002,
     /// SyncMirrorReplicas.
     SyncMirrorReplicas = 20003,
+    /// VerifyMirror.
+    VerifyMirror = 20006,
     /// ClusterBackup.
     ClusterBackup = 20010,
     /// PrepareBackup.
@@ -304,6 +306,7 @@ impl ApiKey {
         ApiKey::DescribeMirrors,
         ApiKey::AlterMirrorTopics,
         ApiKey::SyncMirrorReplicas,
+        ApiKey::VerifyMirror,
         ApiKey::ClusterBackup,
         ApiKey::PrepareBackup,
         ApiKey::RestorePartition,
@@ -409,6 +412,7 @@ impl ApiKey {
             20001 => Some(ApiKey::DescribeMirrors),
             20002 => Some(ApiKey::AlterMirrorTopics),
             20003 => Some(ApiKey::SyncMirrorReplicas),
+            20006 => Some(ApiKey::VerifyMirror),
             20010 => Some(ApiKey::ClusterBackup),
             20011 => Some(ApiKey::PrepareBackup),
             20012 => Some(ApiKey::RestorePartition),
@@ -1382,6 +1386,16 @@ impl ApiKey {
                 controller: false,
                 forwardable: false,
                 cluster_action: true,
+            },
+            ApiKey::VerifyMirror => Row {
+                name: "VerifyMirror",
+                low: 0,
+                high: 0,
+                flexible: 0,
+                broker: true,
+                controller: false,
+                forwardable: false,
+                cluster_action: false,
             },
             ApiKey::ClusterBackup => Row {
                 name: "ClusterBackup",

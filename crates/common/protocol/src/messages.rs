@@ -289,6 +289,8 @@ pub mod update_features_response;
 pub mod update_raft_voter_request;
 pub mod update_raft_voter_response;
 pub mod user_scram_credential_record;
+pub mod verify_mirror_request;
+pub mod verify_mirror_response;
 pub mod vote_request;
 pub mod vote_response;
 pub mod voters_record;

@@ -9,6 +9,9 @@ use std::collections::BTreeSet;
 /// The topic config under which DescribeConfigs names the mirror that keeps a topic read-only.
 pub const MIRROR_NAME_CONFIG: &str = "thalweg.mirror.name";
 
+/// The topic in which a schema registry stores its schemas.
+pub const SCHEMAS_TOPIC: &str = "_schemas";
+
 /// The atomicity caveat of a failover with [`CutoverKind::KeepAll`].
 pub const KEEP_ALL_CAVEAT: &str = "keep-all does not return to a recovery point";
 
@@ -18,7 +21,7 @@ pub const KEEP_ALL_CAVEAT: &str = "keep-all does not return to a recovery point"
 /// survive a rollback may refer to any of its schemas.
 #[must_use]
 pub fn is_exempt_from_rollback(topic: &str) -> bool {
-    topic == "_schemas"
+    topic == SCHEMAS_TOPIC
 }
 
 macro_rules! named_enum {
@@ -188,6 +191,41 @@ named_enum! {
     }
 }
 
+named_enum! {
+    /// One of the comparisons of a VerifyMirror request.
+    MirrorCheck {
+        /// This cluster has a copy of each topic, with all its partitions.
+        Topics = "topics",
+        /// Each partition has the oldest record of the source.
+        LogStarts = "log-starts",
+        /// Each partition has the newest record of the source.
+        LogEnds = "log-ends",
+        /// Each topic has the configs that the mirror copies.
+        Configs = "configs",
+        /// Each group has the source's offsets.
+        Groups = "groups",
+        /// The topics and groups have the source's ACLs.
+        Acls = "acls",
+        /// Each schema ID of the source has the same meaning here.
+        Schemas = "schemas",
+        /// The batches are identical and intact.
+        Checksums = "checksums",
+    }
+}
+
+impl MirrorCheck {
+    /// The checks whose time does not grow with the logs.
+    pub const QUICK: &[MirrorCheck] = &[
+        Self::Topics,
+        Self::LogStarts,
+        Self::LogEnds,
+        Self::Configs,
+        Self::Groups,
+        Self::Acls,
+        Self::Schemas,
+    ];
+}
+
 /// The combined lag of mirrored partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MirrorLag {
@@ -232,6 +270,15 @@ impl MirrorProgress<'_> {
     #[must_use]
     pub fn lag(&self) -> MirrorLag {
         MirrorLag::of(self.partitions().map(|(_, partition)| partition))
+    }
+
+    /// Returns the number of the source's oldest offsets that this cluster lacks. They are not part of the lag, because
+    /// mirroring does not catch up with them.
+    #[must_use]
+    pub fn missing_oldest(&self) -> i64 {
+        self.partitions()
+            .map(|(_, partition)| partition.missing_oldest)
+            .fold(0, i64::saturating_add)
     }
 
     /// Returns whether any partition has transactions, so that a failover depends on the recovery point.

@@ -390,6 +390,14 @@ impl MirrorCoordinator {
                 continue;
             };
 
+            // Without a current sample, the source may have deleted the missing records too.
+            if let Some(source_start) = partition.source_start
+                && end_in_sample(self.latest.as_ref(), name).is_some()
+                && state != MirrorState::Stopping
+            {
+                partition.missing_oldest = (leader.log_start_offset - source_start).max(0);
+            }
+
             let was_verified = state == MirrorState::Paused && partition.caught_up_time.is_some();
             if leader.is_verified || was_verified {
                 let targets = [

@@ -9,22 +9,31 @@ mod coordinator;
 mod offset_origins;
 mod origins;
 mod sample;
+mod schemas;
 mod settings;
 mod stored;
 mod timeline;
 mod topics;
 mod transaction_links;
 mod transaction_tracker;
+mod verification;
 
 pub use acls::{AclPlan, AclPlanner, TopicRole, TopicRoles, acl_covers, local_acls};
 pub use coordinator::MirrorCoordinator;
 pub use offset_origins::{GroupCommit, LocalOffset, LocalOffsets, OffsetOrigin};
 pub use origins::{CopiedState, OtherMirrors};
 pub use sample::{SampledPartition, SharePosition, SourceSample};
+pub use schemas::{
+    SchemaFacts, SchemaHandling, SubjectDifference, compare_registries, subject_owner,
+};
 pub use settings::{
     SettingChanges, SettingOwner, Settings, SettingsPlan, SettingsPlanner, local_settings,
 };
 pub use stored::{GroupOffset, GroupOffsets, Groups, PartitionName, StoredMirror};
 pub use timeline::{OngoingTransaction, RequestSpan, Tick, Timeline};
-pub use topics::{SourceConfig, SourceTopic, TopicPlan, TopicPlanner, TopicProblem};
+pub use topics::{ConfigsError, SourceConfig, SourceTopic, TopicPlan, TopicPlanner, TopicProblem};
 pub use transaction_tracker::TransactionTracker;
+pub use verification::{
+    BatchComparison, Compaction, Finding, GroupPosition, PartitionOffsets, Report, Severity,
+    TopicStage, compare_batches,
+};

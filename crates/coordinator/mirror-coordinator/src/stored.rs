@@ -122,6 +122,9 @@ pub(crate) struct StoredPartition {
     pub(crate) source_start: Option<i64>,
     pub(crate) source_end: Option<i64>,
     pub(crate) mirrored_end: i64,
+    /// The number of offsets from `source_start` on that are below the local log start offset.
+    #[serde(default)]
+    pub(crate) missing_oldest: i64,
     /// When the newest record below `mirrored_end` was appended on this cluster, at the latest. `None` if unknown.
     #[serde(default)]
     pub(crate) last_append_time: Option<i64>,

@@ -1,11 +1,15 @@
 //! Decides how the local topics must change to follow the source's.
 
+mod configs;
+
 use config::{ConfigSupport, MirrorConfig, SQL_CATALOG_TOPIC, topic_row};
 use metadata::{MetadataImage, Mirror, MirrorLink, TopicImage};
 use protocol::messages::alter_mirror_topics_request::{MirrorTopicChange, MirrorTopicConfig};
 use protocol::mirror::MirrorTopicAction;
 use std::collections::{BTreeMap, BTreeSet};
 use types::Uuid;
+
+pub use configs::ConfigsError;
 
 const TOPIC_RESOURCE_TYPE: i8 = 2;
 
@@ -44,7 +48,7 @@ pub struct SourceTopic {
     /// The highest leader epoch of any partition.
     pub leader_epoch: i32,
     /// The configs by name, or the reason why they cannot be read.
-    pub configs: Result<BTreeMap<String, SourceConfig>, String>,
+    pub configs: Result<BTreeMap<String, SourceConfig>, ConfigsError>,
 }
 
 /// A config of a source topic.
@@ -177,8 +181,20 @@ impl TopicPlanner<'_> {
             return Err(UNTRUSTED_SQL_CATALOG.to_owned());
         }
 
-        let all_configs = source.configs.as_ref().map_err(Clone::clone)?;
-        let configs = self.copied_configs(name, all_configs, local.is_none(), notes);
+        let no_configs = BTreeMap::new();
+        let has_unknown_configs = source.has_denied_configs();
+        let all_configs = match &source.configs {
+            Ok(configs) => configs,
+            Err(ConfigsError::Denied) => &no_configs,
+            Err(ConfigsError::Unavailable(reason)) => return Err(reason.clone()),
+        };
+        let configs = if has_unknown_configs {
+            notes.push(configs::describe_denial(name));
+            self.lossless_configs(name)
+        } else {
+            self.copied_configs(name, all_configs, local.is_none(), notes)
+        };
+
         let action = match (local, link.as_ref().and_then(|link| link.mirror.as_deref())) {
             (None, _) => Some(MirrorTopicAction::Create),
             (Some(local), None) => {
@@ -193,12 +209,11 @@ impl TopicPlanner<'_> {
                 ((self.is_empty)(local) == Some(true)).then_some(MirrorTopicAction::Attach)
             }
             (Some(local), Some(_)) => {
-                let current = self
-                    .image
-                    .configs(TOPIC_RESOURCE_TYPE, name)
-                    .filter(|(key, _)| self.config.topic_configs.matches(key));
-                let is_current =
-                    current.eq(configs.iter().map(|config| (&*config.name, &*config.value)));
+                let had_unknown_configs =
+                    link.as_ref().is_some_and(|link| link.has_unknown_configs);
+                let is_current = has_unknown_configs == had_unknown_configs
+                    && (has_unknown_configs || self.changed_configs(name, &configs).is_empty());
+
                 (!is_current || source.partition_count > local.partition_count())
                     .then_some(MirrorTopicAction::Update)
             }
@@ -212,6 +227,7 @@ impl TopicPlanner<'_> {
             partition_count: i32::try_from(source.partition_count).unwrap_or(i32::MAX),
             replication_factor: source.replication_factor,
             configs,
+            has_unknown_configs,
             ..MirrorTopicChange::default()
         }))
     }
@@ -255,6 +271,9 @@ impl TopicPlanner<'_> {
             (true, _) if is_newer && !self.config.discards_cutover => {
                 "this cluster has taken it over from the source. Exclude it, or create the mirror with --failback \
                  --discard-cutover to remove everything that was written here since"
+            }
+            (true, _) if self.may_fail_back && source.has_denied_configs() => {
+                "a failback needs DescribeConfigs on it at the source, to check that it is writable there"
             }
             (true, _) if self.may_fail_back => return Ok(Some(MirrorTopicAction::Attach)),
             (true, _) => {

@@ -117,11 +117,6 @@ impl Controller {
                 "a cluster can have at most {MAX_MIRRORS} mirrors"
             )));
         }
-        if request.source_cluster_id == self.settings.cluster_id {
-            return Err(invalid(
-                "the source has this cluster's ID; a cluster cannot mirror itself",
-            ));
-        }
         if let Some(kafka) = self
             .image
             .brokers()
@@ -252,6 +247,11 @@ impl Controller {
         before: &Configs,
         after: &Configs,
     ) -> Result<(), ApiError> {
+        let link = self.image.active_mirror_link(topic);
+        if link.is_some_and(|link| link.has_unknown_configs) {
+            return Ok(());
+        }
+
         let Some(mirror) = self
             .image
             .mirror_of_topic(topic)
@@ -347,6 +347,7 @@ impl Controller {
             is_reserved: action == MirrorTopicAction::Reserve,
             is_failback: action == MirrorTopicAction::Attach
                 && self.image.mirror_of_topic(&change.name).is_none(),
+            has_unknown_configs: action == MirrorTopicAction::Create && change.has_unknown_configs,
         };
         if action == MirrorTopicAction::Create {
             return self.create_mirror_topic(context, change, &new_link);
@@ -396,8 +397,8 @@ impl Controller {
                     is_reserved: true, ..
                 }),
             ) => self.relink(&topic, &new_link, epoch_above(change.source_leader_epoch)?),
-            (MirrorTopicAction::Update, Some(_)) => {
-                self.update_mirror_topic(context, change, &topic)
+            (MirrorTopicAction::Update, Some(link)) => {
+                self.update_mirror_topic(context, change, &topic, link)
             }
             (MirrorTopicAction::RaiseEpochs, Some(_)) => {
                 let least = epoch_above(change.source_leader_epoch)?;
@@ -481,6 +482,7 @@ impl Controller {
         context: &mut TopicChangeContext,
         change: &MirrorTopicChange<'_>,
         topic: &TopicImage,
+        mut link: MirrorLink,
     ) -> Result<Vec<VersionedRecord>, ApiError> {
         let policy = self.topic_policy();
         // Partitions go first and alone, so that a config that this cluster rejects does not keep their records out.
@@ -497,18 +499,31 @@ impl Controller {
             let epoch = epoch_above(change.source_leader_epoch)?;
             return self.add_partitions(&requested, &policy, &mut context.partition_budget, epoch);
         }
+
         let before = self.current_configs(TOPIC_RESOURCE_TYPE, topic.name());
+        let requested = change
+            .configs
+            .iter()
+            .map(|config| (config.name.to_string(), config.value.to_string()));
+
         let mut configs = before.clone();
-        configs.retain(|name, _| !context.config.topic_configs.matches(name));
-        configs.extend(
-            change
-                .configs
-                .iter()
-                .map(|config| (config.name.to_string(), config.value.to_string())),
-        );
+        if change.has_unknown_configs {
+            // These configs only stand in for unknown ones, so they replace nothing.
+            for (name, value) in requested {
+                configs.entry(name).or_insert(value);
+            }
+        } else {
+            configs.retain(|name, _| !context.config.topic_configs.matches(name));
+            configs.extend(requested);
+        }
+
         self.check_values(TOPIC_RESOURCE_TYPE, topic.name(), &configs)?;
         self.check_topic_config_change(&policy, topic.name(), &before, &configs)?;
-        Ok(self.config_records(TOPIC_RESOURCE_TYPE, topic.name(), &configs))
+
+        link.has_unknown_configs = change.has_unknown_configs;
+        let mut records = self.config_records(TOPIC_RESOURCE_TYPE, topic.name(), &configs);
+        records.extend(self.link_records(topic.id(), &link));
+        Ok(records)
     }
 
     /// Replaces a topic's link, and moves all its partitions past a gap in their leader epochs.

@@ -173,6 +173,8 @@ pub struct MirrorLink {
     pub is_reserved: bool,
     /// Whether a failback took the topic over with its records.
     pub is_failback: bool,
+    /// Whether the source denies DescribeConfigs, so that the operator sets the topic's configs on this cluster.
+    pub has_unknown_configs: bool,
 }
 
 impl MirrorLink {
@@ -182,6 +184,7 @@ impl MirrorLink {
     pub const SOURCE_CONFIG: &str = "thalweg.mirror.source.topic.id";
     const RESERVED_CONFIG: &str = "thalweg.mirror.reserved";
     const FAILBACK_CONFIG: &str = "thalweg.mirror.failback";
+    const UNKNOWN_CONFIGS_CONFIG: &str = "thalweg.mirror.unknown.configs";
 
     /// Returns whether a source topic with this ID is certainly not the one that the link refers to.
     #[must_use]
@@ -198,6 +201,7 @@ impl MirrorLink {
             source_topic_id: self.source_topic_id,
             is_reserved: false,
             is_failback: false,
+            has_unknown_configs: false,
         }
     }
 
@@ -214,6 +218,10 @@ impl MirrorLink {
             (
                 Self::RESERVED_CONFIG,
                 self.is_reserved.then(|| "true".to_owned()),
+            ),
+            (
+                Self::UNKNOWN_CONFIGS_CONFIG,
+                self.has_unknown_configs.then(|| "true".to_owned()),
             ),
         ];
         fields
@@ -250,7 +258,16 @@ impl MetadataImage {
             source_topic_id: configs.get(MirrorLink::SOURCE_CONFIG)?.parse().ok()?,
             is_reserved: configs.contains_key(MirrorLink::RESERVED_CONFIG),
             is_failback: configs.contains_key(MirrorLink::FAILBACK_CONFIG),
+            has_unknown_configs: configs.contains_key(MirrorLink::UNKNOWN_CONFIGS_CONFIG),
         })
+    }
+
+    /// Returns the link of a topic that a mirror keeps read-only.
+    #[must_use]
+    pub fn active_mirror_link(&self, topic: &str) -> Option<MirrorLink> {
+        let link = self.mirror_link(self.topics().by_name(topic)?.id())?;
+
+        link.mirror.is_some().then_some(link)
     }
 
     /// Returns the name of the mirror that keeps a topic read-only.

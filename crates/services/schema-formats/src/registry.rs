@@ -11,6 +11,8 @@ mod delete;
 mod diff;
 mod error;
 mod guid;
+mod id_range;
+mod merge;
 mod metadata;
 mod record;
 mod register;
@@ -25,6 +27,8 @@ pub use compatibility::{CompatibilityLevel, IncompatibleVersion};
 pub use diff::VersionDiff;
 pub use error::RegistryError;
 pub use guid::Guid;
+pub use id_range::IdRange;
+pub use merge::{SubjectOwner, VersionMatch};
 pub use metadata::SchemaMetadata;
 pub use record::Record;
 pub use register::{CanonicalSchema, NewSchema};
@@ -34,6 +38,9 @@ pub use subject::{ALL_CONTEXTS, DEFAULT_CONTEXT, context_of, is_context, qualify
 pub use view::{ListFilter, SchemaTextFormat, SchemaWithIds};
 
 use serde_json::{Map, Value as Json};
+
+/// The transactional ID that all writers of a cluster's `_schemas` topic share, so that each fences the others.
+pub const TRANSACTIONAL_ID: &str = "thalweg-schema-registry";
 
 /// A mutating request.
 #[derive(Clone, Debug)]

@@ -245,6 +245,9 @@ async fn handle_rest_request(
     {
         // Another registry instance may have just registered the requested schema, so read the topic to its end.
         topic.catch_up().await?;
+        if let Some(id) = requested_schema_id(rest_request.path) {
+            topic.wait_for_mirrored_schema(id).await;
+        }
         outcome = respond().await?;
     }
     match outcome {
@@ -266,4 +269,11 @@ async fn handle_rest_request(
             }
         }
     }
+}
+
+/// Returns the ID in a path such as `/schemas/ids/7/schema`.
+fn requested_schema_id(path: &str) -> Option<i32> {
+    let rest = path.strip_prefix("/schemas/ids/")?;
+
+    rest.split('/').next()?.parse().ok()
 }

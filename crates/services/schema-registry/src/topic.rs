@@ -7,11 +7,12 @@ use crate::topic::writer::{QueuedChange, REQUEST_TIMEOUT};
 use client::{Client, Error, Isolation, PartitionRecords, ReplayState, StateTopic, read_state};
 use fair_share::Turns;
 use parking_lot::Mutex;
-use schema_formats::registry::{RegistryChange, RegistryError, RegistryState};
+use schema_formats::registry::{IdRange, RegistryChange, RegistryError, RegistryState};
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use types::{ErrorCode, Timestamp};
 
@@ -22,6 +23,8 @@ pub const SCHEMAS_TOPIC: &str = "_schemas";
 const MAX_QUEUED_CHANGES: usize = 1024;
 /// Maximum number of changes of one user that are queued or being written. The user's other changes wait.
 const MAX_QUEUED_CHANGES_PER_USER: usize = 4;
+/// How long a request waits for a schema that a mirror is expected to import.
+const MIRRORED_SCHEMA_TIMEOUT: Duration = Duration::from_secs(2);
 /// The ListOffsets timestamp for the end of a partition.
 const LATEST_TIMESTAMP: i64 = -1;
 
@@ -74,18 +77,31 @@ impl SchemaSnapshot {
             ..SchemaSnapshot::default()
         };
         read_state(client, SCHEMAS_TOPIC, &mut |records| {
-            if let Some(last) = record::Batches::new(records.bytes())
-                .map_while(Result::ok)
-                .last()
-            {
-                next.has_foreign_writer = !last.header.is_transactional();
+            apply_committed_records(records, &mut next.state)?;
+
+            let batches = record::Batches::new(records.bytes()).map_while(Result::ok);
+            if let Some(last) = batches.last() {
+                next.has_foreign_writer =
+                    !last.header.is_transactional() && !ends_with_id_range(records)?;
             }
-            apply_committed_records(records, &mut next.state).map(drop)
+            Ok(())
         })
         .await?;
         *self = next;
         Ok(true)
     }
+}
+
+/// Returns whether the last record sets the ID range, which a mirror's cutover does without a transaction.
+fn ends_with_id_range(records: &PartitionRecords) -> Result<bool, Error> {
+    let range_key = IdRange::from_seed(0).to_record().key;
+    let mut is_id_range = false;
+
+    records.for_each(&mut |record| {
+        is_id_range = record.key == Some(range_key.as_bytes());
+        ControlFlow::Continue(())
+    })?;
+    Ok(is_id_range)
 }
 
 /// Applies committed records and returns their offsets.
@@ -198,6 +214,15 @@ impl SchemasTopic {
             RegistryError::new(50003, format!("failed to read {SCHEMAS_TOPIC}: {error}"))
         })?;
         self.wait_for_offset(end).await
+    }
+
+    /// Waits briefly if a mirror may be about to import the schema `id`. A mirrored record can arrive before its
+    /// schema, and deserializers do not retry an unknown ID.
+    pub(crate) async fn wait_for_mirrored_schema(&self, id: i32) {
+        let mut position = self.watch_position();
+        let is_imported = position.wait_for(|_| !self.state.lock().expects_id(id));
+
+        drop(tokio::time::timeout(MIRRORED_SCHEMA_TIMEOUT, is_imported).await);
     }
 
     /// Submits a change and waits for its result.

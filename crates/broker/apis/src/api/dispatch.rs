@@ -208,7 +208,8 @@ fn required_cluster_operation(key: ApiKey) -> Option<Operation> {
         | Key::RemoveRaftVoter
         | Key::UnregisterBroker
         | Key::UnregisterController
-        | Key::UpdateFeatures => Operation::Alter,
+        | Key::UpdateFeatures
+        | Key::VerifyMirror => Operation::Alter,
         Key::DescribeClientQuotas | Key::ListConfigResources => Operation::DescribeConfigs,
         Key::AlterClientQuotas => Operation::AlterConfigs,
         Key::AllocateProducerIds
@@ -339,6 +340,7 @@ fn inter_node_api_handler(key: ApiKey) -> Option<Handler> {
         ApiKey::UpdateRaftVoter => |broker, caller, _, body| Ok(api::cluster::raft_voters::update(&broker.context, caller, decode(caller, body)?)),
         ApiKey::AlterMirror => |broker, caller, _, body| Ok(api::cluster::mirrors::alter(broker, caller, decode(caller, body)?)),
         ApiKey::DescribeMirrors => |broker, caller, _, body| Ok(api::cluster::mirrors::describe(broker, caller, &decode(caller, body)?)),
+        ApiKey::VerifyMirror => |broker, caller, _, body| Ok(api::cluster::mirrors::verify(broker, caller, decode(caller, body)?)),
         ApiKey::AlterMirrorTopics => |broker, caller, _, body| Ok(api::nodes::handle_on_controller(&broker.context, caller, decode::<AlterMirrorTopicsRequest<'_>>(caller, body)?.into_owned())),
         ApiKey::SyncMirrorReplicas => |broker, caller, _, body| Ok(api::cluster::mirrors::sync_replicas(broker, caller, decode(caller, body)?)),
         _ => return None,

@@ -1,16 +1,20 @@
 //! Reads the source's topics and configs, and applies the resulting plan through the controller.
 
 use super::MirrorTask;
+use super::schemas::SchemaRestrictions;
 use crate::cluster::{Cluster, MirrorError, OffsetKind, check_code, send};
 use client::TopicMetadata;
 use metadata::{MetadataImage, MirrorLink, TopicImage};
 use mirror_coordinator::{
-    SourceConfig, SourceSample, SourceTopic, TopicPlan, TopicPlanner, TopicProblem,
+    ConfigsError, SourceConfig, SourceSample, SourceTopic, TopicPlan, TopicPlanner, TopicProblem,
 };
+use node_context::NodeContext;
 use protocol::messages::describe_configs_request::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
-use protocol::mirror::MirrorTopicAction;
+use protocol::messages::describe_configs_response::DescribeConfigsResult;
+use protocol::mirror::{MirrorTopicAction, SCHEMAS_TOPIC};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use types::{ErrorCode, LeaderEpoch};
 
@@ -27,6 +31,8 @@ pub(super) struct TopicSync {
     failures: BTreeMap<String, String>,
     /// Whether the last cycle changed a topic.
     pub(super) has_changed: bool,
+    /// Whether the last cycle added no topic, because the schemas have not been compared yet.
+    pub(super) awaits_schemas: bool,
 }
 
 impl TopicSync {
@@ -34,8 +40,21 @@ impl TopicSync {
     fn is_source_a_mirror(&self, image: &MetadataImage, mirror: &str) -> bool {
         image
             .mirrored_topics(mirror)
-            .filter_map(|(local, _)| self.sources.get(&**local.name())?.configs.as_ref().ok())
-            .any(|configs| configs.contains_key(MirrorLink::MIRROR_CONFIG))
+            .any(|(local, _)| self.may_be_read_only_at_source(local.name()))
+    }
+
+    /// Returns whether a mirror of the source keeps a topic read-only, or may do so.
+    pub(super) fn may_be_read_only_at_source(&self, name: &str) -> bool {
+        let Some(topic) = self.sources.get(name) else {
+            return false;
+        };
+
+        match &topic.configs {
+            Ok(configs) => configs.contains_key(MirrorLink::MIRROR_CONFIG),
+            // Only a topic that is or was mirrored has such a leader epoch.
+            Err(ConfigsError::Denied) => topic.leader_epoch >= LeaderEpoch::CLUSTER_GAP,
+            Err(ConfigsError::Unavailable(_)) => false,
+        }
     }
 }
 
@@ -54,14 +73,15 @@ impl MirrorTask {
         let unavailable = self.read_source_topics(source, image).await?;
         self.core
             .set_source_topics(sample.time, source.client.metadata().topics.keys());
-        self.read_source_configs(source, rereads_configs).await?;
+        read_source_configs(source, &mut self.topics.sources, rereads_configs).await?;
         sample.is_from_mirror |= self.topics.is_source_a_mirror(image, &self.mirror.name);
+        let schemas = self.sync_schemas(source, image).await;
         let TopicPlan {
             mut changes,
             orphans,
             problems,
             notes,
-        } = self.plan_topics(image).await;
+        } = self.plan_topics(image, &schemas).await;
         let lacks_partitions = |(local, _): (&TopicImage, _)| {
             let source = self
                 .topics
@@ -95,8 +115,13 @@ impl MirrorTask {
         let attaches = changes
             .iter()
             .any(|one| one.action == MirrorTopicAction::Attach.name());
+        let has_all_configs = self
+            .topics
+            .sources
+            .values()
+            .all(SourceTopic::has_config_response);
         self.core.stored.has_attached_topics |=
-            !attaches && self.topics.sources.values().all(|one| one.configs.is_ok());
+            !attaches && has_all_configs && !schemas.holds_all_topics;
         // ACLs go first, so that a new topic is protected from the start.
         if rereads_configs
             || changes
@@ -123,6 +148,7 @@ impl MirrorTask {
             .collect();
         self.topics.has_changed = count > repeated.len();
         sample.is_consistent &= !self.topics.has_changed;
+        self.topics.awaits_schemas = schemas.holds_all_topics;
         for (topic, reason) in repeated {
             self.report_topic_problem(topic, format!("topic {topic}: {reason}"));
         }
@@ -172,7 +198,10 @@ impl MirrorTask {
         errors
             .retain(|(name, code)| *code != ErrorCode::UnknownTopicOrPartition && is_wanted(name));
         for (name, code) in &errors {
-            let configs = Err(format!("Metadata failed with {}", code.name()));
+            let configs = Err(ConfigsError::Unavailable(format!(
+                "Metadata failed with {}",
+                code.name()
+            )));
             let topic = SourceTopic {
                 id: types::Uuid::ZERO,
                 partition_count: 0,
@@ -185,57 +214,7 @@ impl MirrorTask {
         Ok(errors.len())
     }
 
-    async fn read_source_configs(
-        &mut self,
-        source: &Cluster,
-        rereads_all: bool,
-    ) -> Result<(), MirrorError> {
-        let due = self.topics.sources.iter().filter(|(_, topic)| {
-            topic.partition_count > 0 && (rereads_all || topic.configs.is_err())
-        });
-        let resource = |(name, _): (&String, _)| DescribeConfigsResource {
-            resource_type: TOPIC_RESOURCE_TYPE,
-            resource_name: name.clone().into(),
-            configuration_keys: None,
-            ..DescribeConfigsResource::default()
-        };
-        for resources in due
-            .map(resource)
-            .collect::<Vec<_>>()
-            .chunks(TOPICS_PER_REQUEST)
-        {
-            let request = DescribeConfigsRequest {
-                resources: resources.to_vec(),
-                ..Default::default()
-            };
-            for result in send(&source.last_refreshed().await?, &request)
-                .await?
-                .decode()?
-                .results
-            {
-                let Some(topic) = self.topics.sources.get_mut(&*result.resource_name) else {
-                    continue;
-                };
-                let configs = result.configs.into_iter().filter_map(|config| {
-                    let is_override = config.config_source == TOPIC_CONFIG_SOURCE;
-                    Some((
-                        config.name.into_owned(),
-                        SourceConfig {
-                            value: config.value?.into_owned(),
-                            is_override,
-                        },
-                    ))
-                });
-                let checked = check_code("DescribeConfigs", result.error_code);
-                topic.configs = checked
-                    .map(|()| configs.collect())
-                    .map_err(|error| error.to_string());
-            }
-        }
-        Ok(())
-    }
-
-    async fn plan_topics(&self, image: &MetadataImage) -> TopicPlan {
+    async fn plan_topics(&self, image: &MetadataImage, schemas: &SchemaRestrictions) -> TopicPlan {
         let is_writable = |topic: &TopicImage| image.mirror_of_topic(topic.name()).is_none();
         let names_of = |topic: &TopicImage| -> Vec<_> {
             topic
@@ -271,24 +250,101 @@ impl MirrorTask {
             false => self.core.is_empty(topic),
         };
         let context = &self.manager.replicas.context;
-        let defaults = context.topic_config_entries(image, "").into_iter();
         let planner = TopicPlanner {
             mirror: &self.mirror,
             config: &self.config,
             image,
-            defaults: &defaults
-                .filter_map(|entry| Some((entry.name.into_owned(), entry.value?)))
-                .collect(),
+            defaults: &local_topic_defaults(context, image),
             has_tiered_storage: context.config.tiered_storage.is_some(),
             has_authorizer: context.config.has_authorizer,
             may_fail_back: self.config.is_failback && !self.core.stored.has_attached_topics,
             is_empty: &is_empty,
         };
-        planner.plan(&self.topics.sources)
+
+        let mut sources = Cow::Borrowed(&self.topics.sources);
+        if schemas.hides_schemas_topic {
+            sources.to_mut().remove(SCHEMAS_TOPIC);
+        }
+
+        let mut plan = planner.plan(&sources);
+        plan.changes.retain(|change| schemas.allows(change));
+        plan
     }
 }
 
-fn source_topic(topic: &TopicMetadata, known: Option<SourceTopic>) -> SourceTopic {
+/// Returns the configs that a local topic has without overrides.
+pub(crate) fn local_topic_defaults(
+    context: &NodeContext,
+    image: &MetadataImage,
+) -> BTreeMap<String, String> {
+    let entries = context.topic_config_entries(image, "").into_iter();
+
+    entries
+        .filter_map(|entry| Some((entry.name.into_owned(), entry.value?)))
+        .collect()
+}
+
+/// Reads the configs of the topics in `sources`: all of them, or those without a response so far.
+pub(crate) async fn read_source_configs(
+    source: &Cluster,
+    sources: &mut BTreeMap<String, SourceTopic>,
+    rereads_all: bool,
+) -> Result<(), MirrorError> {
+    let mut resources = Vec::new();
+    for (name, topic) in sources.iter() {
+        if topic.partition_count > 0 && (rereads_all || !topic.has_config_response()) {
+            resources.push(DescribeConfigsResource {
+                resource_type: TOPIC_RESOURCE_TYPE,
+                resource_name: name.clone().into(),
+                configuration_keys: None,
+                ..DescribeConfigsResource::default()
+            });
+        }
+    }
+
+    for resources in resources.chunks(TOPICS_PER_REQUEST) {
+        let request = DescribeConfigsRequest {
+            resources: resources.to_vec(),
+            ..Default::default()
+        };
+        let frame = send(&source.last_refreshed().await?, &request).await?;
+
+        for result in frame.decode()?.results {
+            if let Some(topic) = sources.get_mut(&*result.resource_name) {
+                topic.configs = parse_configs(result);
+            }
+        }
+    }
+    Ok(())
+}
+
+fn parse_configs(
+    result: DescribeConfigsResult<'_>,
+) -> Result<BTreeMap<String, SourceConfig>, ConfigsError> {
+    let is_denied = matches!(
+        ErrorCode::from_code(result.error_code),
+        Some(ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed)
+    );
+    if is_denied {
+        return Err(ConfigsError::Denied);
+    }
+    check_code("DescribeConfigs", result.error_code)
+        .map_err(|error| ConfigsError::Unavailable(error.to_string()))?;
+
+    let mut configs = BTreeMap::new();
+    for config in result.configs {
+        if let Some(value) = config.value {
+            let parsed = SourceConfig {
+                value: value.into_owned(),
+                is_override: config.config_source == TOPIC_CONFIG_SOURCE,
+            };
+            configs.insert(config.name.into_owned(), parsed);
+        }
+    }
+    Ok(configs)
+}
+
+pub(crate) fn source_topic(topic: &TopicMetadata, known: Option<SourceTopic>) -> SourceTopic {
     // A partition that is being reassigned lists more replicas than the topic has.
     let replicas = topic
         .partitions
@@ -313,7 +369,11 @@ fn source_topic(topic: &TopicMetadata, known: Option<SourceTopic>) -> SourceTopi
         replication_factor: i16::try_from(replicas).unwrap_or(i16::MAX),
         leader_epoch,
         configs: known.map_or_else(
-            || Err("the source has not returned its configs".to_owned()),
+            || {
+                Err(ConfigsError::Unavailable(
+                    "the source has not returned its configs".to_owned(),
+                ))
+            },
             |known| known.configs,
         ),
     }

@@ -4,10 +4,12 @@
 
 use super::leader::{MirrorLeader, Problem};
 use crate::MirrorManager;
+use metadata::Mirror;
 use partition::truncation::{Truncation, TruncationTarget, truncate_all};
 use protocol::messages::sync_mirror_replicas_request::{MirrorCutover, MirrorReplicaDirective};
-use protocol::mirror::MirrorState;
-use record::Batches;
+use protocol::mirror::{MirrorState, SCHEMAS_TOPIC};
+use record::{BatchBuilder, BatchOptions, Batches, NewRecord};
+use schema_formats::registry::IdRange;
 use std::rc::Rc;
 use types::{Offset, Timestamp};
 
@@ -16,6 +18,7 @@ const SCAN_CHUNK_BYTES: usize = 1 << 20;
 /// Takes the next step in each partition.
 pub(super) async fn advance(
     manager: &MirrorManager,
+    mirror: &Mirror,
     partitions: &[(Rc<MirrorLeader>, &MirrorReplicaDirective)],
 ) {
     let (mut truncations, mut truncated) = (Vec::new(), Vec::new());
@@ -47,10 +50,7 @@ pub(super) async fn advance(
                 ));
                 continue;
             }
-            Ok(None) => leader
-                .partition
-                .end_mirrored_transactions(leader.epoch, &cutover.commits, Timestamp(manager.now()))
-                .map_err(Problem::from),
+            Ok(None) => end_log(mirror, leader, cutover, Timestamp(manager.now())),
             Err(problem) => Err(problem),
         };
         let mut state = leader.state.borrow_mut();
@@ -65,6 +65,34 @@ pub(super) async fn advance(
             Err(error) => leader.state.borrow_mut().problem = Some(error.into()),
         }
     }
+}
+
+/// Appends what must precede the first write on this cluster.
+fn end_log(
+    mirror: &Mirror,
+    leader: &MirrorLeader,
+    cutover: &MirrorCutover,
+    now: Timestamp,
+) -> Result<(), Problem> {
+    let partition = &leader.partition;
+    partition.end_mirrored_transactions(leader.epoch, &cutover.commits, now)?;
+
+    // The source continues to assign schema IDs, so the registry here needs its own range before it becomes writable.
+    let is_registry = &*partition.tp.topic == SCHEMAS_TOPIC && partition.tp.partition.0 == 0;
+    if is_registry && mirror.departed.contains_key(SCHEMAS_TOPIC) {
+        let record = IdRange::from_seed(mirror.id.0).to_record();
+
+        let mut batch = BatchBuilder::new(BatchOptions::default());
+        batch.append(&NewRecord {
+            timestamp: now,
+            key: Some(record.key.as_bytes()),
+            value: record.value.as_deref().map(str::as_bytes),
+            headers: &[],
+        });
+        partition.append_in_cutover(leader.epoch, &batch.build(), now)?;
+    }
+
+    Ok(())
 }
 
 /// Returns the offset of the source's first commit marker from the rollback offset on. Earlier records can stay,

@@ -147,6 +147,7 @@ impl MirrorLeader {
         previous: Option<&MirrorLeader>,
     ) -> Self {
         previous.into_iter().for_each(MirrorLeader::unassign);
+        let may_be_compacted = partition.configs().0.is_compacted || link.has_unknown_configs;
         let state = LeaderState {
             mirror_state: MirrorState::Paused,
             phase: Phase::Unassigned {
@@ -165,7 +166,7 @@ impl MirrorLeader {
             last_append_time: -1,
             caught_up_time: None,
             copy_start_time: 0,
-            compacted_source_end: (!partition.configs().0.is_compacted).then_some(0),
+            compacted_source_end: (!may_be_compacted).then_some(0),
             transactions: TransactionTracker::new(
                 partition.log_end().0,
                 partition.open_transactions(),

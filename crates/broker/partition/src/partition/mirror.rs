@@ -266,17 +266,26 @@ impl Partition {
         });
         let markers: Vec<Vec<u8>> = open.collect();
         drop(state);
-        markers.iter().try_for_each(|marker| {
-            self.claim_internal_space(DiskWriter::TransactionMarker, marker.len())?;
-            let check = |state: &LockedPartitionState| state.check_is_mirror_leader(epoch);
-            self.append_if(
-                &validate_internal_batch(marker)?,
-                -1,
-                CommitRequester::Append,
-                check,
-                now,
-            )
-            .map(drop)
-        })
+        markers
+            .iter()
+            .try_for_each(|marker| self.append_in_cutover(epoch, marker, now))
+    }
+
+    /// Appends a small batch of this cluster to a partition that is about to become writable.
+    ///
+    /// # Errors
+    /// Returns the errors of a produce with acks=all.
+    pub fn append_in_cutover(
+        self: &Arc<Self>,
+        epoch: LeaderEpoch,
+        batch: &[u8],
+        now: Timestamp,
+    ) -> Result<(), ApiError> {
+        self.claim_internal_space(DiskWriter::TransactionMarker, batch.len())?;
+
+        let batch = validate_internal_batch(batch)?;
+        let check = |state: &LockedPartitionState| state.check_is_mirror_leader(epoch);
+        self.append_if(&batch, -1, CommitRequester::Append, check, now)?;
+        Ok(())
     }
 }

@@ -4,6 +4,7 @@ mod cutover;
 mod fence;
 mod report;
 mod selection;
+mod verify;
 
 use clap::{Args, Subcommand};
 use cli_common::confirm::ConfirmArgs;
@@ -99,6 +100,22 @@ pub(crate) enum MirrorCommand {
         #[command(flatten)]
         connection: ConnectionArgs,
     },
+    /// Compare log offsets, configs, groups, ACLs and schemas with the source
+    ///
+    /// Exits with status 1 if there are differences. After a cutover, it shows what the source has received since.
+    #[command(after_help = examples!("thalweg mirror verify legacy", "thalweg mirror verify legacy --topics clicks --checksums"))]
+    Verify {
+        /// The mirror
+        name: String,
+        /// Compare only these topics and their groups
+        #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+        topics: Vec<String>,
+        /// Also compare every batch, which reads the topics in full from both clusters
+        #[arg(long)]
+        checksums: bool,
+        #[command(flatten)]
+        connection: ConnectionArgs,
+    },
     /// Freeze the ACLs for a cutover, so that you can revoke access at the source without losing it here
     ///
     /// Copies the source's ACLs once more, and returns when later changes no longer reach this cluster. This also
@@ -178,6 +195,7 @@ impl MirrorCommand {
             | MirrorCommand::Pause { connection, .. }
             | MirrorCommand::Resume { connection, .. }
             | MirrorCommand::Fence { connection, .. }
+            | MirrorCommand::Verify { connection, .. }
             | MirrorCommand::Promote { connection, .. }
             | MirrorCommand::Failover { connection, .. }
             | MirrorCommand::Delete { connection, .. } => connection,
@@ -341,6 +359,19 @@ pub(crate) async fn run(command: MirrorCommand) -> Result<(), Failure> {
             )
         }
         MirrorCommand::Resume { name, .. } => apply(&name, MirrorChange::Resume, "resumed").await,
+        MirrorCommand::Verify {
+            name,
+            topics,
+            checksums,
+            ..
+        } => {
+            let depth = if checksums {
+                verify::Depth::Checksums
+            } else {
+                verify::Depth::Offsets
+            };
+            verify::verify(&admin, &name, &topics, depth, format).await
+        }
         MirrorCommand::Fence {
             name, topics, undo, ..
         } => match undo {

@@ -6,6 +6,8 @@ use channel::Channel;
 use protocol::messages::alter_mirror_request::{AlterMirrorRequest, MirrorSetting};
 use protocol::messages::describe_mirrors_request::DescribeMirrorsRequest;
 use protocol::messages::describe_mirrors_response::{DescribeMirrorsResponse, DescribedMirror};
+use protocol::messages::verify_mirror_request::{ChecksumRange, VerifyMirrorRequest};
+use protocol::messages::verify_mirror_response::{UncheckedRange, VerifyMirrorResponse};
 use protocol::mirror::{CutoverKind, MirrorOperation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -159,5 +161,76 @@ impl Admin {
             .inspect_err(|error| tracing::debug!(%error, "the mirror coordinator is unavailable"))
             .unwrap_or(first)
             .mirrors)
+    }
+
+    /// Compares this cluster with a mirror's source: `topics`, or all topics if there are none, and their configs,
+    /// groups, ACLs and schemas. Requires Alter on the cluster. Differences are part of the response.
+    ///
+    /// # Errors
+    ///
+    /// Returns RESOURCE_NOT_FOUND for an unknown mirror, and INVALID_REQUEST if the mirror does not copy one of the
+    /// topics or a cluster cannot be read.
+    pub async fn verify_mirror(
+        &self,
+        name: &str,
+        topics: &[String],
+    ) -> Result<VerifyMirrorResponse<'static>, Error> {
+        let request = VerifyMirrorRequest {
+            name: name.into(),
+            topics: topics.iter().map(Into::into).collect(),
+            ..VerifyMirrorRequest::default()
+        };
+
+        self.send_verification(&request).await
+    }
+
+    /// Compares the batches in `ranges`, which come from [`Admin::verify_mirror`], for a few seconds. The response has
+    /// the ranges that are left.
+    ///
+    /// # Errors
+    ///
+    /// Fails as [`Admin::verify_mirror`] does.
+    pub async fn verify_mirror_checksums(
+        &self,
+        name: &str,
+        ranges: &[UncheckedRange<'_>],
+    ) -> Result<VerifyMirrorResponse<'static>, Error> {
+        if ranges.is_empty() {
+            return Ok(VerifyMirrorResponse::default());
+        }
+
+        let mut request = VerifyMirrorRequest {
+            name: name.into(),
+            ..VerifyMirrorRequest::default()
+        };
+        for range in ranges {
+            request.ranges.push(ChecksumRange {
+                topic: (*range.topic).into(),
+                partition_index: range.partition_index,
+                start_offset: range.start_offset,
+                end_offset: range.end_offset,
+                ..ChecksumRange::default()
+            });
+        }
+
+        self.send_verification(&request).await
+    }
+
+    async fn send_verification(
+        &self,
+        request: &VerifyMirrorRequest<'_>,
+    ) -> Result<VerifyMirrorResponse<'static>, Error> {
+        let context = format!("cannot verify mirror {}", request.name);
+
+        let attempt = async || {
+            let channel = self.client.any_channel().await?;
+            let frame = self.client.send(&channel, request).await?;
+            let response = frame.decode()?.into_owned();
+
+            let message = response.error_message.as_deref();
+            Error::check_error_code(&*context, response.error_code, message)?;
+            Ok(response)
+        };
+        self.client.with_retries(&context, attempt).await
     }
 }

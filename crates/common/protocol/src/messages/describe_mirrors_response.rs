@@ -498,6 +498,7 @@ pub struct MirroredPartition<'a> {
     pub mirrored_end_offset: i64,
     pub time_lag_ms: i64,
     pub rollback_offset: i64,
+    pub missing_oldest: i64,
     pub unknown_tags: UnknownTags,
 }
 
@@ -512,6 +513,7 @@ impl Default for MirroredPartition<'_> {
             mirrored_end_offset: -1,
             time_lag_ms: Default::default(),
             rollback_offset: -1,
+            missing_oldest: Default::default(),
             unknown_tags: UnknownTags::default(),
         }
     }
@@ -529,7 +531,15 @@ impl<'a> Decode<'a> for MirroredPartition<'a> {
         value.mirrored_end_offset = reader.i64()?;
         value.time_lag_ms = reader.i64()?;
         value.rollback_offset = reader.i64()?;
-        reader.tagged(&mut value.unknown_tags, |_, _| Ok(false))?;
+        let mut unknown_tags = UnknownTags::default();
+        reader.tagged(&mut unknown_tags, |reader, tag| {
+            match tag {
+                0 => value.missing_oldest = reader.i64()?,
+                _ => return Ok(false),
+            }
+            Ok(true)
+        })?;
+        value.unknown_tags = unknown_tags;
         Ok(value)
     }
 }
@@ -544,7 +554,20 @@ impl Encode for MirroredPartition<'_> {
         sink.i64(self.mirrored_end_offset);
         sink.i64(self.time_lag_ms);
         sink.i64(self.rollback_offset);
-        sink.uvarint(self.unknown_tags.len() as u32);
+
+        let known = u32::from(self.missing_oldest != 0);
+        sink.uvarint(known + self.unknown_tags.len() as u32);
+        if self.missing_oldest != 0 {
+            let size = {
+                let mut counted = LengthSink::default();
+                let size = &mut counted;
+                size.i64(self.missing_oldest);
+                counted.len()
+            };
+            sink.tag(0, size)?;
+            sink.i64(self.missing_oldest);
+        }
+
         sink.unknown_tags(&self.unknown_tags)?;
         Ok(())
     }
@@ -564,6 +587,7 @@ impl MirroredPartition<'_> {
             mirrored_end_offset: self.mirrored_end_offset,
             time_lag_ms: self.time_lag_ms,
             rollback_offset: self.rollback_offset,
+            missing_oldest: self.missing_oldest,
             unknown_tags: self.unknown_tags,
         }
     }

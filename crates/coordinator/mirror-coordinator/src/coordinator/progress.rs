@@ -2,6 +2,7 @@
 
 use super::MirrorCoordinator;
 use crate::stored::{PartitionName, StoredPartition};
+use crate::verification::describe_missing_start;
 use metadata::Mirror;
 use protocol::messages::describe_mirrors_response::{
     MirrorProgress, MirroredPartition, MirroredTopic,
@@ -53,9 +54,26 @@ impl MirrorCoordinator {
         }
         notes.extend(self.stored.missing_input_note.clone());
         notes.extend(self.stored.cutover_notes.iter().cloned());
+        notes.extend(self.missing_start_notes(read_only));
         progress.notes = notes.into_iter().map(Into::into).collect();
 
         progress
+    }
+
+    /// Describes the read-only partitions that lack the source's oldest records.
+    fn missing_start_notes(&self, read_only: &BTreeSet<&str>) -> Vec<String> {
+        let mut notes = Vec::new();
+
+        for ((topic, index), partition) in &self.stored.partitions {
+            if let Some(start) = partition.source_start
+                && partition.missing_oldest > 0
+                && read_only.contains(&**topic)
+            {
+                let missing = start..start + partition.missing_oldest;
+                notes.push(describe_missing_start(topic, *index, missing));
+            }
+        }
+        notes
     }
 
     fn describe_topics(
@@ -108,6 +126,7 @@ impl MirrorCoordinator {
             last_incident: partition.last_incident.clone().into(),
             source_end_offset: partition.source_end.unwrap_or(-1),
             mirrored_end_offset: partition.mirrored_end,
+            missing_oldest: partition.missing_oldest,
             time_lag_ms: self.time_lag_ms(now, name, partition),
             ..MirroredPartition::default()
         };

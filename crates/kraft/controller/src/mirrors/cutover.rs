@@ -4,7 +4,7 @@ use super::{TOPIC_RESOURCE_TYPE, invalid};
 use crate::{Controller, VersionedRecord};
 use metadata::Mirror;
 use protocol::messages::alter_mirror_request::AlterMirrorRequest;
-use protocol::mirror::{CutoverKind, MirrorOperation, MirrorState};
+use protocol::mirror::{CutoverKind, MirrorOperation, MirrorState, SCHEMAS_TOPIC};
 use std::collections::BTreeSet;
 use types::ApiError;
 
@@ -121,6 +121,14 @@ impl Controller {
                 for topic in std::mem::take(&mut mirror.selection) {
                     mirror.departed.insert(topic, mirror.cutover);
                 }
+
+                // The applications that move need a writable registry. The mirror merges the source's schemas from
+                // now on, so the topic need not be complete.
+                if self.image.mirror_of_topic(SCHEMAS_TOPIC).as_ref() == Some(&mirror.name) {
+                    let departure = mirror.departed.entry(SCHEMAS_TOPIC.to_owned());
+                    departure.or_insert(CutoverKind::KeepAll);
+                }
+
                 mirror.cutover = CutoverKind::Promotion;
                 mirror.unselected_state
             }

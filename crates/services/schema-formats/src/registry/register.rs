@@ -280,14 +280,9 @@ impl RegistryState {
                 format!("Overwrite new schema with id {id} in context {context} is not permitted.");
             return Err(RegistryError::new(42205, message));
         }
-        let next = || {
-            self.max_ids
-                .get(context)
-                .copied()
-                .unwrap_or(0)
-                .checked_add(1)
-        };
-        let id = id.or_else(|| self.id_for_guid(context, guid)).or_else(next);
+        let id = id
+            .or_else(|| self.id_for_guid(context, guid))
+            .or_else(|| self.next_id(context));
         let id = id.ok_or_else(|| RegistryError::new(50001, "no schema IDs are left"))?;
         let mut records = Vec::new();
         if context != subject::DEFAULT_CONTEXT && !self.contexts.contains(context) {

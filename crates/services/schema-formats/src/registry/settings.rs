@@ -2,7 +2,7 @@
 
 use super::compatibility::CompatibilityLevel;
 use super::metadata::SchemaMetadata;
-use super::record::RecordKey;
+use super::record::{Record, RecordKey};
 use super::state::RegistryState;
 use super::{ChangePlan, RegistryError, subject};
 use serde_json::{Map, Value as Json, json};
@@ -92,6 +92,19 @@ impl Config {
 
     pub(super) fn compatibility_group(&self) -> Option<&str> {
         self.string_field("compatibilityGroup")
+    }
+
+    pub(super) fn default_metadata(&self) -> Option<SchemaMetadata> {
+        SchemaMetadata::from_json(self.0.get("defaultMetadata")?)
+    }
+
+    /// Returns the record that gives a subject these configs.
+    pub(super) fn to_record(&self, subject: &str) -> Record {
+        let key = RecordKey::Config {
+            subject: Some(subject.to_owned()),
+        };
+
+        key.settings_record(Some(subject), self.0.clone())
     }
 
     /// Formats the configs for the response to a config update. That response uses the name `compatibility` instead of

@@ -5,6 +5,7 @@
 
 use super::associations::{Association, AssociationKey};
 use super::guid::Guid;
+use super::id_range::IdRange;
 use super::metadata::SchemaMetadata;
 use super::record::RecordKey;
 use super::settings::{Config, Mode};
@@ -119,6 +120,8 @@ pub struct RegistryState {
     ids_by_guid: OrdMap<(Arc<str>, Guid), Vec<i32>>,
     /// The highest ID seen in each context. IDs are never reassigned.
     pub(super) max_ids: OrdMap<Arc<str>, i32>,
+    /// The highest ID seen in each range and context.
+    pub(super) max_ids_by_range: OrdMap<(IdRange, Arc<str>), i32>,
     /// Configs by subject or context. The empty name holds the global configs.
     pub(super) configs: OrdMap<Arc<str>, Arc<Config>>,
     pub(super) modes: OrdMap<Arc<str>, Mode>,
@@ -203,11 +206,7 @@ impl RegistryState {
             .and_then(|value| value.get("id")?.as_i64())
             .and_then(|id| i32::try_from(id).ok());
         if let Some(id) = id {
-            let highest = self
-                .max_ids
-                .entry(Arc::from(subject::context_of(&subject)))
-                .or_default();
-            *highest = id.max(*highest);
+            self.mark_id_used(&Arc::from(subject::context_of(&subject)), id);
         }
     }
 
@@ -229,13 +228,7 @@ impl RegistryState {
             return;
         }
         self.remove_version(&version_key.0, version_key.1);
-        let highest = self
-            .max_ids
-            .get(&context)
-            .copied()
-            .unwrap_or(0)
-            .max(version.id);
-        self.max_ids.insert(Arc::clone(&context), highest);
+        self.mark_id_used(&context, version.id);
         self.ids
             .entry((Arc::clone(&context), version.id))
             .or_default()

@@ -5,7 +5,9 @@
 use crate::topic::{SCHEMAS_TOPIC, SchemasTopic};
 use client::{Error, ErrorCode, Producer, ProducerOptions, ProducerRecord, TransactionOptions};
 use fair_share::Account;
-use schema_formats::registry::{Record, RegistryChange, RegistryError, RegistryState};
+use schema_formats::registry::{
+    Record, RegistryChange, RegistryError, RegistryState, TRANSACTIONAL_ID,
+};
 use serde_json::Value as Json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +17,6 @@ use types::{SeededRng, Timestamp};
 
 /// Deadline for responding to a request, regardless of the cluster's state.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
-/// The transactional ID shared by all registries of a cluster.
-const TRANSACTIONAL_ID: &str = "thalweg-schema-registry";
 /// Maximum number of changes in one transaction.
 const MAX_CHANGES_PER_TXN: usize = 100;
 /// Initial upper bound, in ms, of the random backoff before a fenced registry instance reacquires the transactional ID.

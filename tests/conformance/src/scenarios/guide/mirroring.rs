@@ -75,9 +75,9 @@ pub(crate) fn commands_work(context: &ScenarioContext<'_>) -> Result<(), TestErr
     thalweg(&source, "topic create orders --partitions 1")?;
     produce(&source, "1")?;
 
-    let [create, describe, create_secured] = commands_of(PAGES[0])?;
+    let [create, describe, verify, create_secured] = commands_of(PAGES[0])?;
     for create in [create, create_secured] {
-        run_on_destination(&[&create, &describe])?;
+        run_on_destination(&[&create, &describe, &verify])?;
         thalweg(&destination, "mirror delete legacy --delete-topics --yes")?;
     }
 

@@ -10,7 +10,7 @@ use conformance::node::{BrokerKind, LaunchConfig};
 use conformance::process::{CLIENT_DEADLINE, ChildProcess, poll_until, run};
 use std::process::Command;
 
-/// The destination has the harness's usual cluster ID, and a cluster cannot mirror itself.
+/// The destination has the harness's usual cluster ID, and the source has another, as most do.
 const SOURCE_CLUSTER_ID: &str = "bWlycm9yLXNvdXJjZS0wMQ";
 /// Makes the older releases log only warnings and their startup.
 const LOG_FLAGS: [&str; 3] = [

@@ -20,7 +20,7 @@ const REQUIRED_ACLS: [(&str, &str); 4] = [
     ("read --topic *", "TOPIC_AUTHORIZATION_FAILED"),
     (
         "describe-configs --topic *",
-        "DescribeConfigs failed with TOPIC_AUTHORIZATION_FAILED",
+        "the source denies DescribeConfigs on topic orders",
     ),
     (
         "describe --group *",

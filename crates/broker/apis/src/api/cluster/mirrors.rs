@@ -1,4 +1,4 @@
-//! AlterMirror, DescribeMirrors and SyncMirrorReplicas, which are Thalweg's own APIs.
+//! AlterMirror, DescribeMirrors, VerifyMirror and SyncMirrorReplicas, which are Thalweg's own APIs.
 
 use crate::Broker;
 use crate::api::forwarding::send_to_controller;
@@ -8,10 +8,11 @@ use protocol::messages::alter_mirror_request::AlterMirrorRequest;
 use protocol::messages::describe_mirrors_request::DescribeMirrorsRequest;
 use protocol::messages::describe_mirrors_response::DescribeMirrorsResponse;
 use protocol::messages::sync_mirror_replicas_request::SyncMirrorReplicasRequest;
+use protocol::messages::verify_mirror_request::VerifyMirrorRequest;
 use protocol::mirror::MirrorOperation;
 use protocol::wire::FromApiError;
 use std::sync::Arc;
-use types::{ApiError, ErrorCode};
+use types::ApiError;
 
 const TIMEOUT_MS: i32 = 30_000;
 
@@ -68,17 +69,14 @@ async fn check_source(
     {
         return Ok(());
     }
-    request.source_cluster_id = broker.mirrors.check_source(&config).await?.into();
-    match existing.filter(|mirror| mirror.source_cluster_id != request.source_cluster_id) {
-        Some(mirror) => Err(ApiError::new(
-            ErrorCode::InvalidConfig,
-            format!(
-                "{} is not cluster {}, for which the mirror was created",
-                config.bootstrap_servers, mirror.source_cluster_id
-            ),
-        )),
-        None => Ok(()),
-    }
+
+    let expected_id = existing.as_ref().map(|mirror| &*mirror.source_cluster_id);
+    request.source_cluster_id = broker
+        .mirrors
+        .check_source(&config, expected_id)
+        .await?
+        .into();
+    Ok(())
 }
 
 pub(crate) fn describe(
@@ -100,6 +98,17 @@ pub(crate) fn describe(
             .collect(),
         ..DescribeMirrorsResponse::default()
     })
+}
+
+pub(crate) fn verify(broker: &Broker, caller: &Caller, request: VerifyMirrorRequest<'_>) -> Reply {
+    let mirrors = Arc::clone(&broker.mirrors);
+    let caller = caller.clone();
+    let request = request.into_owned();
+
+    Reply::Deferred(Box::pin(async move {
+        let result = mirrors.verify(request).await;
+        caller.encode_delayed(&result.unwrap_or_else(|error| FromApiError::from_error(&error)))
+    }))
 }
 
 pub(crate) fn sync_replicas(

@@ -4,6 +4,8 @@ mod access;
 mod by_topic;
 mod cutover;
 mod faults;
+mod schemas;
+mod verification;
 
 use super::nodes::{Cluster, QuorumLayout, SINGLE_NODE_CONFIGS, wait_until};
 use crate::cluster::{WAIT_TIMEOUT, connect_client, consume_values, create, produce, set_config};
@@ -660,7 +662,7 @@ async fn invalid_changes_are_rejected() {
     );
     assert_rejected(
         source.try_mirror_from(&source, &[]).await,
-        ErrorCode::InvalidRequest,
+        ErrorCode::InvalidConfig,
         "cannot mirror itself",
     );
     let secret = [
@@ -689,7 +691,7 @@ async fn invalid_changes_are_rejected() {
     assert_rejected(
         change(MirrorChange::Alter(other_source)).await,
         ErrorCode::InvalidConfig,
-        "is not cluster",
+        "but the mirror was created for cluster",
     );
     assert_rejected(
         change(MirrorChange::Delete {

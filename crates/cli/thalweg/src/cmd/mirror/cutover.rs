@@ -339,7 +339,13 @@ fn print_result(
     let missing = progress.lag().records;
 
     if was_promoted && missing == 0 {
-        let completeness = "nothing missing";
+        let completeness = match progress.missing_oldest() {
+            0 => "nothing missing".to_owned(),
+            oldest => format!(
+                "without the source's oldest {}",
+                format_count(oldest, "record")
+            ),
+        };
         let sentence = match selection {
             Selection::All => {
                 let groups = format_count(progress.group_count, "group");
@@ -390,6 +396,10 @@ fn print_missing(
         "also missing",
         "anything that the source received after the last contact",
     )?;
+    if progress.missing_oldest() > 0 {
+        let oldest = format_count(progress.missing_oldest(), "record");
+        print_field("also missing", format!("the source's oldest {oldest}"))?;
+    }
     progress
         .problems
         .iter()

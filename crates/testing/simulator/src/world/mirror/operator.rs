@@ -32,6 +32,12 @@ pub(super) async fn supervise(
         ("failback", failback.to_owned()),
         ("sync.interval.ms", (50 + rng.below(500)).to_string()),
         ("request.timeout.ms", "2000".to_owned()),
+        // A failover or a new leader can undo a deletion of records on one cluster only. The checks know which
+        // records the workload has deleted.
+        (
+            "differences.accepted",
+            format!("log-starts:{}", super::workload::ORDERS),
+        ),
     ];
     let create = MirrorChange::Create(
         settings

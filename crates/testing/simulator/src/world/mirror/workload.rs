@@ -18,7 +18,7 @@ use types::{ErrorCode, SeededRng};
 pub(super) const INPUT: &str = "input";
 pub(super) const OUTPUT: &str = "output";
 /// A topic whose records are deleted. It has both transactional and plain records, and gains a partition.
-const ORDERS: &str = "orders";
+pub(super) const ORDERS: &str = "orders";
 /// A topic that is created while the applications run.
 const LATE: &str = "late";
 /// A topic that can lose acknowledged records in unclean elections.

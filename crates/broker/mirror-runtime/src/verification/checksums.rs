@@ -1,0 +1,296 @@
+//! Fetches the same offsets from both clusters, and compares the batches.
+//!
+//! One request works for a few seconds and returns what is left, so the broker keeps no state, and the comparison ends
+//! when its client does.
+
+use super::Verification;
+use super::offsets::list;
+use crate::cluster::{Cluster, MirrorError, OffsetKind, check_code};
+use futures_util::{StreamExt, stream};
+use metadata::MetadataImage;
+use mirror_coordinator::{Compaction, PartitionName, Report, Severity, compare_batches};
+use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use protocol::messages::verify_mirror_request::ChecksumRange;
+use protocol::messages::verify_mirror_response::{UncheckedRange, VerifyMirrorResponse};
+use protocol::mirror::MirrorCheck;
+use protocol::wire::Records;
+use std::cell::Cell;
+use std::ops::{Range, RangeInclusive};
+use tokio::time::{Duration, Instant};
+
+/// How long one request starts new fetches.
+const WORK_TIME: Duration = Duration::from_secs(3);
+const MAX_CONCURRENT_RANGES: usize = 4;
+const FETCH_BYTES: i32 = 4 << 20;
+/// The wait gives a broker time to read from tiered storage.
+const FETCH_WAIT_MS: i32 = 500;
+/// How often a step may fail or return nothing before its partition is given up.
+const MAX_ATTEMPTS: usize = 5;
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
+/// The versions of Fetch that have record batches and topic names.
+const FETCH_VERSIONS: RangeInclusive<i16> = 4..=12;
+
+/// The comparison of one partition.
+struct RangeComparison {
+    partition: PartitionName,
+    remaining: Range<i64>,
+    compaction: Compaction,
+    compared: usize,
+    skipped: usize,
+    difference: Option<String>,
+}
+
+/// The limits that the partitions of one request share.
+struct Budget {
+    started_at: Instant,
+    source_bytes: Cell<u64>,
+    /// The mirror's throttle, in bytes per second.
+    rate: Option<u64>,
+}
+
+impl Budget {
+    /// Returns the time at which the throttle allows the next fetch.
+    fn next_fetch_at(&self) -> Instant {
+        let earned_ms = self
+            .rate
+            .map_or(0, |rate| self.source_bytes.get() * 1_000 / rate);
+
+        self.started_at + Duration::from_millis(earned_ms)
+    }
+
+    /// Waits for the throttle, and returns whether the request has time for another fetch.
+    async fn wait_for_turn(&self) -> bool {
+        let deadline = self.started_at + WORK_TIME;
+        tokio::time::sleep_until(self.next_fetch_at().min(deadline)).await;
+
+        Instant::now() < deadline
+    }
+
+    /// Returns a fetch size that lets the concurrent fetches fit in one second of the throttle.
+    fn fetch_bytes(&self) -> i32 {
+        let share = self.rate.unwrap_or(u64::MAX) / MAX_CONCURRENT_RANGES as u64;
+
+        i32::try_from(share)
+            .unwrap_or(FETCH_BYTES)
+            .clamp(1, FETCH_BYTES)
+    }
+}
+
+impl Verification {
+    pub(super) async fn compare_checksums(
+        &self,
+        ranges: &[ChecksumRange<'_>],
+    ) -> Result<VerifyMirrorResponse<'static>, MirrorError> {
+        self.source.refresh(None).await?;
+        self.local.refresh(None).await?;
+
+        let image = self.manager.replicas.context.image();
+        let topics = self.topics_of_mirror();
+        if let Some(range) = ranges.iter().find(|range| !topics.contains(&*range.topic)) {
+            return Err(format!("the mirror does not copy topic {}", range.topic).into());
+        }
+
+        let budget = Budget {
+            started_at: Instant::now(),
+            source_bytes: Cell::new(0),
+            rate: self.config.throttled_rate,
+        };
+        let comparisons = stream::iter(ranges).map(async |range| {
+            let mut comparison = RangeComparison {
+                partition: (range.topic.to_string(), range.partition_index),
+                remaining: range.start_offset..range.end_offset,
+                compaction: self.compaction_of(&range.topic, &image),
+                compared: 0,
+                skipped: 0,
+                difference: None,
+            };
+            self.compare_range(&mut comparison, &budget).await;
+            comparison
+        });
+        let comparisons: Vec<_> = comparisons.buffered(MAX_CONCURRENT_RANGES).collect().await;
+
+        Ok(self.checksum_response(comparisons))
+    }
+
+    fn compaction_of(&self, topic: &str, image: &MetadataImage) -> Compaction {
+        let local = image.topics().by_name(topic);
+        let link = local.and_then(|local| image.mirror_link(local.id()));
+        let has_unknown_configs = link.is_some_and(|link| link.has_unknown_configs);
+
+        let context = &self.manager.replicas.context;
+        let is_compacted = context
+            .topic_config_entries(image, topic)
+            .iter()
+            .any(|entry| {
+                let value = entry.value.as_deref().unwrap_or_default();
+                entry.name == "cleanup.policy" && value.contains("compact")
+            });
+
+        if is_compacted || has_unknown_configs {
+            Compaction::Possible
+        } else {
+            Compaction::Impossible
+        }
+    }
+
+    async fn compare_range(&self, comparison: &mut RangeComparison, budget: &Budget) {
+        while comparison.difference.is_none()
+            && !comparison.remaining.is_empty()
+            && budget.wait_for_turn().await
+        {
+            if let Err(error) = self.compare_with_retries(comparison, budget).await {
+                let offset = comparison.remaining.start;
+                comparison.difference = Some(format!("cannot compare offset {offset}: {error}"));
+            }
+        }
+    }
+
+    async fn compare_with_retries(
+        &self,
+        comparison: &mut RangeComparison,
+        budget: &Budget,
+    ) -> Result<(), MirrorError> {
+        for _ in 1..MAX_ATTEMPTS {
+            if self.compare_next(comparison, budget).await.is_ok() {
+                return Ok(());
+            }
+
+            // A leader may have moved, or retention may have deleted the records.
+            tokio::time::sleep(RETRY_BACKOFF).await;
+            let partition = std::slice::from_ref(&comparison.partition);
+            for cluster in [&self.source, &self.local] {
+                cluster.refresh(Some(&[&comparison.partition.0])).await?;
+
+                for start in list(cluster, partition, OffsetKind::LogStart)
+                    .await
+                    .into_values()
+                {
+                    comparison.remaining.start = comparison.remaining.start.max(start);
+                }
+            }
+            if comparison.remaining.is_empty() {
+                return Ok(());
+            }
+        }
+
+        self.compare_next(comparison, budget).await
+    }
+
+    async fn compare_next(
+        &self,
+        comparison: &mut RangeComparison,
+        budget: &Budget,
+    ) -> Result<(), MirrorError> {
+        let offset = comparison.remaining.start;
+        let max_bytes = budget.fetch_bytes();
+
+        let source = fetch(&self.source, &comparison.partition, offset, max_bytes).await;
+        let source = source.map_err(|error| format!("at the source, {error}"))?;
+        budget
+            .source_bytes
+            .update(|bytes| bytes + source.len() as u64);
+
+        let local = fetch(&self.local, &comparison.partition, offset, max_bytes).await;
+        let local = local.map_err(|error| format!("on this cluster, {error}"))?;
+
+        let result = compare_batches(
+            &source,
+            &local,
+            &comparison.remaining,
+            comparison.compaction,
+        );
+        if result.next_offset <= offset {
+            return Err("one of the clusters returns no records".into());
+        }
+
+        comparison.remaining.start = result.next_offset;
+        comparison.compared += result.compared;
+        comparison.skipped += result.skipped;
+        comparison.difference = result.difference;
+        Ok(())
+    }
+
+    fn checksum_response(
+        &self,
+        comparisons: Vec<RangeComparison>,
+    ) -> VerifyMirrorResponse<'static> {
+        let check = MirrorCheck::Checksums;
+        let mut report = Report::new(&[check], self.config.accepted_differences.clone());
+        let mut ranges = Vec::new();
+
+        for comparison in comparisons {
+            let (topic, index) = comparison.partition;
+            report.count(check, comparison.compared);
+            report.count_skipped(check, comparison.skipped);
+
+            if let Some(difference) = comparison.difference {
+                let message = format!("{topic}-{index}: {difference}");
+                report.add(check, &topic, Severity::Difference, message);
+            } else if !comparison.remaining.is_empty() {
+                ranges.push(UncheckedRange {
+                    topic: topic.into(),
+                    partition_index: index,
+                    start_offset: comparison.remaining.start,
+                    end_offset: comparison.remaining.end,
+                    ..UncheckedRange::default()
+                });
+            }
+        }
+
+        VerifyMirrorResponse {
+            ranges,
+            ..report.into_response()
+        }
+    }
+}
+
+/// Returns the batches of a partition from `offset` on, including those of aborted transactions.
+async fn fetch(
+    cluster: &Cluster,
+    (topic, index): &PartitionName,
+    offset: i64,
+    max_bytes: i32,
+) -> Result<Vec<u8>, MirrorError> {
+    let metadata = cluster.client.metadata();
+    let known = metadata
+        .partition(topic, *index)
+        .filter(|known| known.leader >= 0);
+    let known = known.ok_or("the partition has no leader")?;
+
+    let partition = FetchPartition {
+        partition: *index,
+        current_leader_epoch: known.leader_epoch,
+        fetch_offset: offset,
+        partition_max_bytes: max_bytes,
+        ..FetchPartition::default()
+    };
+    let request = FetchRequest {
+        max_wait_ms: FETCH_WAIT_MS,
+        min_bytes: 1,
+        max_bytes,
+        topics: vec![FetchTopic {
+            topic: topic.as_str().into(),
+            partitions: vec![partition],
+            ..FetchTopic::default()
+        }],
+        ..FetchRequest::default()
+    };
+
+    let channel = cluster.channel(known.leader).await?;
+    let version = channel.negotiate_version::<FetchRequest<'_>>(FETCH_VERSIONS)?;
+    let frame = channel.send(&request, version).await?;
+    let response = frame.decode()?;
+    check_code("Fetch", response.error_code)?;
+
+    let data = response
+        .responses
+        .first()
+        .and_then(|topic| topic.partitions.first());
+    let data = data.ok_or("the response does not include the partition")?;
+    check_code("Fetch", data.error_code)?;
+
+    match &data.records {
+        Records::Bytes(bytes) => Ok(bytes.to_vec()),
+        Records::Null | Records::FileRegionLen(_) => Ok(Vec::new()),
+    }
+}

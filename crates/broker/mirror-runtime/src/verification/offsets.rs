@@ -1,0 +1,185 @@
+//! Reads the log start and end offsets of both clusters.
+
+use super::{SourceState, Stages, Verification};
+use crate::cluster::{Cluster, MirrorError, OffsetKind, PartitionsByTopic};
+use client::Isolation;
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use mirror_coordinator::{PartitionName, PartitionOffsets, Report, SourceTopic, TopicStage};
+use protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+const MAX_CONCURRENT_LOOKUPS: usize = 32;
+
+/// The offsets of each partition that both clusters have.
+pub(super) type CommonOffsets = BTreeMap<PartitionName, Range<i64>>;
+
+impl Verification {
+    pub(super) async fn read_source_ends(
+        &self,
+        topics: &BTreeMap<String, SourceTopic>,
+    ) -> BTreeMap<PartitionName, i64> {
+        let partitions = partitions_of(topics.iter());
+
+        list(&self.source, &partitions, OffsetKind::HighWatermark).await
+    }
+
+    pub(super) async fn check_offsets(
+        &self,
+        source: &SourceState,
+        stages: &Stages,
+        report: &mut Report,
+    ) -> CommonOffsets {
+        let topics = source.topics.iter();
+        let partitions = partitions_of(topics.filter(|(name, _)| stages.contains_key(*name)));
+
+        // The local start follows the source's, so it is read first.
+        let local_starts = list(&self.local, &partitions, OffsetKind::LogStart).await;
+        let source_starts = list(&self.source, &partitions, OffsetKind::LogStart).await;
+        let local_ends = list(&self.local, &partitions, OffsetKind::HighWatermark).await;
+
+        let is_cut_over = |(topic, _): &&PartitionName| stages[topic] == TopicStage::CutOver;
+        let cutover_offsets = self
+            .cutover_offsets(partitions.iter().filter(is_cut_over))
+            .await;
+
+        let lacks_start = |name: &&PartitionName| {
+            stages[&name.0] == TopicStage::Mirrored
+                && local_starts.get(*name) > source_starts.get(*name)
+        };
+        let lookups = stream::iter(partitions.iter().filter(lacks_start))
+            .map(async |name| (name.clone(), self.expired_below(source, name).await));
+        let expired: BTreeMap<_, _> = lookups.buffered(MAX_CONCURRENT_LOOKUPS).collect().await;
+
+        let mut common = CommonOffsets::new();
+        for name in partitions {
+            let stage = stages[&name.0];
+            let mirrored_end = match stage {
+                TopicStage::Mirrored => local_ends.get(&name),
+                TopicStage::CutOver => cutover_offsets.get(&name),
+            };
+
+            let range = |start: Option<&i64>, end: Option<&i64>| Some(*start?..*end?);
+            let offsets = PartitionOffsets {
+                source: range(source_starts.get(&name), source.ends.get(&name)),
+                local: range(local_starts.get(&name), mirrored_end),
+                source_expired_below: expired.get(&name).copied().flatten(),
+            };
+
+            let shared = report.check_partition(&name, stage, &offsets);
+            common.insert(name, shared);
+        }
+        common
+    }
+
+    /// Returns the offset below which the source's records have expired, if that is known. In a failback, each cluster
+    /// has applied the same retention to its own segments, so their log start offsets differ.
+    async fn expired_below(&self, source: &SourceState, name: &PartitionName) -> Option<i64> {
+        let (topic, index) = name;
+        let retention_ms = source.topics[topic].retention_ms()?;
+        let expiry_time = self.manager.now().saturating_sub(retention_ms).max(0);
+
+        let client = &self.source.client;
+        match client
+            .list_offset(topic, *index, expiry_time, Isolation::ReadUncommitted)
+            .await
+        {
+            Ok((-1, _)) => source.ends.get(name).copied(),
+            Ok((first_retained, _)) => Some(first_retained),
+            Err(error) => {
+                tracing::debug!(topic, index, %error, "failed to look up the expired records");
+                None
+            }
+        }
+    }
+
+    /// Returns the offset at which each partition's records stop being the source's. A cutover has raised the leader
+    /// epoch far above the source's, so that is where the source's current epoch ends here.
+    async fn cutover_offsets(
+        &self,
+        partitions: impl Iterator<Item = &PartitionName>,
+    ) -> BTreeMap<PartitionName, i64> {
+        let by_leader = self.local.by_leader(partitions);
+        let requests = by_leader
+            .iter()
+            .map(|(node, topics)| self.source_epoch_ends(*node, topics));
+
+        let mut offsets = BTreeMap::new();
+        for result in join_all(requests).await {
+            match result {
+                Ok(found) => offsets.extend(found),
+                // The partitions are reported as unavailable.
+                Err(error) => {
+                    tracing::debug!(%error, "failed to look up the end of a leader epoch")
+                }
+            }
+        }
+        offsets
+    }
+
+    async fn source_epoch_ends(
+        &self,
+        node: i32,
+        topics: &PartitionsByTopic<'_>,
+    ) -> Result<Vec<(PartitionName, i64)>, MirrorError> {
+        let source_metadata = self.source.client.metadata();
+        let mut request = OffsetForLeaderEpochRequest {
+            replica_id: -1,
+            ..OffsetForLeaderEpochRequest::default()
+        };
+
+        for (topic, partitions) in topics {
+            let partitions = partitions.iter().map(|&(index, current_leader_epoch)| {
+                let at_source = source_metadata.partition(topic, index);
+                OffsetForLeaderPartition {
+                    partition: index,
+                    current_leader_epoch,
+                    leader_epoch: at_source.map_or(0, |known| known.leader_epoch.max(0)),
+                    ..OffsetForLeaderPartition::default()
+                }
+            });
+
+            request.topics.push(OffsetForLeaderTopic {
+                topic: (*topic).into(),
+                partitions: partitions.collect(),
+                ..OffsetForLeaderTopic::default()
+            });
+        }
+
+        let frame = self.local.send(node, &request).await?;
+        let mut ends = Vec::new();
+        for topic in frame.decode()?.topics {
+            for one in topic.partitions {
+                if one.error_code == 0 && one.end_offset >= 0 {
+                    ends.push(((topic.topic.to_string(), one.partition), one.end_offset));
+                }
+            }
+        }
+        Ok(ends)
+    }
+}
+
+fn partitions_of<'a>(
+    topics: impl Iterator<Item = (&'a String, &'a SourceTopic)>,
+) -> Vec<PartitionName> {
+    let mut partitions = Vec::new();
+
+    for (name, topic) in topics {
+        let indexes = (0..).take(topic.partition_count);
+        partitions.extend(indexes.map(|index| (name.clone(), index)));
+    }
+    partitions
+}
+
+pub(super) async fn list(
+    cluster: &Cluster,
+    partitions: &[PartitionName],
+    kind: OffsetKind,
+) -> BTreeMap<PartitionName, i64> {
+    let mut by_leader = cluster.by_leader(partitions);
+
+    cluster.list_offsets(&mut by_leader, kind).await
+}

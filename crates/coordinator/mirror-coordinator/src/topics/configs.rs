@@ -1,0 +1,127 @@
+//! Compares the configs of a topic with the source's, and stands in for those that the source does not reveal.
+
+use super::{SourceTopic, TOPIC_RESOURCE_TYPE, TopicPlanner};
+use crate::verification::{Report, Severity};
+use config::SQL_CATALOG_TOPIC;
+use protocol::messages::alter_mirror_topics_request::MirrorTopicConfig;
+use protocol::mirror::{MirrorCheck, SCHEMAS_TOPIC};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The topics that the controller accepts only if they are compacted.
+const COMPACTED_TOPICS: [&str; 2] = [SCHEMAS_TOPIC, SQL_CATALOG_TOPIC];
+
+/// The reason why the configs of a source topic are unknown.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConfigsError {
+    /// The mirror lacks the DescribeConfigs permission. The topic is mirrored all the same.
+    Denied,
+    /// Another attempt may succeed.
+    Unavailable(String),
+}
+
+impl SourceTopic {
+    /// Returns whether the source denies DescribeConfigs on this topic.
+    #[must_use]
+    pub fn has_denied_configs(&self) -> bool {
+        matches!(self.configs, Err(ConfigsError::Denied))
+    }
+
+    /// Returns the age in milliseconds at which the source deletes records, if it is known to do so.
+    #[must_use]
+    pub fn retention_ms(&self) -> Option<i64> {
+        let configs = self.configs.as_ref().ok()?;
+        let deletes = configs.get("cleanup.policy")?.value.contains("delete");
+        let retention_ms: i64 = configs.get("retention.ms")?.value.trim().parse().ok()?;
+
+        (deletes && retention_ms >= 0).then_some(retention_ms)
+    }
+
+    /// Returns whether the source has answered the request for the configs, if only with a denial.
+    #[must_use]
+    pub fn has_config_response(&self) -> bool {
+        self.configs.is_ok() || self.has_denied_configs()
+    }
+}
+
+impl TopicPlanner<'_> {
+    /// Reports the configs of a mirrored topic that are not those that the mirror should have copied.
+    pub fn check_configs(&self, topic: &str, source: &SourceTopic, report: &mut Report) {
+        let check = MirrorCheck::Configs;
+
+        let source_configs = match &source.configs {
+            Ok(configs) => configs,
+            Err(ConfigsError::Denied) => {
+                report.count_skipped(check, 1);
+                return report.add(check, topic, Severity::Warning, describe_denial(topic));
+            }
+            Err(ConfigsError::Unavailable(reason)) => {
+                let message =
+                    format!("cannot read the configs of topic {topic} at the source: {reason}");
+                return report.add(check, topic, Severity::Difference, message);
+            }
+        };
+        report.count(check, 1);
+
+        let mut omissions = Vec::new();
+        let wanted = self.copied_configs(topic, source_configs, false, &mut omissions);
+        for omission in omissions {
+            report.add(check, topic, Severity::Warning, omission);
+        }
+
+        for name in self.changed_configs(topic, &wanted) {
+            let value = source_configs
+                .get(&name)
+                .map_or("not set", |config| &config.value);
+            let message = format!(
+                "config {name} of topic {topic} has not followed the source, where it is {value}"
+            );
+            report.add(check, topic, Severity::Difference, message);
+        }
+    }
+
+    /// Returns the names of the copied configs whose overrides on a local topic are not the `wanted` ones.
+    pub(super) fn changed_configs(
+        &self,
+        topic: &str,
+        wanted: &[MirrorTopicConfig<'_>],
+    ) -> BTreeSet<String> {
+        let mut current: BTreeMap<&str, &str> =
+            self.image.configs(TOPIC_RESOURCE_TYPE, topic).collect();
+        current.retain(|name, _| self.config.topic_configs.matches(name));
+
+        let mut changed = BTreeSet::new();
+        for config in wanted {
+            if current.remove(&*config.name) != Some(&*config.value) {
+                changed.insert(config.name.to_string());
+            }
+        }
+
+        changed.extend(current.into_keys().map(str::to_owned));
+        changed
+    }
+
+    /// Returns the configs with which a topic loses no record, whatever its configs are at the source.
+    pub(super) fn lossless_configs(&self, topic: &str) -> Vec<MirrorTopicConfig<'static>> {
+        let mut configs = vec![("retention.bytes", "-1"), ("retention.ms", "-1")];
+
+        if COMPACTED_TOPICS.contains(&topic) {
+            configs = vec![("cleanup.policy", "compact")];
+        } else if self.defaults.get("cleanup.policy").map(String::as_str) != Some("delete") {
+            configs.insert(0, ("cleanup.policy", "delete"));
+        }
+
+        let configs = configs.into_iter().map(|(name, value)| MirrorTopicConfig {
+            name: name.into(),
+            value: value.into(),
+            ..MirrorTopicConfig::default()
+        });
+        configs.collect()
+    }
+}
+
+pub(super) fn describe_denial(topic: &str) -> String {
+    format!(
+        "the source denies DescribeConfigs on topic {topic}, so its configs are not copied. It keeps all its records \
+         here until you set its retention and cleanup.policy on this cluster, or grant that permission"
+    )
+}

@@ -1,0 +1,186 @@
+//! Compares this cluster with a mirror's source, for `thalweg mirror verify` and before a promotion.
+//!
+//! The source is read first, and this cluster is expected to have reached that state. A *difference* is something that
+//! an application would lose or misread by moving here, and blocks a promotion. A *warning* is something that the
+//! operator should know, but may well have intended.
+
+mod checksums;
+mod report;
+
+use crate::schemas::SubjectDifference;
+use crate::stored::PartitionName;
+use protocol::mirror::MirrorCheck;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+pub use checksums::{BatchComparison, Compaction, compare_batches};
+pub use report::{Finding, Report, Severity};
+
+/// The part that a topic plays in a verification.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TopicStage {
+    /// The topic is read-only, and should be the same as at the source.
+    Mirrored,
+    /// The topic is writable. It should have the source's records, but everything else may have changed since.
+    CutOver,
+}
+
+/// The offsets of one partition on both clusters. `None` stands for an unavailable partition.
+#[derive(Clone, Debug)]
+pub struct PartitionOffsets {
+    /// The source's high watermark, which was read before `local`, and its log start offset, which was read after.
+    pub source: Option<Range<i64>>,
+    /// The local log start offset, and the end of the records that came from the source.
+    pub local: Option<Range<i64>>,
+    /// The offset below which the source's records are older than its `retention.ms`, if that was looked up.
+    pub source_expired_below: Option<i64>,
+}
+
+/// The offsets of one group in one partition.
+#[derive(Clone, Copy, Debug)]
+pub struct GroupPosition {
+    /// The stage of the partition's topic.
+    pub stage: TopicStage,
+    /// The source's offset before `local` was read, lowered to the records that should be here.
+    pub source: i64,
+    /// The source's offset after `local` was read, if that was needed.
+    pub later_source: Option<i64>,
+    /// The offset on this cluster.
+    pub local: Option<i64>,
+}
+
+impl Report {
+    /// Compares the log start and end offsets of a partition. Returns the offsets that both clusters have.
+    pub fn check_partition(
+        &mut self,
+        (topic, index): &PartitionName,
+        stage: TopicStage,
+        offsets: &PartitionOffsets,
+    ) -> Range<i64> {
+        let (Some(source), Some(local)) = (&offsets.source, &offsets.local) else {
+            let place = match offsets.source {
+                Some(_) => "on this cluster",
+                None => "at the source",
+            };
+            let message = format!("{topic}-{index} is unavailable {place}");
+            self.add(MirrorCheck::LogEnds, topic, Severity::Difference, message);
+            return 0..0;
+        };
+
+        // After a cutover, each cluster applies its own retention.
+        if stage == TopicStage::Mirrored {
+            self.count(MirrorCheck::LogStarts, 1);
+
+            let has_expired = offsets.source_expired_below >= Some(local.start);
+            if local.start > source.start && has_expired {
+                let message = format!(
+                    "{topic}-{index} lacks offsets {} to {}, which have expired at the source but are not deleted yet",
+                    source.start,
+                    local.start - 1
+                );
+                self.add(MirrorCheck::LogStarts, topic, Severity::Warning, message);
+            } else if local.start > source.start {
+                let message = describe_missing_start(topic, *index, source.start..local.start);
+                self.add(MirrorCheck::LogStarts, topic, Severity::Difference, message);
+            }
+        }
+
+        self.count(MirrorCheck::LogEnds, 1);
+        if local.end < source.end {
+            let missing = format!("offsets {} to {}", local.end, source.end - 1);
+            let message = match stage {
+                TopicStage::Mirrored => format!("{topic}-{index} still lacks {missing}"),
+                TopicStage::CutOver => format!(
+                    "{topic}-{index} was cut over without the source's {missing}. A failover has left them behind, \
+                     or a producer has written to the source since"
+                ),
+            };
+            self.add(MirrorCheck::LogEnds, topic, Severity::Difference, message);
+        }
+
+        source.start.max(local.start)..source.end.min(local.end)
+    }
+
+    /// Compares the offsets of a group. A group that is behind counts with the severity `if_behind`.
+    pub fn check_group(
+        &mut self,
+        group: &str,
+        positions: &BTreeMap<PartitionName, GroupPosition>,
+        if_behind: Severity,
+    ) {
+        self.count(MirrorCheck::Groups, 1);
+
+        let mut worst: Option<(Severity, String)> = None;
+        for ((topic, index), position) in positions {
+            let source = position.source;
+            let is_mirrored = position.stage == TopicStage::Mirrored;
+
+            // After a cutover, the group may have been reset or deleted on purpose.
+            let behind = if is_mirrored {
+                if_behind
+            } else {
+                Severity::Warning
+            };
+
+            let (severity, message) = match (position.local, position.later_source) {
+                (None, _) => (
+                    behind,
+                    format!(
+                        "group {group} has no offset for {topic}-{index} here, but {source} at the source"
+                    ),
+                ),
+                (Some(local), _) if local < source => (
+                    behind,
+                    format!(
+                        "group {group} is at offset {local} of {topic}-{index} here, but at {source} at the source"
+                    ),
+                ),
+                (Some(local), Some(later)) if is_mirrored && local > source.max(later) => (
+                    Severity::Warning,
+                    format!(
+                        "group {group} is at offset {local} of {topic}-{index} here, but only at {later} at the source"
+                    ),
+                ),
+                (Some(_), _) => continue,
+            };
+
+            if worst.as_ref().is_none_or(|(known, _)| severity > *known) {
+                worst = Some((severity, message));
+            }
+        }
+
+        if let Some((severity, message)) = worst {
+            self.add(MirrorCheck::Groups, group, severity, message);
+        }
+    }
+
+    /// Reports how a subject differs. `is_copied` says whether the mirror is set up to copy schemas.
+    pub fn check_subject(&mut self, subject: &str, difference: SubjectDifference, is_copied: bool) {
+        let mut message = difference.describe(subject);
+
+        let severity = match difference {
+            SubjectDifference::Conflict(_) => Severity::Difference,
+            SubjectDifference::Missing(_) if is_copied => Severity::Difference,
+            SubjectDifference::Missing(_) => {
+                message += ". Add _schemas to the mirror's topics, unless your applications use another registry";
+                Severity::Warning
+            }
+            SubjectDifference::Renumbered(_) | SubjectDifference::Deleted(_) => Severity::Warning,
+        };
+
+        self.add(MirrorCheck::Schemas, subject, severity, message);
+    }
+}
+
+/// Describes the oldest records of a source partition that this cluster lacks, and how to get them.
+pub(crate) fn describe_missing_start(topic: &str, index: i32, missing: Range<i64>) -> String {
+    format!(
+        "{topic}-{index} lacks offsets {} to {}, which the source still has. Deleting the topic on this cluster \
+         copies it again in full, but destroys any records that only this cluster has",
+        missing.start,
+        missing.end - 1
+    )
+}
+
+#[cfg(test)]
+mod tests;
