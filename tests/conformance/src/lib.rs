@@ -5,6 +5,7 @@
 
 pub mod batch_builder;
 pub mod batches;
+pub mod delay_line;
 pub mod descendants;
 pub mod error;
 pub mod external_tools;

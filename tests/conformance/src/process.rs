@@ -410,6 +410,11 @@ impl ChildProcess {
         reap(&mut self.child)
     }
 
+    /// Waits for a process that is exiting, and returns its exit status.
+    pub fn wait(mut self) -> Result<ExitStatus, TestError> {
+        reap(&mut self.child)
+    }
+
     /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(mut self) -> Result<(), TestError> {
         kill(&mut self.child).map(|_| ())

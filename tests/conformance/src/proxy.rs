@@ -157,7 +157,10 @@ impl Drop for Proxy {
     }
 }
 
-fn spawn_thread(name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), TestError> {
+pub(crate) fn spawn_thread(
+    name: &str,
+    work: impl FnOnce() + Send + 'static,
+) -> Result<(), TestError> {
     std::thread::Builder::new()
         .name(name.to_owned())
         .spawn(work)

@@ -126,6 +126,8 @@ pub(crate) const MIRRORING_SCENARIOS: &[(&str, Scenario)] = &[
     ("mirror_of_kafka_3_9_fails_over_with_streams", |context| mirroring::streams_failover(context, V3_9)),
     ("mirror_of_kafka_3_9_fails_over_with_transactions", |context| mirroring::transactions_failover(context, V3_9)),
     ("mirror_of_kafka_3_9_fails_over_while_lagging", |context| mirroring::lagging_failover(context, V3_9)),
+    ("mirror_of_kafka_3_9_fails_over_a_distant_link", mirroring::distant::default_failover),
+    ("mirror_of_kafka_3_9_moves_applications_as_the_guide_says", mirroring::migration::one_application_at_a_time),
     ("mirror_of_kafka_4_4_cluster_is_promoted", |context| mirroring::promotion(context, V4_4, 3)),
     ("mirror_of_kafka_4_4_fails_over_with_streams", |context| mirroring::streams_failover(context, V4_4)),
     ("mirror_of_kafka_4_4_fails_over_with_transactions", |context| mirroring::transactions_failover(context, V4_4)),

@@ -2,8 +2,11 @@
 
 mod applications;
 pub(super) mod cluster;
+pub(super) mod distant;
 pub(super) mod kafka_2_1;
+pub(super) mod migration;
 pub(super) mod mirror;
+mod python_client;
 pub(super) mod rollback;
 pub(super) mod security;
 

@@ -1,15 +1,55 @@
 //! Runs the commands of the guide's mirroring pages between two nodes.
 
 use crate::scenarios::cli_commands::{Cli, thalweg_binary};
-use conformance::error::{ErrorContext, TestError, ensure, fail};
+use conformance::error::{ErrorContext, TestError, fail};
 use conformance::guide_code_blocks::code_blocks;
 use conformance::harness::{ScenarioContext, workspace_root};
 use conformance::node::{BrokerKind, LaunchConfig};
 use conformance::process::{CLIENT_DEADLINE, poll_until, run};
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::process::Command;
 
 pub(super) const PAGES: [&str; 3] = ["mirroring.md", "migrate-mirror.md", "disaster-recovery.md"];
-const PASSWORD: &str = "password-of-the-mirror";
+pub(in crate::scenarios) const PASSWORD: &str = "password-of-the-mirror";
+
+/// The commands of `migrate-mirror.md`, without `thalweg`. Those for some topics select `payments`.
+pub(in crate::scenarios) struct MigrationCommands {
+    pub(in crate::scenarios) create: String,
+    pub(in crate::scenarios) list: String,
+    pub(in crate::scenarios) verify: String,
+    fence: String,
+    pub(in crate::scenarios) promote: String,
+    pub(in crate::scenarios) verify_topics: String,
+    pub(in crate::scenarios) fence_topics: String,
+    pub(in crate::scenarios) promote_topics: String,
+}
+
+impl MigrationCommands {
+    pub(in crate::scenarios) fn read() -> Result<MigrationCommands, TestError> {
+        let [
+            create,
+            list,
+            verify,
+            fence,
+            promote,
+            verify_topics,
+            fence_topics,
+            promote_topics,
+        ] = commands_of(PAGES[1])?;
+
+        Ok(MigrationCommands {
+            create,
+            list,
+            verify,
+            fence,
+            promote,
+            verify_topics,
+            fence_topics,
+            promote_topics,
+        })
+    }
+}
 
 pub(crate) fn commands_work(context: &ScenarioContext<'_>) -> Result<(), TestError> {
     if context.harness.target == BrokerKind::Kafka {
@@ -26,7 +66,7 @@ pub(crate) fn commands_work(context: &ScenarioContext<'_>) -> Result<(), TestErr
         CLIENT_DEADLINE,
     )?;
     let tls_port = context.reserve_port();
-    let source = source_config(context, &secrets, tls_port)?;
+    let source = with_tls_listener(context.launch_config()?, &secrets, tls_port);
     source.format_storage(context, &[])?;
     let nodes = [
         source.start(context)?,
@@ -81,10 +121,22 @@ pub(crate) fn commands_work(context: &ScenarioContext<'_>) -> Result<(), TestErr
         thalweg(&destination, "mirror delete legacy --delete-topics --yes")?;
     }
 
-    run_on_destination(&commands_of::<4>(PAGES[1])?.each_ref())?;
+    let migration = MigrationCommands::read()?;
+    thalweg(&source, "topic create payments --partitions 1")?;
+    run_on_destination(&[
+        &migration.create,
+        &migration.list,
+        &migration.verify,
+        &migration.verify_topics,
+        &migration.fence_topics,
+        &migration.promote_topics,
+        &migration.fence,
+        &migration.promote,
+    ])?;
     thalweg(&destination, "mirror delete legacy")?;
     produce(&destination, "2")?;
-    thalweg(&destination, "topic delete orders --yes")?;
+    thalweg(&destination, "topic delete orders payments --yes")?;
+    thalweg(&source, "topic delete payments --yes")?;
 
     let [create, fail_over, fail_back] = commands_of(PAGES[2])?;
     run_on_destination(&[&create, &fail_over])?;
@@ -116,62 +168,70 @@ fn commands_of<const N: usize>(page: &str) -> Result<[String; N], TestError> {
     })
 }
 
-fn source_config(
-    context: &ScenarioContext<'_>,
+/// Adds a listener for SASL_SSL with SCRAM-SHA-512, whose certificate `thalweg security init` has put in `secrets`.
+pub(in crate::scenarios) fn with_tls_listener(
+    config: LaunchConfig,
     secrets: &str,
     tls_port: u16,
-) -> Result<LaunchConfig, TestError> {
-    let config = context.launch_config()?.with_config_file();
-    let (plaintext, controller) = (
-        format!("PLAINTEXT://{}", config.address()),
-        config.controller_port,
-    );
-    let listeners =
-        format!("{plaintext},SASL_SSL://127.0.0.1:{tls_port},CONTROLLER://127.0.0.1:{controller}");
-    Ok(config
+) -> LaunchConfig {
+    let plaintext = format!("PLAINTEXT://{}", config.address());
+    let controller = format!("CONTROLLER://127.0.0.1:{}", config.controller_port);
+
+    let listeners = format!("{plaintext},SASL_SSL://127.0.0.1:{tls_port},{controller}");
+    let advertised = format!("{plaintext},SASL_SSL://localhost:{tls_port}");
+    let protocols = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_SSL";
+
+    config
+        .with_config_file()
         .with_config("listeners", &listeners)
-        .with_config(
-            "advertised.listeners",
-            &format!("{plaintext},SASL_SSL://localhost:{tls_port}"),
-        )
-        .with_config(
-            "listener.security.protocol.map",
-            "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_SSL",
-        )
+        .with_config("advertised.listeners", &advertised)
+        .with_config("listener.security.protocol.map", protocols)
         .with_config("ssl.keystore.type", "PEM")
         .with_config("ssl.keystore.location", &format!("{secrets}/node-1.pem"))
-        .with_config("sasl.enabled.mechanisms", "SCRAM-SHA-512"))
+        .with_config("sasl.enabled.mechanisms", "SCRAM-SHA-512")
 }
 
-/// Returns a config with the guide's config provider, and writes the files that the guide's secured mirror needs.
 fn destination_config(
     context: &ScenarioContext<'_>,
     secrets: &str,
 ) -> Result<LaunchConfig, TestError> {
-    let blocks = code_blocks(PAGES[0])?
-        .into_iter()
-        .filter(|block| block.info_string == "properties");
-    let texts: Vec<String> = blocks
-        .map(|block| block.text.replace("/etc/thalweg/mirrors", secrets))
-        .collect();
-    ensure(texts.len() == 2, || {
-        format!("expected the configs of a broker and of a mirror, but found {texts:?}")
-    })?;
-    std::fs::write(context.path("source.properties"), &texts[1]).context("source.properties")?;
-    std::fs::write(
-        format!("{secrets}/source.properties"),
-        format!("password={PASSWORD}\n"),
-    )
-    .context(secrets)?;
-    std::fs::copy(
-        format!("{secrets}/ca.pem"),
-        format!("{secrets}/source-ca.pem"),
-    )
-    .context(secrets)?;
-    let settings = texts[0].lines().filter_map(|line| line.split_once('='));
-    Ok(
-        settings.fold(context.launch_config()?, |config, (name, value)| {
-            config.with_config(name, value)
-        }),
-    )
+    let mut config = context.launch_config()?;
+
+    for (name, value) in prepare_secured_mirror(context, secrets)? {
+        config = config.with_config(&name, &value);
+    }
+    Ok(config)
+}
+
+/// Writes the files that the guide's secured mirror needs. Returns the broker configs of the guide's config provider.
+pub(in crate::scenarios) fn prepare_secured_mirror(
+    context: &ScenarioContext<'_>,
+    secrets: &str,
+) -> Result<BTreeMap<String, String>, TestError> {
+    let mut texts = Vec::new();
+    for block in code_blocks(PAGES[0])? {
+        if block.info_string == "properties" {
+            texts.push(block.text.replace("/etc/thalweg/mirrors", secrets));
+        }
+    }
+
+    let [broker_text, mirror_text] = &texts[..] else {
+        return fail(format!(
+            "expected the configs of a broker and of a mirror, but found {texts:?}"
+        ));
+    };
+
+    let dir = Path::new(secrets);
+    let password_text = format!("password={PASSWORD}\n");
+    std::fs::write(context.path("source.properties"), mirror_text).context("source.properties")?;
+    std::fs::write(dir.join("source.properties"), password_text).context(secrets)?;
+    std::fs::copy(dir.join("ca.pem"), dir.join("source-ca.pem")).context(secrets)?;
+
+    let mut settings = BTreeMap::new();
+    for line in broker_text.lines() {
+        if let Some((name, value)) = line.split_once('=') {
+            settings.insert(name.to_owned(), value.to_owned());
+        }
+    }
+    Ok(settings)
 }

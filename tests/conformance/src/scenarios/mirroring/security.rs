@@ -91,7 +91,7 @@ fn run_cli(cluster: &Cluster<'_>, line: &str) -> Result<String, TestError> {
 }
 
 /// Enables authorization. The scenario administers both clusters through their PLAINTEXT listeners.
-fn with_authorizer(config: LaunchConfig) -> LaunchConfig {
+pub(super) fn with_authorizer(config: LaunchConfig) -> LaunchConfig {
     config
         .with_config(
             "authorizer.class.name",
