@@ -295,11 +295,7 @@ impl AclPlanner<'_> {
             .covered(acl)
             .filter(move |(_, role)| is_included(*role));
 
-        topics.map(|(topic, _)| Acl {
-            name: topic.into(),
-            pattern: PatternType::Literal,
-            ..acl.clone()
-        })
+        topics.map(|(topic, _)| literal_acl(acl, topic))
     }
 
     fn covers(&self, acl: &Acl, role: TopicRole) -> bool {
@@ -325,8 +321,13 @@ impl CopiedState {
         let mut warnings = Vec::new();
 
         for acl in self.revocations.iter().filter_map(|one| one.acl.to_acl()) {
-            let is_relevant = acl.resource_type != ResourceType::Topic
-                || topics.iter().any(|topic| acl_covers(&acl, topic));
+            let is_replaced = |topic: &str| {
+                acl.permission == Permission::Allow && local.contains(&literal_acl(&acl, topic))
+            };
+            let is_affected = |topic: &&str| acl_covers(&acl, topic) && !is_replaced(topic);
+            let is_relevant =
+                acl.resource_type != ResourceType::Topic || topics.iter().any(is_affected);
+
             let (change, remedy) = match acl.permission {
                 Permission::Allow if !local.contains(&acl) => ("deleted", "create it here again"),
                 Permission::Deny if local.contains(&acl) => ("created", "delete it here"),
@@ -376,6 +377,15 @@ pub fn acl_covers(acl: &Acl, topic: &str) -> bool {
     match acl.pattern {
         PatternType::Literal => is_wildcard(acl) || *acl.name == *topic,
         PatternType::Prefixed => topic.starts_with(&*acl.name),
+    }
+}
+
+/// Returns the ACL that has the effect of `acl` on one topic.
+fn literal_acl(acl: &Acl, topic: &str) -> Acl {
+    Acl {
+        name: topic.into(),
+        pattern: PatternType::Literal,
+        ..acl.clone()
     }
 }
 

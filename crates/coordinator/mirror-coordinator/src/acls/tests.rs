@@ -192,6 +192,9 @@ fn change_to_a_shared_pattern_reaches_only_the_topics_that_follow() {
         ],
     );
     destination.check(&[], &["allow a topic app-t"]);
+
+    let Destination { copied, local, .. } = &destination;
+    assert!(copied.revocation_warnings(local, &["app-t"]).is_empty());
 }
 
 #[test]

@@ -196,7 +196,7 @@ impl MirrorCoordinator {
     }
 
     /// Returns the origin of an offset that a group has in a stopped partition, if the source has no offset of that
-    /// group there. The mirror cannot replace such an offset.
+    /// group there. The mirror cannot replace such an offset. If there are several, a copy takes precedence.
     #[must_use]
     pub fn origin_of_offset_unknown_to_source(
         &self,
@@ -207,16 +207,23 @@ impl MirrorCoordinator {
         let at_source = self.stored.groups.get(group);
         let is_known = |name| at_source.is_some_and(|group| group.offsets.contains_key(name));
 
-        let (name, local) = current
-            .iter()
-            .find(|(name, _)| self.stopped_log_end(name).is_some() && !is_known(*name))?;
+        let mut found = None;
+        for (name, local) in current {
+            if self.stopped_log_end(name).is_none() || is_known(name) {
+                continue;
+            }
 
-        let key = (group.to_owned(), name.clone());
-        Some(
-            self.stored
+            let key = (group.to_owned(), name.clone());
+            match self
+                .stored
                 .offset_origins
-                .origin(&key, local, is_share_group),
-        )
+                .origin(&key, local, is_share_group)
+            {
+                OffsetOrigin::Source => return Some(OffsetOrigin::Source),
+                OffsetOrigin::ThisCluster => found = Some(OffsetOrigin::ThisCluster),
+            }
+        }
+        found
     }
 
     /// Returns the copies in partitions that a group has not read since the source deleted its offsets. They would
