@@ -26,6 +26,7 @@ use std::sync::Arc;
 use types::{Clock, MonotonicTime, NodeId, Offset, SeededRng, Timestamp, Uuid};
 
 const CLUSTER_IDS: [&str; 2] = ["4L6g3nShT-eMCtK--X86sw", "c2Vjb25kLWNsdXN0ZXItMg"];
+const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 /// The size in bytes of each of the two regions of the write-ahead log file, in cluster runs. The size is small so that
 /// a region occasionally fills up.
 const WAL_REGION_BYTES: u64 = 1 << 20;
@@ -125,6 +126,13 @@ impl Machine {
         if options.mirror {
             properties.set("auto.create.topics.enable", "false");
             properties.set("thalweg.unclean.recovery.timeout.ms", "200");
+        }
+        if options.mirror && options.tiered_storage {
+            properties.set("rsm.config.key.prefix", key_prefix(options.cluster_of(at)));
+        }
+        if options.has_factor(Factor::Acls) {
+            properties.set("authorizer.class.name", STANDARD_AUTHORIZER);
+            properties.set("super.users", "User:ANONYMOUS");
         }
         if options.real_clients {
             set_real_clients_properties(&mut properties);
@@ -368,6 +376,11 @@ impl Machine {
             None => Ok(()),
         }
     }
+}
+
+/// Returns the key prefix of cluster number `cluster` in a run with a mirror.
+pub(crate) fn key_prefix(cluster: usize) -> String {
+    format!("cluster-{cluster}/")
 }
 
 /// Erases a node's vote and known leader for its current epoch.

@@ -356,6 +356,7 @@ impl Options {
         };
 
         options.swarm = Some(factors);
+        options.tiered_storage = factors.contains(Factor::TieredStorage);
         options.faults.power_losses = factors.contains(Factor::PowerLosses);
         options.faults.kills = factors.contains(Factor::Kills);
         options.faults.disk_errors = factors.contains(Factor::DiskErrors);
@@ -364,7 +365,6 @@ impl Options {
 
     fn for_swarm_cluster(seed: u64, steps: u64, factors: Factors) -> Options {
         let mut options = Options::for_cluster(seed, steps, SWARM_BROKERS);
-        options.tiered_storage = factors.contains(Factor::TieredStorage);
 
         // The metadata must outlive the brokers' disks.
         if factors.contains(Factor::AllDisksLost) {
@@ -424,6 +424,10 @@ impl Options {
 
     /// Returns the largest replication factor in the run.
     pub(crate) fn max_replicas(&self) -> usize {
+        if self.mirror {
+            return MIRROR_CLUSTER_NODES;
+        }
+
         self.broker_indexes().len().min(SMALL_CLUSTER_NODES_MAX)
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use types::SeededRng;
 
-/// One in this many dense runs has a mirror. Those runs are long, and support few other factors.
+/// One in this many dense runs has a mirror. Those runs are long, and support only some other factors.
 const RUNS_PER_MIRROR: u64 = 12;
 /// One in this many runs is dense. The others draw each factor half as often, so they are short and reach the states
 /// that one feature or fault would keep another from reaching.
@@ -62,6 +62,8 @@ pub enum Factor {
     DeadNodes,
     /// All brokers lose their disks at the end of the run.
     AllDisksLost,
+    /// An administrator grants and revokes ACLs, which a mirror copies.
+    Acls,
 }
 
 impl Factor {
@@ -99,14 +101,18 @@ impl Factor {
     ];
 
     /// The factors that the workload and the checks of a run with a mirror support.
-    const WITH_MIRROR: [Factor; 7] = [
+    const WITH_MIRROR: [Factor; 11] = [
+        Factor::TieredStorage,
+        Factor::Backups,
         Factor::Mirroring,
         Factor::Compaction,
         Factor::Transactions,
+        Factor::ShareGroups,
         Factor::SeveralDisks,
         Factor::PowerLosses,
         Factor::Kills,
         Factor::SlowLinks,
+        Factor::Acls,
     ];
 
     /// Returns all factors, in ascending order.
@@ -115,13 +121,14 @@ impl Factor {
             .into_iter()
             .chain(Factor::FAULTS)
             .chain(Factor::OPERATOR_ACTIONS)
+            .chain([Factor::Acls])
     }
 
     /// Returns whether the simulator can put both factors in one run.
     #[must_use]
     pub fn is_supported_with(self, other: Factor) -> bool {
         let pair = [self, other];
-        if pair.contains(&Factor::Mirroring) {
+        if pair.contains(&Factor::Mirroring) || pair.contains(&Factor::Acls) {
             return pair
                 .iter()
                 .all(|factor| Factor::WITH_MIRROR.contains(factor));
@@ -137,6 +144,8 @@ impl Factor {
         } else if self == Factor::Balancing {
             // A new cluster is balanced.
             Some(Factor::Reassignments)
+        } else if self == Factor::Acls {
+            Some(Factor::Mirroring)
         } else {
             None
         }
@@ -168,19 +177,25 @@ impl Factors {
         };
 
         let mut drawn = Factors::default();
-        for factor in Factor::all() {
+        for factor in Factor::all().filter(|factor| *factor != Factor::Acls) {
             if rng.below(factor.runs_per_draw() * sparsity) == 0 {
                 drawn.insert(factor);
             }
         }
 
         if drawn.contains(Factor::Mirroring) {
-            return drawn
-                .iter()
-                .filter(|factor| factor.is_supported_with(Factor::Mirroring))
-                .collect();
+            return Factors::draw_with_mirror(rng);
         }
 
+        drawn
+    }
+
+    /// Draws the factors of a run with a mirror. Such runs are few, so half of them have each factor.
+    fn draw_with_mirror(rng: &mut SeededRng) -> Factors {
+        let supported = Factor::WITH_MIRROR.into_iter();
+        let mut drawn: Factors = supported.filter(|_| rng.below(2) == 0).collect();
+
+        drawn.insert(Factor::Mirroring);
         drawn
     }
 

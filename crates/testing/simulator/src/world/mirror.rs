@@ -7,10 +7,13 @@
 //!
 //! Faults occur in every phase, and pause while the clusters are compared.
 
+mod acls;
+mod backups;
 mod checks;
 mod faults;
 mod history;
 mod operator;
+mod share_group;
 mod workload;
 
 use super::actions::{Action, NodeTask, PossibleActions};
@@ -106,6 +109,10 @@ pub(super) struct MirrorRun {
     is_source_cut_off: bool,
     /// The cluster whose mirror is in state `stopping`.
     stopping: Option<Cluster>,
+    /// The source's ACLs before the latest promotion, until they are checked.
+    promoted_acls: Option<acls::AclSet>,
+    /// The start offset of the source's share group before the latest promotion, until it is checked.
+    promoted_share_offset: Option<i64>,
     network_heals_at: Option<MonotonicTime>,
     absence_ends_at: Option<MonotonicTime>,
 }
@@ -122,6 +129,8 @@ impl MirrorRun {
             has_old_transactions: false,
             is_source_cut_off: false,
             stopping: None,
+            promoted_acls: None,
+            promoted_share_offset: None,
             network_heals_at: None,
             absence_ends_at: None,
         }
@@ -146,6 +155,7 @@ impl Simulation {
             workload::create_topics(admin, true).await
         })
         .await?;
+        self.create_permanent_acl().await?;
         // A mirror stops a partition whose source has lost all its records.
         let worker = self.new_worker();
         self.call(Cluster::Primary, "the first write", async move |admin| {
@@ -154,16 +164,24 @@ impl Simulation {
         .await?;
         self.start_workload(Cluster::Primary);
         self.run_with_faults(0..steps / 4).await;
+
+        let is_promoted = seed.is_multiple_of(4);
+        self.mirror.journal.borrow_mut().delays_tiering =
+            self.options.tiered_storage && !is_promoted;
         self.run_mirroring(Cluster::Standby, false, steps).await;
-        let cutover = if seed.is_multiple_of(4) {
+        let cutover = if is_promoted {
             self.promote(Cluster::Standby).await?
         } else {
             self.fail_over().await?
         };
+        if cutover.report.state == MirrorState::FailingOver.name() {
+            // The failover was refused. Only `keep-all` is left, which promises nothing about transactions.
+            return Ok(());
+        }
+
         // New writes can hide a violation, but they can also cause one while some replica is still behind.
         if self.mirror.rng.below(4) > 0 {
-            self.check_logs(&cutover).await?;
-            self.check_group_offsets(&cutover).await?;
+            self.check_cutover(&cutover).await?;
         }
         self.continue_on_destination(&cutover).await?;
         if seed.is_multiple_of(3) {
@@ -208,6 +226,7 @@ impl Simulation {
         let operator = self.spawn(destination, async move |admin| {
             operator::supervise(&admin, destination, is_failback, rng, &progress, &journal).await
         });
+        self.start_tiering_of_mirror(destination);
         if !is_failback && self.mirror.rng.below(4) > 0 {
             self.pause_faults();
             let has_recovery_point =
@@ -263,6 +282,10 @@ impl Simulation {
         let offsets = self
             .call(destination.other(), "the last write", prepare)
             .await?;
+        self.mirror.promoted_acls = Some(self.acls_of(destination.other()));
+        self.mirror.promoted_share_offset = self.share_start_offset(destination.other()).await?;
+        self.check_backup_of_mirror(destination).await?;
+
         let cutover = self.cut_over(destination, CutoverKind::Promotion).await?;
         self.model.event_counts.promotions += 1;
         Ok(Cutover {
@@ -298,14 +321,16 @@ impl Simulation {
     ) -> Result<Cutover, String> {
         self.trace
             .record("cutover", [destination as i64, kind as i64, 0, 0]);
+        let is_failback =
+            self.model.event_counts.promotions + self.model.event_counts.failovers > 0;
         let progress = Rc::clone(&self.mirror.progress);
         let operator = self.spawn(destination, async move |admin| {
-            operator::cut_over(&admin, kind, &progress).await
+            operator::cut_over(&admin, kind, is_failback, &progress).await
         });
         let mut leaders = Vec::new();
         let mut is_complete = |world: &mut Simulation| {
             world.observe_cutover(destination, &mut leaders);
-            !world.mirror.processes.contains_key(&operator)
+            !world.mirror.processes.contains_key(&operator) || world.is_atomic_failover_impossible()
         };
         self.episodes.is_isolated = false;
         if !self.run_until(FAULTY_CUTOVER_MS, &mut is_complete).await {
@@ -389,7 +414,8 @@ impl Simulation {
         self.check_logs(cutover).await?;
         self.history(cutover.destination)
             .count_events(&mut self.model.event_counts);
-        Ok(())
+        self.observe_cluster_state();
+        self.check_backup(cutover.destination).await
     }
 
     async fn fail_back(&mut self, first: &Cutover) -> Result<(), String> {
@@ -422,8 +448,7 @@ impl Simulation {
         self.run_mirroring(destination, true, self.options.step_count / 3)
             .await;
         let cutover = self.promote(destination).await?;
-        self.check_logs(&cutover).await?;
-        self.check_group_offsets(&cutover).await?;
+        self.check_cutover(&cutover).await?;
         self.model.event_counts.failbacks += 1;
         self.continue_on_destination(&cutover).await
     }
@@ -431,6 +456,7 @@ impl Simulation {
     /// Runs a random number of steps from the range.
     async fn run_with_faults(&mut self, steps: Range<u64>) {
         self.episodes.is_isolated = false;
+        self.start_store_faults();
         let until = self.trace.step_count()
             + steps.start
             + self.mirror.rng.below(steps.end - steps.start + 1);
@@ -505,6 +531,10 @@ impl Simulation {
             let worker = self.new_worker();
             self.spawn(cluster, async move |admin| worker.run(&admin, kind).await);
         }
+
+        self.start_tiering(cluster);
+        self.start_acl_changes(cluster);
+        self.start_share_group(cluster);
     }
 
     /// Starts a client of `cluster` on a new machine, and returns that machine's number.

@@ -39,6 +39,14 @@ impl Simulation {
         .await
     }
 
+    /// Checks everything that a cutover has carried, before any application uses the destination.
+    pub(super) async fn check_cutover(&mut self, cutover: &Cutover) -> Result<(), String> {
+        self.check_logs(cutover).await?;
+        self.check_group_offsets(cutover).await?;
+        self.check_share_group(cutover).await?;
+        self.check_acls(cutover)
+    }
+
     pub(super) async fn check_logs(&mut self, cutover: &Cutover) -> Result<(), String> {
         self.quiesce().await?;
         (0..self.machines.len()).for_each(|at| self.record_history(at, true));

@@ -2,6 +2,7 @@
 
 use super::Cluster;
 use crate::machine::slow_link::SlowLink;
+use crate::swarm::Factor;
 use crate::world::Simulation;
 use std::ops::Range;
 use types::{Clock, MonotonicTime};
@@ -13,6 +14,8 @@ const STEPS_PER_FAULT: [u64; 5] = [6_000, 12_000, 20_000, 20_000, 40_000];
 const STEPS_PER_CUTOVER_FAULT: u64 = 6_000;
 /// The longest network fault or absence of a node, in milliseconds.
 const MAX_FAULT_MS: u64 = 4_000;
+/// The one-way latency to a distant standby, in milliseconds.
+const DISTANT_LATENCY_MS: i64 = 35;
 
 impl Simulation {
     /// Lifts the faults that are over, and occasionally injects one. Returns whether it has injected one.
@@ -122,6 +125,7 @@ impl Simulation {
     pub(super) fn pause_faults(&mut self) {
         self.episodes.is_isolated = true;
         self.episodes.absent.clear();
+        self.stop_store_faults();
         self.heal_network();
         self.repair_machines();
     }
@@ -138,11 +142,25 @@ impl Simulation {
 
     fn heal_network(&mut self) {
         self.trace.record("heal", [0; 4]);
+        self.model.event_counts.slow_links += u64::from(self.distant_link().is_some());
         self.peer_network.heal();
-        self.peer_network.set_slow_link(None);
+        self.peer_network.set_slow_link(self.distant_link());
         if self.mirror.is_source_cut_off {
             self.block_links(Cluster::Primary.machines(), Cluster::Standby.machines());
         }
+    }
+
+    /// Returns the link of a standby that is far away for the whole run, as in half of the runs with slow links.
+    fn distant_link(&self) -> Option<SlowLink> {
+        if !self.options.has_factor(Factor::SlowLinks) || self.options.seed % 16 < 8 {
+            return None;
+        }
+
+        Some(SlowLink {
+            machines: Cluster::Standby.machines(),
+            latency_ms: DISTANT_LATENCY_MS,
+            bytes_per_sec: u64::MAX,
+        })
     }
 
     fn block_links(&mut self, machines: Range<usize>, others: Range<usize>) {

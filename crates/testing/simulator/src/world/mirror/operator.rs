@@ -1,7 +1,7 @@
 //! The operator, who creates, pauses and ends a mirror through the admin client.
 
 use super::Cluster;
-use super::workload::{Journal, allow};
+use super::workload::{Journal, UNCLEAN, allow};
 use crate::application::retry_until_ok;
 use client::{Admin, Error, MirrorChange, Producer, ProducerOptions, ProducerRecord};
 use protocol::messages::describe_mirrors_response::MirrorProgress;
@@ -27,7 +27,13 @@ pub(super) async fn supervise(
         (true, Cluster::Primary) => "true",
         (true, Cluster::Standby) => "discard-cutover",
     };
+    let excluded_configs = if journal.borrow().delays_tiering && !is_failback {
+        r"remote\.storage\.enable,local\.retention\..*"
+    } else {
+        ""
+    };
     let settings = [
+        ("topic.properties.exclude", excluded_configs.to_owned()),
         ("bootstrap.servers", destination.other().bootstrap()),
         ("failback", failback.to_owned()),
         ("sync.interval.ms", (50 + rng.below(500)).to_string()),
@@ -52,7 +58,7 @@ pub(super) async fn supervise(
     })
     .await;
     loop {
-        let progress = next_progress(admin, last_seen).await?;
+        let progress = next_progress(admin, is_failback, last_seen).await?;
         let chosen = progress.partitions().nth(rng.below(40) as usize);
         if let Some((topic, one)) =
             chosen.filter(|(_, one)| one.state == MirrorPartitionState::Mirroring.name())
@@ -95,10 +101,11 @@ async fn write(admin: &Admin, topic: &str, partition: i32) -> Result<(), Error> 
 pub(super) async fn cut_over(
     admin: &Admin,
     kind: CutoverKind,
+    is_failback: bool,
     last_seen: &RefCell<MirrorProgress<'static>>,
 ) -> Result<(), String> {
     loop {
-        let progress = next_progress(admin, last_seen).await?;
+        let progress = next_progress(admin, is_failback, last_seen).await?;
         let kind = match MirrorState::from_name(&progress.state)
             .ok_or("the mirror has an unknown state")?
         {
@@ -125,16 +132,18 @@ pub(super) async fn cut_over(
         .await;
         // A request interrupts the coordinator, whose progress shows the old state until it has completed a cycle.
         for _ in 0..20 {
-            if next_progress(admin, last_seen).await?.state != progress.state {
+            if next_progress(admin, is_failback, last_seen).await?.state != progress.state {
                 break;
             }
         }
     }
 }
 
-/// Waits for the coordinator to describe the mirror. Fails if a partition needs an operator, which no fault justifies.
+/// Waits for the coordinator to describe the mirror. Fails if a partition needs an operator, unless the mirror would
+/// have to truncate records that only tiered storage has. The operator then deletes the topic, as the error advises.
 async fn next_progress(
     admin: &Admin,
+    is_failback: bool,
     last_seen: &RefCell<MirrorProgress<'static>>,
 ) -> Result<MirrorProgress<'static>, String> {
     loop {
@@ -144,18 +153,41 @@ async fn next_progress(
         let Some(progress) = described.pop().and_then(|mirror| mirror.progress) else {
             continue;
         };
-        if let Some((topic, one)) = progress
+
+        let failed = progress
             .partitions()
-            .find(|(_, one)| one.state == MirrorPartitionState::Failed.name())
-        {
+            .find(|(_, one)| one.state == MirrorPartitionState::Failed.name());
+        let Some((topic, partition)) = failed else {
+            last_seen.replace(progress.clone());
+            return Ok(progress);
+        };
+
+        let may_have_diverged = is_failback || topic == UNCLEAN;
+        if !may_have_diverged || !partition.reason.contains("in tiered storage") {
             return Err(format!(
                 "the mirror has stopped {topic}-{}: {}",
-                one.partition_index, one.reason
+                partition.partition_index, partition.reason
             ));
         }
-        last_seen.replace(progress.clone());
-        return Ok(progress);
+        delete_if_tiered(admin, topic).await;
     }
+}
+
+/// Deletes `topic` if it is tiered. The progress may still describe a predecessor that was deleted.
+async fn delete_if_tiered(admin: &Admin, topic: &str) {
+    const TIERED_CONFIG: &str = "remote.storage.enable";
+
+    retry_until_ok(async || {
+        let values = admin.describe_topic_config(&[topic], TIERED_CONFIG).await?;
+        if values.get(topic).is_none_or(|value| value != "true") {
+            return Ok(());
+        }
+        allow(
+            admin.delete_topic(topic).await,
+            ErrorCode::UnknownTopicOrPartition,
+        )
+    })
+    .await;
 }
 
 /// Deletes the finished mirror, and the topics with partitions that it never had, as a failback demands.
@@ -174,7 +206,7 @@ pub(super) async fn prepare_failback(
         .list_topics()
         .await?
         .iter()
-        .filter(|topic| !topic.internal)
+        .filter(|topic| !topic.name.starts_with("__"))
     {
         if report
             .partitions()

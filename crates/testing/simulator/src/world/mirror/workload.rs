@@ -43,6 +43,8 @@ pub(super) struct Journal {
     pub(super) rejected_writes: u64,
     /// Whether the operator must not pause the mirror, because the simulation waits for its progress.
     pub(super) forbids_pauses: bool,
+    /// Whether the first mirror must not copy the source's tiering configs, because it is going to fail over.
+    pub(super) delays_tiering: bool,
 }
 
 /// A transaction, or some records outside of one.
