@@ -3,7 +3,9 @@
 use cli_common::output::Failure;
 use client::MirrorChange;
 use protocol::messages::describe_mirrors_response::{MirrorProgress, MirroredTopic};
-use protocol::mirror::{CutoverKind, KEEP_ALL_CAVEAT, MirrorPartitionState, MirrorState};
+use protocol::mirror::{
+    CutoverKind, KEEP_ALL_CAVEAT, MirrorPartitionState, MirrorState, SCHEMAS_TOPIC,
+};
 use std::collections::BTreeSet;
 
 /// Some topics of a mirror, or all of them.
@@ -98,7 +100,14 @@ impl Selection {
                 .topics(progress)
                 .filter(|topic| !topic.earlier_cutover.is_empty())
                 .collect();
-            let mut partitions = departed.iter().flat_map(|topic| &topic.partitions);
+
+            // The first cutover also releases the registry, which the applications need as soon as they start.
+            let registry = progress
+                .topics
+                .iter()
+                .filter(|topic| topic.name == SCHEMAS_TOPIC && !topic.earlier_cutover.is_empty());
+            let awaited = departed.iter().copied().chain(registry);
+            let mut partitions = awaited.flat_map(|topic| &topic.partitions);
 
             if departed.len() == names.len() {
                 let is_writable =
