@@ -125,6 +125,8 @@ named_enum! {
     MirrorOperation {
         /// Creates a mirror.
         Create = "create",
+        /// Describes what `Create` would do, and changes nothing. The broker that receives the request responds.
+        PreviewCreate = "preview-create",
         /// Changes settings.
         Alter = "alter",
         /// Stops copying.

@@ -85,6 +85,9 @@ impl Controller {
             .ok_or_else(|| invalid("unknown operation"))?;
         let records = match operation {
             MirrorOperation::Create => self.create_mirror(request)?,
+            MirrorOperation::PreviewCreate => {
+                return Err(invalid("only a broker can preview a mirror"));
+            }
             MirrorOperation::Delete => self.delete_mirror(request)?,
             MirrorOperation::Alter => self.alter_mirror_settings(request)?,
             MirrorOperation::Pause => self.set_mirror_state(request, MirrorState::Paused)?,
