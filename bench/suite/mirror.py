@@ -169,6 +169,7 @@ class Benchmark:
             # The command waits for the first results, by which time the measurement must have started.
             with ThreadPoolExecutor() as pool:
                 line = f"mirror create {name} --source {self.source.address} --topics {topic}"
+                line += " --set set.aside.enable=false"  # Otherwise each run would leave its copy on the disk.
                 line += "".join(f" --set {setting}" for setting in self.options.set)
                 created = pool.submit(self.cli, self.destination, line)
                 try:

@@ -119,6 +119,7 @@ const CONNECT_FILE_SCENARIO: (&str, Scenario) = ("the_guide_works_with_connect_f
 pub(crate) const MIRRORING_SCENARIOS: &[(&str, Scenario)] = &[
     SINGLE_NODE_MIRROR_SCENARIO,
     ("mirror_needs_few_acls_and_hides_its_password", mirroring::security::minimal_acls),
+    ("mirrored_promoted_and_restored_topics_work_with_all_clients", mirroring::clients::behave_as_on_the_source),
     ("mirror_preserves_schema_ids", mirroring::security::schemas_follow),
     ("mirror_allows_a_rollback_to_kafka_after_its_cutover", mirroring::rollback::directly_after_cutover),
     ("mirror_of_kafka_2_1_is_promoted", mirroring::kafka_2_1::promotion),

@@ -68,6 +68,8 @@ pub(crate) async fn send<R: Request + Encode>(
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OffsetKind {
     LogStart,
+    /// The first offset that is not only in tiered storage (KIP-405).
+    LocalStart,
     HighWatermark,
     LastStable,
 }
@@ -79,7 +81,11 @@ pub(crate) fn list_offsets_request<'a>(
     topics: &PartitionsByTopic<'a>,
     kind: OffsetKind,
 ) -> ListOffsetsRequest<'a> {
-    let timestamp = if kind == OffsetKind::LogStart { -2 } else { -1 };
+    let timestamp = match kind {
+        OffsetKind::LogStart => -2,
+        OffsetKind::LocalStart => -4,
+        OffsetKind::HighWatermark | OffsetKind::LastStable => -1,
+    };
     let partition = |&(partition_index, current_leader_epoch): &(i32, i32)| ListOffsetsPartition {
         partition_index,
         current_leader_epoch,

@@ -9,6 +9,7 @@
 
 mod acls;
 mod groups;
+pub(crate) mod preview;
 mod promotion_check;
 mod sampling;
 mod schemas;

@@ -7,9 +7,11 @@ mod alignment;
 mod cutover;
 mod fetcher;
 mod leader;
+mod removal;
 mod routing;
 
 use crate::{LOCAL_TIMEOUT, MirrorManager, TICK, TaskGuard};
+use config::MirrorConfig;
 use leader::{Leaders, MirrorLeader};
 use metadata::{MetadataImage, Mirror};
 use protocol::messages::alter_mirror_topics_request::{
@@ -39,6 +41,8 @@ pub(crate) type SyncRequest = (
 /// One mirror's partitions on this node.
 struct LocalMirror {
     definition: Mirror,
+    /// The parsed settings, or `None` if they are invalid, which routing reports.
+    config: Option<MirrorConfig>,
     leaders: Leaders,
     routing: Option<TaskGuard>,
     epoch_request: Option<TaskGuard>,
@@ -82,6 +86,7 @@ pub(crate) async fn run(manager: Arc<MirrorManager>, mut requests: mpsc::Receive
 impl LocalMirror {
     fn new(definition: Mirror) -> Self {
         Self {
+            config: MirrorConfig::parse(&definition.settings).ok(),
             definition,
             leaders: Leaders::default(),
             routing: None,
@@ -132,6 +137,9 @@ impl LocalMirror {
             );
             self.routing = Some(TaskGuard(manager.spawn(task)));
         }
+        if definition.settings != self.definition.settings {
+            self.config = MirrorConfig::parse(&definition.settings).ok();
+        }
         self.definition = definition;
     }
 
@@ -169,6 +177,11 @@ impl LocalMirror {
                     .get(&key)
                     .map(|leader| (Rc::clone(leader), directive)),
             );
+        }
+        if let Some(config) = &self.config {
+            for (leader, directive) in &led {
+                leader.follow_log_start(config, Offset(directive.log_start_offset));
+            }
         }
         cutover::advance(manager, &self.definition, &led).await;
         led.iter()

@@ -23,13 +23,14 @@ use metadata::{MIRROR_STATE_TOPIC, Mirror};
 use network::PeerTransport;
 use parking_lot::Mutex;
 use partition::ReplicaManager;
+use protocol::messages::alter_mirror_response::MirrorPreview;
 use protocol::messages::describe_mirrors_response::{DescribedMirror, DescribedMirrorSetting};
 use protocol::messages::sync_mirror_replicas_request::SyncMirrorReplicasRequest;
 use protocol::messages::sync_mirror_replicas_response::SyncMirrorReplicasResponse;
 use protocol::messages::verify_mirror_request::VerifyMirrorRequest;
 use protocol::messages::verify_mirror_response::VerifyMirrorResponse;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Duration;
 use types::{ApiError, ErrorCode, NodeId, Uuid};
@@ -49,6 +50,8 @@ pub struct MirrorManager {
     replicas: Arc<ReplicaManager>,
     /// In-memory transport used by the simulator. `None` in production.
     transport: Option<Arc<dyn PeerTransport>>,
+    /// The address of this node's inter-broker listener, once it is bound.
+    local_address: OnceLock<String>,
     sync_requests: mpsc::Sender<SyncRequest>,
     sync_receiver: Mutex<Option<mpsc::Receiver<SyncRequest>>>,
     verifications: mpsc::Sender<QueuedVerification>,
@@ -69,6 +72,7 @@ impl MirrorManager {
         Arc::new(Self {
             replicas,
             transport,
+            local_address: OnceLock::new(),
             sync_requests,
             sync_receiver,
             verifications,
@@ -168,6 +172,45 @@ impl MirrorManager {
         source
             .map(|source| source.id())
             .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))
+    }
+
+    /// Sets the address at which [`MirrorManager::preview`] reaches this cluster. Only the first call has an effect.
+    pub fn set_local_address(&self, address: String) {
+        self.local_address.get_or_init(|| address);
+    }
+
+    /// Describes what a new mirror would copy and remove. `security` is for the inter-broker listener.
+    ///
+    /// # Errors
+    ///
+    /// Returns DUPLICATE_RESOURCE if the name is taken, INVALID_CONFIG as [`MirrorManager::check_source`] does, and
+    /// BROKER_NOT_AVAILABLE if either cluster cannot be described.
+    pub async fn preview(
+        &self,
+        name: &str,
+        config: &MirrorConfig,
+        security: Option<Arc<ClientSecurity>>,
+    ) -> Result<MirrorPreview<'static>, ApiError> {
+        if self.replicas.context.image().mirror(name).is_some() {
+            let reason = format!("mirror {name} already exists");
+            return Err(ApiError::new(ErrorCode::DuplicateResource, reason));
+        }
+
+        let source = self.connect_to_source(config, None).await;
+        let source =
+            source.map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
+
+        let unavailable =
+            |error: MirrorError| ApiError::new(ErrorCode::BrokerNotAvailable, error.to_string());
+        let Some(address) = self.local_address.get() else {
+            return Err(unavailable("the broker is still starting".into()));
+        };
+        let options = self.channel_options(security, LOCAL_TIMEOUT);
+        let local = Cluster::connect(address, options, None).await;
+
+        let local = local.map_err(unavailable)?;
+        let previewed = coordinator::preview::preview(self, name, config, &local, &source).await;
+        previewed.map_err(unavailable)
     }
 
     /// Returns the mirror coordinator, or [`NodeId::NONE`].

@@ -20,6 +20,7 @@ mod rebuild;
 mod removal;
 mod reopen;
 mod scrub;
+pub mod set_aside;
 mod strays;
 pub mod truncation;
 pub mod unreported_losses;
@@ -470,6 +471,7 @@ impl PartitionRegistry {
             .clone()
             .filter(|id| image.topics().by_id(*id).is_none());
         self.remove_topics(deleted, config, image, &mut allowance, &mut renamed);
+        self.strays.record_mirrors(image);
 
         for topic in changed.filter_map(|id| image.topics().by_id(id)) {
             let unopened = self.apply_leadership(config, image, topic, changes, &mut renamed);

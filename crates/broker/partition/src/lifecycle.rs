@@ -43,6 +43,16 @@ pub(super) struct DeletedDir {
     pub(super) files: ReleasedFiles,
     /// `file.delete.delay.ms`.
     pub(super) delay_ms: i64,
+    pub(super) disposal: Disposal,
+}
+
+/// What happens to the directory of a deleted partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Disposal {
+    /// It is removed after the delay.
+    Delete,
+    /// It becomes a stray directory that expires.
+    SetAside,
 }
 
 /// The state of one replica.

@@ -219,6 +219,8 @@ struct RareState {
     listener: Option<Weak<dyn HighWatermarkListener>>,
     /// The last arguments of [`Partition::set_rollback_offset`].
     rollback_offset: Option<(Offset, bool)>,
+    /// The end offsets of the remote segments that overlap or just precede the local log, in order.
+    remote_segment_ends: Vec<Offset>,
 }
 
 impl RareState {
@@ -229,12 +231,14 @@ impl RareState {
             flush_progress,
             listener,
             rollback_offset,
+            remote_segment_ends,
         } = self;
         fetch_progress.is_none()
             && damage.is_none()
             && flush_progress.is_none()
             && listener.is_none()
             && rollback_offset.is_none()
+            && remote_segment_ends.is_empty()
     }
 }
 

@@ -5,7 +5,7 @@
 //! directories later.
 
 use super::PartitionRegistry;
-use crate::lifecycle::{DeletedDir, Released, ReplicaEvent, ReplicaState};
+use crate::lifecycle::{DeletedDir, Disposal, Released, ReplicaEvent, ReplicaState};
 use crate::partition::Partition;
 use config::NodeConfig;
 use log_dirs::LogDirHandle;
@@ -74,7 +74,12 @@ impl PartitionRegistry {
             .extract_if((id, 0)..=(id, i32::MAX), |_, _| true)
             .collect();
         for (_, partition) in open {
-            deleted_dirs.push((partition.tp.clone(), self.close_partition(&partition)));
+            let disposal = self.disposal_of(&partition, image);
+            let deleted = DeletedDir {
+                disposal,
+                ..self.close_partition(&partition)
+            };
+            deleted_dirs.push((partition.tp.clone(), deleted));
         }
 
         self.traffic_stats_by_topic.lock().remove(&id);
@@ -83,6 +88,21 @@ impl PartitionRegistry {
         self.log_reports.remove_topic(id);
 
         deleted_dirs
+    }
+
+    /// Decides about a partition whose topic `image` no longer has. Deleting a mirror with its topics does not name
+    /// them, and they may be the only copy. Deleting a topic by name must free its disk space.
+    fn disposal_of(&self, partition: &Partition, image: &MetadataImage) -> Disposal {
+        let Some(mirror) = partition.configs().0.mirror.clone() else {
+            return Disposal::Delete;
+        };
+
+        let has_records = partition.log_start_offset() < partition.log_end();
+        if has_records && self.strays.sets_aside_topics_of(&mirror, image) {
+            Disposal::SetAside
+        } else {
+            Disposal::Delete
+        }
     }
 
     /// Ends the repairs of a deleted topic's replicas, and returns the directories of its logs that are not open. If a
@@ -112,6 +132,7 @@ impl PartitionRegistry {
                 dir,
                 files: ReleasedFiles::default(),
                 delay_ms: log_config.file_delete_delay_ms,
+                disposal: Disposal::Delete,
             };
             deleted_dirs.push((tp, deleted));
         }
@@ -215,6 +236,7 @@ impl PartitionRegistry {
                 dir,
                 files: ReleasedFiles::default(),
                 delay_ms: 0,
+                disposal: Disposal::Delete,
             };
             self.rename_for_deletion(tp, deleted, RemovalReason::Reassigned, renamed);
         }
@@ -234,6 +256,7 @@ impl PartitionRegistry {
             dir,
             files,
             delay_ms,
+            disposal: Disposal::Delete,
         }
     }
 
@@ -284,18 +307,34 @@ impl PartitionRegistry {
             dir,
             files,
             delay_ms,
+            disposal,
         } = deleted;
         if renamed.dir_count >= RENAMES_PER_SYNC {
             // Keep the affected log directories for `finish_removals`.
             renamed.dir_count = 0;
             self.sync_renamed_dirs(renamed);
         }
-        match self.rename_with_suffix(tp, dir, "delete", renamed) {
-            Ok(path) => self.dirs[dir]
-                .deletions
-                .add(DelayedDeletion::for_dir(path, files, delay_ms, reason)),
+
+        let suffix = match disposal {
+            Disposal::Delete => "delete",
+            Disposal::SetAside => "stray",
+        };
+        let path = match self.rename_with_suffix(tp, dir, suffix, renamed) {
+            Ok(path) => path,
             Err(error) => {
                 tracing::error!(partition = %tp, %error, "failed to rename the directory of a deleted partition");
+                return;
+            }
+        };
+
+        match disposal {
+            Disposal::Delete => {
+                let deletion = DelayedDeletion::for_dir(path, files, delay_ms, reason);
+                self.dirs[dir].deletions.add(deletion);
+            }
+            Disposal::SetAside => {
+                tracing::warn!(partition = %tp, dir = %path.display(), "set aside a replica of a deleted mirror; it is deleted after thalweg.stray.replica.retention.ms");
+                self.strays.add(path, dir, true);
             }
         }
     }

@@ -11,8 +11,9 @@
 //!   know the directory's topic ID or partition, has an older leader epoch than the directory, or has been recovered.
 //! - Otherwise it is renamed in the same way, and deleted after `thalweg.stray.replica.retention.ms`.
 //!
-//! Only a directory that was marked in the last case ever expires. Any other stray directory may be the only copy of
-//! its records, such as a quarantined log or a directory that Apache Kafka renamed.
+//! Only a directory that was marked in the last case ever expires, or one with records that a mirror has set aside. Any
+//! other stray directory may be the only copy of its records, such as a quarantined log or a directory that Apache
+//! Kafka renamed.
 
 use crate::lifecycle::{ReplicaEvent, ReplicaState};
 use crate::removal::{UnsyncedRenames, sync_names};
@@ -50,6 +51,8 @@ pub(crate) struct StrayReplicas {
     removals: Mutex<Option<ReplayedRemovals>>,
     /// Whether the first metadata knew at least one of the topics found on disk, or none was found.
     is_metadata_familiar: OnceLock<bool>,
+    /// The IDs of the mirrors that set removed records aside, by name, as of the last metadata that was applied.
+    mirrors: Mutex<BTreeMap<String, Uuid>>,
     /// Held while a metadata change is applied, so that a directory is not retired while its log is being opened.
     pub(crate) metadata_lock: Mutex<()>,
 }
@@ -74,8 +77,30 @@ impl StrayReplicas {
             ),
             removals: Mutex::new(Some(ReplayedRemovals::default())),
             is_metadata_familiar: OnceLock::new(),
+            mirrors: Mutex::default(),
             metadata_lock: Mutex::new(()),
         }
+    }
+
+    /// Remembers the mirrors of `image`, because the change that deletes one also deletes its settings.
+    pub(crate) fn record_mirrors(&self, image: &MetadataImage) {
+        let mut mirrors = self.mirrors.lock();
+        mirrors.clear();
+
+        for mirror in image.mirrors() {
+            if config::sets_records_aside(&mirror.settings) {
+                mirrors.insert(mirror.name, mirror.id);
+            }
+        }
+    }
+
+    /// Returns whether `image` deletes a mirror that sets removed records aside.
+    pub(crate) fn sets_aside_topics_of(&self, mirror: &str, image: &MetadataImage) -> bool {
+        let Some(id) = self.mirrors.lock().get(mirror).copied() else {
+            return false;
+        };
+
+        image.mirror(mirror).is_none_or(|current| current.id != id)
     }
 
     /// Tracks a stray directory in log directory `dir`. Unless `expires` is set, only the operator deletes it.

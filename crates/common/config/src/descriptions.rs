@@ -458,7 +458,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("thalweg.sql.state.dir", "The directory for the local state of SQL queries, which can be rebuilt from Kafka. Empty means `__cluster_metadata-0/sql` in the metadata log directory."),
     ("thalweg.sql.statement.memory.max.bytes", "The memory limit of one SQL bounded query. A session can lower it. All such queries together use at most 1/3 of `thalweg.sql.memory.max.bytes`."),
     ("thalweg.ssl.kernel.enable", "Whether TLS listeners use kernel TLS (kTLS), so that segments are sent with zero copy. A connection is then closed when it would need new keys."),
-    ("thalweg.stray.replica.retention.ms", "How long a stray replica is kept if the metadata neither assigns it to this node nor proves that it is obsolete. -1 keeps it forever."),
+    ("thalweg.stray.replica.retention.ms", "How long a stray replica is kept if the metadata neither assigns it to this node nor proves that it is obsolete. Also applies to the records that a mirror has set aside. -1 keeps them forever."),
     ("thalweg.threads", "The number of event loops that serve connections. 0 means one per core."),
     ("thalweg.topic.policy.exempt.pattern", "A regular expression for the topics to which the topic policy does not apply. It must match the whole name. Internal topics are always exempt."),
     ("thalweg.topic.policy.max.partitions", "The maximum partition count of a topic. -1 means no limit."),

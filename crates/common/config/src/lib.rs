@@ -44,8 +44,9 @@ pub use listener_configs::{check_listener_config, has_prefix as is_of_listener};
 pub use listeners::{Endpoint, Listener, SecurityProtocol};
 pub use memory_defaults::fit_defaults_to_memory;
 pub use mirror::{
-    MIRROR_SETTINGS, MirrorConfig, NameFilter, SQL_CATALOG_TOPIC, has_source_retention,
-    is_mirror_setting, is_secret_mirror_setting,
+    MIRROR_SETTINGS, MirrorConfig, NameFilter, SET_ASIDE_SETTING, SQL_CATALOG_TOPIC,
+    StandbyRetention, has_source_retention, is_mirror_setting, is_secret_mirror_setting,
+    sets_records_aside,
 };
 pub use node_config::{ConfigWarning, NodeConfig, ParsedConfig, QuorumVoter, broker_rows};
 pub use properties::Properties;

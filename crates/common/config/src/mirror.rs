@@ -8,7 +8,7 @@ use std::time::Duration;
 use types::ConfigError;
 
 /// The settings of a mirror other than the client security settings, with their defaults.
-pub const MIRROR_SETTINGS: [(&str, &str); 20] = [
+pub const MIRROR_SETTINGS: [(&str, &str); 24] = [
     ("bootstrap.servers", ""),
     ("topics.include", ".*"),
     ("topics.exclude", "__.*,_confluent.*,_redpanda.*"),
@@ -24,12 +24,19 @@ pub const MIRROR_SETTINGS: [(&str, &str); 20] = [
     ("replication.factor", "-1"),
     ("failback", "false"),
     ("truncation.max.records", "10000"),
+    (SET_ASIDE_SETTING, "true"),
+    ("standby.retention.ms", "0"),
+    ("standby.retention.include", ".*"),
+    ("standby.retention.exclude", ".*-repartition"),
     ("mirror.replication.throttled.rate", "-1"),
     ("mirror.num.replica.fetchers", "1"),
     ("sync.interval.ms", "1000"),
     ("request.timeout.ms", "10000"),
     ("differences.accepted", ""),
 ];
+
+/// The setting that decides whether a mirror keeps a copy of the records that it removes.
+pub const SET_ASIDE_SETTING: &str = "set.aside.enable";
 
 /// The client security settings whose values must come from a config provider.
 const SECRET_SETTINGS: [&str; 6] = [
@@ -93,6 +100,14 @@ impl NameFilter {
     }
 }
 
+/// The retention of a standby that keeps records for longer than its source.
+#[derive(Clone, Debug)]
+pub struct StandbyRetention {
+    topics: NameFilter,
+    /// -1 means no limit.
+    ms: i64,
+}
+
 /// The validated settings of a mirror.
 #[derive(Clone, Debug)]
 pub struct MirrorConfig {
@@ -126,6 +141,10 @@ pub struct MirrorConfig {
     pub discards_cutover: bool,
     /// The most offsets that a partition removes by itself because the source has lost them.
     pub max_truncated_records: i64,
+    /// Whether the records that the mirror removes are set aside first.
+    pub sets_records_aside: bool,
+    /// The retention that topics have here even if the source's is shorter.
+    pub standby_retention: Option<StandbyRetention>,
     /// The most bytes per second that each broker fetches for this mirror.
     pub throttled_rate: Option<u64>,
     /// The number of connections from each broker to each source broker.
@@ -202,6 +221,12 @@ impl MirrorConfig {
             },
             discards_cutover: values.text("failback") == "discard-cutover",
             max_truncated_records: values.number("truncation.max.records", 0..=i64::MAX)?,
+            sets_records_aside: match values.text(SET_ASIDE_SETTING) {
+                "true" => true,
+                "false" => false,
+                _ => return Err(format!("{SET_ASIDE_SETTING} must be true or false").into()),
+            },
+            standby_retention: values.standby_retention()?,
             throttled_rate: positive("mirror.replication.throttled.rate", i64::MAX)?
                 .map(i64::unsigned_abs),
             fetchers: values.number("mirror.num.replica.fetchers", 1..=32)? as usize,
@@ -213,6 +238,20 @@ impl MirrorConfig {
             },
         })
     }
+
+    /// Returns the least `retention.ms` that `topic` has on this cluster, where -1 means no limit. Returns `None` if
+    /// the topic follows the source's retention and deletions.
+    #[must_use]
+    pub fn standby_retention_ms(&self, topic: &str) -> Option<i64> {
+        let retention = self.standby_retention.as_ref()?;
+        retention.topics.matches(topic).then_some(retention.ms)
+    }
+}
+
+/// Returns [`MirrorConfig::sets_records_aside`] without the cost of parsing all `settings`.
+#[must_use]
+pub fn sets_records_aside(settings: &BTreeMap<String, String>) -> bool {
+    SettingValues(settings).text(SET_ASIDE_SETTING) != "false"
 }
 
 /// Returns whether the topics of a mirror with these `settings` have the source's retention, as opposed to one that
@@ -317,6 +356,21 @@ impl SettingValues<'_> {
             .ok_or_else(invalid)?)
     }
 
+    fn standby_retention(&self) -> Result<Option<StandbyRetention>, ConfigError> {
+        let ms = self.number("standby.retention.ms", -1..=i64::MAX)?;
+        if ms != 0 {
+            let topics = self.filter("standby.retention", "")?;
+            return Ok(Some(StandbyRetention { topics, ms }));
+        }
+
+        for name in ["standby.retention.include", "standby.retention.exclude"] {
+            if self.0.contains_key(name) {
+                return Err(format!("{name} has no effect without standby.retention.ms").into());
+            }
+        }
+        Ok(None)
+    }
+
     fn filter(&self, prefix: &str, always_excluded: &str) -> Result<NameFilter, ConfigError> {
         Ok(NameFilter {
             include: self.patterns(&format!("{prefix}.include"), "")?,
@@ -404,6 +458,16 @@ mod tests {
     }
 
     #[test]
+    fn standby_retention_is_off_by_default_and_skips_repartition_topics() {
+        let default = parse("failback", "false").unwrap();
+        assert_eq!(default.standby_retention_ms("orders"), None);
+
+        let standby = parse("standby.retention.ms", "-1").unwrap();
+        assert_eq!(standby.standby_retention_ms("orders"), Some(-1));
+        assert_eq!(standby.standby_retention_ms("app-1-repartition"), None);
+    }
+
+    #[test]
     fn secrets_must_be_placeholders() {
         parse(
             "sasl.jaas.config",
@@ -436,6 +500,9 @@ mod tests {
             ("mirror.replication.throttled.rate", "0"),
             ("failback", "yes"),
             ("acls.fenced.topics", "orders-.*"),
+            ("set.aside.enable", "no"),
+            ("standby.retention.ms", "-2"),
+            ("standby.retention.include", "orders"),
             ("security.protocol", "SSL"),
             ("sasl.oauthbearer.token.endpoint.url", "file:///token"),
         ] {

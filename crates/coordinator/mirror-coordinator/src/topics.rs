@@ -295,6 +295,11 @@ impl TopicPlanner<'_> {
         is_new: bool,
         notes: &mut Vec<String>,
     ) -> Vec<MirrorTopicConfig<'static>> {
+        let source = match self.config.standby_retention_ms(topic) {
+            Some(least_ms) => &with_standby_retention(source, least_ms),
+            None => source,
+        };
+
         let mut copied = Vec::new();
         for (name, SourceConfig { value, is_override }) in source {
             let is_tiering =
@@ -327,6 +332,31 @@ impl TopicPlanner<'_> {
     }
 }
 
+/// Returns the source's configs with a retention of at least `least_ms`, where -1 means no limit. The size limit is
+/// lifted, because it would delete the older records anyway.
+fn with_standby_retention(
+    source: &BTreeMap<String, SourceConfig>,
+    least_ms: i64,
+) -> BTreeMap<String, SourceConfig> {
+    let source_ms = source
+        .get("retention.ms")
+        .and_then(|config| config.value.trim().parse::<i64>().ok());
+    let retention_ms = match source_ms {
+        Some(ms) if ms >= 0 && least_ms >= 0 => ms.max(least_ms),
+        Some(_) | None => -1,
+    };
+
+    let mut configs = source.clone();
+    for (name, value) in [("retention.ms", retention_ms), ("retention.bytes", -1)] {
+        let config = SourceConfig {
+            value: value.to_string(),
+            is_override: true,
+        };
+        configs.insert(name.to_owned(), config);
+    }
+    configs
+}
+
 /// Describes a local topic that has the name of a source topic, and how to proceed.
 fn name_conflict(topic: &str, difference: &str) -> String {
     let consequence = match topic {
@@ -345,7 +375,7 @@ fn name_conflict(topic: &str, difference: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{SourceTopic, TopicPlanner, name_conflict};
+    use super::{SourceConfig, SourceTopic, TopicPlanner, name_conflict, with_standby_retention};
     use config::{MirrorConfig, SQL_CATALOG_TOPIC};
     use metadata::{MetadataImage, Mirror};
     use std::collections::BTreeMap;
@@ -384,6 +414,27 @@ mod tests {
 
             assert_eq!(plan.changes.len(), usize::from(is_copied), "{include}");
             assert_eq!(plan.problems.is_empty(), is_copied, "{:?}", plan.problems);
+        }
+    }
+
+    #[test]
+    fn standby_retention_never_shortens_that_of_the_source() {
+        for (source_ms, least_ms, expected) in [
+            ("10", 20, "20"),
+            ("30", 20, "30"),
+            ("-1", 20, "-1"),
+            ("10", -1, "-1"),
+        ] {
+            let config = SourceConfig {
+                value: source_ms.to_owned(),
+                is_override: false,
+            };
+            let source = [("retention.ms".to_owned(), config)].into();
+
+            let configs = with_standby_retention(&source, least_ms);
+
+            assert_eq!(configs["retention.ms"].value, expected);
+            assert_eq!(configs["retention.bytes"].value, "-1");
         }
     }
 

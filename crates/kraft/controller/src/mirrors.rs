@@ -160,7 +160,14 @@ impl Controller {
         &self,
         request: &AlterMirrorRequest<'_>,
     ) -> Result<Vec<VersionedRecord>, ApiError> {
-        let mirror = self.mirror_before_cutover(&request.name)?;
+        // A cutover waits if it cannot set records aside, so the operator must be able to give them up.
+        let only_sets_aside =
+            matches!(&request.settings[..], [only] if only.name == config::SET_ASIDE_SETTING);
+        let mirror = match self.find_mirror(&request.name)? {
+            stopping if only_sets_aside && stopping.state == MirrorState::Stopping => stopping,
+            _ => self.mirror_before_cutover(&request.name)?,
+        };
+
         if request
             .settings
             .iter()

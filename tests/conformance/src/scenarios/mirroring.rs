@@ -1,6 +1,7 @@
 //! Mirroring from real Apache Kafka clusters: promotion and failover under load.
 
 mod applications;
+pub(super) mod clients;
 pub(super) mod cluster;
 pub(super) mod distant;
 pub(super) mod kafka_2_1;

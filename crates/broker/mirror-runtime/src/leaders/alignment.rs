@@ -6,24 +6,24 @@
 
 use super::COPY_AGAIN_ADVICE;
 use super::fetcher::{fetch_partition, fetch_topic, fetch_version, records_of};
-use super::leader::{Assignment, Incident, MAX_OFFSET, Problem, is_in_range};
+use super::leader::{Assignment, MAX_OFFSET, Problem, is_in_range};
+use super::removal::{Removal, remove_all};
 use crate::MirrorManager;
 use crate::cluster::{OffsetKind, check_code, list_offsets_request, send};
 use client::Channel;
+use config::MirrorConfig;
 use futures_util::{StreamExt, stream};
 use partition::partition::MirroredLog;
-use partition::truncation::{Truncation, TruncationTarget, truncate_all};
+use partition::truncation::TruncationTarget;
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use record::{BatchHeader, Batches};
+use std::rc::Rc;
 use types::{ErrorCode, LeaderEpoch, Offset, Uuid};
 
 const MAX_CONCURRENT_ALIGNMENTS: usize = 32;
-
-/// The change that a log needs, and the incident to report if that loses or skips records.
-type Repair = (TruncationTarget, Option<Incident>);
 
 /// The result of comparing a local batch with the source's at the same offset.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -41,104 +41,147 @@ pub(super) async fn align_all(
     manager: &MirrorManager,
     channel: &Channel,
     assignments: Vec<Assignment>,
-    max_truncated_records: i64,
+    config: &MirrorConfig,
 ) -> Vec<Assignment> {
     let align = async |assignment: Assignment| {
-        (
-            Alignment {
-                channel,
-                assignment: &assignment,
-                max_truncated_records,
-            }
-            .find_repair()
-            .await,
-            assignment,
-        )
+        let alignment = Alignment {
+            channel,
+            assignment: &assignment,
+            config,
+        };
+        let repair = alignment.prepare_repair(manager).await;
+        (repair, assignment)
     };
     let results: Vec<_> = stream::iter(assignments)
         .map(align)
         .buffered(MAX_CONCURRENT_ALIGNMENTS)
         .collect()
         .await;
-    let (mut aligned, mut truncations, mut truncated) = (Vec::new(), Vec::new(), Vec::new());
-    for (result, assignment) in results
-        .into_iter()
-        .filter(|(_, assignment)| assignment.is_current())
-    {
-        let leader = &assignment.leader;
+
+    let mut aligned = Vec::new();
+    let mut removals = Vec::new();
+    for (result, assignment) in results {
+        if !assignment.is_current() {
+            continue;
+        }
+
         match result {
-            Ok(None) => aligned.push(assignment),
-            Ok(Some((target, incident))) => {
-                truncations.push(Truncation {
-                    partition: leader.partition.clone(),
-                    leader_epoch: leader.epoch,
-                    target,
-                });
-                truncated.push((assignment, incident));
+            Ok(None) => {
+                assignment.leader.state.borrow_mut().is_verified = true;
+                aligned.push(assignment);
             }
+            Ok(Some(removal)) => removals.push((Rc::clone(&assignment.leader), removal)),
             Err(problem) => assignment.retry(problem),
         }
     }
-    for (result, (Assignment { leader, .. }, incident)) in
-        truncate_all(&manager.replicas, &truncations)
-            .into_iter()
-            .zip(truncated)
-    {
-        match result {
-            Ok(()) => leader.on_truncated(incident),
-            Err(error) => leader.retry(error.into()),
-        }
+
+    for (leader, problem) in remove_all(manager, removals) {
+        leader.retry(problem);
     }
-    aligned
-        .iter()
-        .for_each(|one| one.leader.state.borrow_mut().is_verified = true);
     aligned
 }
 
 struct Alignment<'a> {
     channel: &'a Channel,
     assignment: &'a Assignment,
-    max_truncated_records: i64,
+    config: &'a MirrorConfig,
 }
 
 impl Alignment<'_> {
-    async fn find_repair(&self) -> Result<Option<Repair>, Problem> {
+    /// Returns the truncation that the log needs, if any, after setting its records aside.
+    async fn prepare_repair(&self, manager: &MirrorManager) -> Result<Option<Removal>, Problem> {
         let leader = &self.assignment.leader;
-        let (log, source_start) = (
-            leader.partition.mirrored_log(leader.epoch)?,
-            self.source_log_start().await?,
-        );
-        let (end, restart) = (log.log_end, TruncationTarget::Restart(source_start));
+        let log = leader.partition.mirrored_log(leader.epoch)?;
+        let source_start = self.source_log_start().await?;
+
+        let Some(mut removal) = self.find_repair(&log, source_start).await? else {
+            return Ok(None);
+        };
+        self.check_standby_retention(&log, source_start, removal.target)?;
+
+        if self.config.sets_records_aside && self.assignment.is_current() {
+            removal.set_aside(manager, leader).await?;
+        }
+        Ok(Some(removal))
+    }
+
+    async fn find_repair(
+        &self,
+        log: &MirroredLog,
+        source_start: Offset,
+    ) -> Result<Option<Removal>, Problem> {
+        let leader = &self.assignment.leader;
+        let end = log.log_end;
         let last_epoch = log.epochs.epoch_for_offset(end.plus(-1));
         leader.state.borrow_mut().last_epoch = last_epoch.unwrap_or(LeaderEpoch(0));
+
+        // The source can no longer tell which of these records it had.
+        let has_only_deleted_offsets = log.log_start < end && end <= source_start;
+        if has_only_deleted_offsets && self.is_taking_over()? {
+            let description = format!(
+                "removed offsets {} to {}, which the source has deleted or never had",
+                log.log_start,
+                end.plus(-1)
+            );
+            return Ok(Some(Removal {
+                description: Some(description),
+                set_aside_from: Some(log.log_start),
+                ..Removal::restart_at(source_start)
+            }));
+        }
+
         if end < source_start {
-            let incident = format!(
+            let description = format!(
                 "skipped offsets {end} to {}, which the source had already deleted",
                 source_start.plus(-1)
             );
-            return Ok(Some((
-                restart,
-                (end > Offset::ZERO).then_some((incident, Offset::NONE)),
-            )));
+            return Ok(Some(Removal {
+                description: (end > Offset::ZERO).then_some(description),
+                ..Removal::restart_at(source_start)
+            }));
         }
+
         if log.epochs.latest().is_none() || end == Offset::ZERO {
-            return Ok((end != source_start).then_some((restart, None)));
+            return Ok((end != source_start).then(|| Removal::restart_at(source_start)));
         }
-        let Some(common_end) = self.find_divergence(&log, source_start).await? else {
-            // In a failback, the source's cutover cannot have ended a transaction whose records it never had.
-            let is_failback = leader.link.is_failback
-                && last_epoch
-                    .is_some_and(|last| self.assignment.source.epoch.is_past_cluster_gap(last));
-            let is_unknown = leader
-                .partition
-                .open_transactions()
-                .iter()
-                .any(|open| open.last_offset < source_start.0);
-            return Ok((is_failback && is_unknown).then_some((restart, None)));
-        };
+
+        if let Some(common_end) = self.find_divergence(log, source_start).await? {
+            self.check_may_remove(log, source_start, common_end)?;
+            return self.plan_removal(log, source_start, common_end).map(Some);
+        }
+
+        // In a failback, the source's cutover cannot have ended a transaction whose records it never had.
+        let is_failback = leader.link.is_failback
+            && last_epoch
+                .is_some_and(|last| self.assignment.source.epoch.is_past_cluster_gap(last));
+        let has_unknown_transaction = leader
+            .partition
+            .open_transactions()
+            .iter()
+            .any(|open| open.last_offset < source_start.0);
+        Ok((is_failback && has_unknown_transaction).then(|| Removal::restart_at(source_start)))
+    }
+
+    /// Returns whether the log may still have records from before a failback.
+    fn is_taking_over(&self) -> Result<bool, Problem> {
+        let leader = &self.assignment.leader;
+
+        Ok(leader.link.is_failback && leader.state.borrow().caught_up_time()? < 0)
+    }
+
+    /// Fails if only the operator may decide to remove the records from `common_end`.
+    fn check_may_remove(
+        &self,
+        log: &MirroredLog,
+        source_start: Offset,
+        common_end: Offset,
+    ) -> Result<(), Problem> {
+        let leader = &self.assignment.leader;
+        let end = log.log_end;
         let range = format!("offsets {common_end} to {}", end.plus(-1));
 
         // A cutover raises the leader epoch by more than a recovery of the metadata does.
+        let last_epoch = log.epochs.epoch_for_offset(end.plus(-1));
         if last_epoch.is_some_and(|last| last > leader.epoch) {
             return Err(Problem::Failure(format!(
                 "{range} were written here after a cutover that the recovered metadata has forgotten, so this is \
@@ -146,39 +189,99 @@ impl Alignment<'_> {
             )));
         }
 
-        let incident = Some((
-            format!("removed {range}, which the source does not have"),
-            common_end,
-        ));
+        if self.is_taking_over()? {
+            return Ok(());
+        }
+
         // A source that has lost much of its log is the disaster that the mirror is for.
-        if !(leader.link.is_failback && leader.state.borrow().caught_up_time()? < 0) {
-            if common_end.max(source_start) <= log.log_start && log.log_start < end {
-                return Err(mismatch("at every offset"));
-            }
-            if common_end < log.cleaner_offset && leader.partition.configs().0.is_compacted {
-                return Err(Problem::Failure(format!(
-                    "the source has lost {range}, and compaction here may have removed the earlier values of their \
-                     keys. {COPY_AGAIN_ADVICE}"
-                )));
-            }
-            if end.0 - common_end.0 > self.max_truncated_records {
-                return Err(Problem::Failure(format!(
-                    "the source has lost {range}, so this cluster may have their only copy. Save them first, or fail \
-                     over. Raising the mirror's truncation.max.records destroys them here too, and continues mirroring"
-                )));
-            }
+        if common_end.max(source_start) <= log.log_start && log.log_start < end {
+            return Err(mismatch("at every offset"));
         }
-        if common_end <= source_start.max(log.log_start) {
-            return Ok(Some((restart, incident)));
-        }
-        if common_end <= log.local_start {
-            return Err(mismatch(&format!(
-                "from offset {common_end}, which is already in tiered storage"
+        if common_end < log.cleaner_offset && leader.partition.configs().0.is_compacted {
+            return Err(Problem::Failure(format!(
+                "the source has lost {range}, and compaction here may have removed the earlier values of their \
+                 keys. {COPY_AGAIN_ADVICE}"
             )));
         }
-        Ok(Some((
-            TruncationTarget::Divergence(LeaderEpoch::NONE, common_end),
-            incident,
+        if end.0 - common_end.0 > self.config.max_truncated_records {
+            return Err(Problem::Failure(format!(
+                "the source has lost {range}, so this cluster may have their only copy. Save them first, or fail \
+                 over. Raising the mirror's truncation.max.records removes them here too, and continues mirroring"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Plans the removal of the records from `common_end`.
+    fn plan_removal(
+        &self,
+        log: &MirroredLog,
+        source_start: Offset,
+        common_end: Offset,
+    ) -> Result<Removal, Problem> {
+        let description = format!(
+            "removed offsets {common_end} to {}, which the source does not have",
+            log.log_end.plus(-1)
+        );
+        let mut removal = Removal {
+            target: TruncationTarget::Divergence(LeaderEpoch::NONE, common_end),
+            description: Some(description),
+            rewind_offset: common_end,
+            set_aside_from: Some(common_end),
+        };
+
+        if common_end <= source_start.max(log.log_start) {
+            removal.target = TruncationTarget::Restart(source_start);
+            // The source has forgotten the epochs below its log start offset, so the logs may diverge earlier.
+            if self.is_taking_over()? {
+                removal.set_aside_from = Some(log.log_start);
+            }
+            return Ok(removal);
+        }
+
+        let limit = log
+            .truncation_limit
+            .ok_or("waiting for the remote log metadata")?;
+        if common_end <= log.local_start || common_end < limit {
+            return Err(Problem::Failure(format!(
+                "the source lacks the records from offset {common_end}, and removing them would make earlier records \
+                 in tiered storage unreadable. {COPY_AGAIN_ADVICE}"
+            )));
+        }
+        Ok(removal)
+    }
+
+    /// Fails if a truncation would remove the records that only the standby retention has kept.
+    fn check_standby_retention(
+        &self,
+        log: &MirroredLog,
+        source_start: Offset,
+        target: TruncationTarget,
+    ) -> Result<(), Problem> {
+        let partition = &self.assignment.leader.partition;
+        let has_own_retention = self
+            .config
+            .standby_retention_ms(&partition.tp.topic)
+            .is_some();
+        let retained_end = source_start.min(log.log_end);
+
+        let removes_all = match target {
+            TruncationTarget::Restart(_) => true,
+            // A failback copies a log again if compaction has processed the records that it removes.
+            TruncationTarget::Divergence(_, offset) | TruncationTarget::Rollback(offset) => {
+                offset < log.cleaner_offset && partition.configs().0.is_compacted
+            }
+        };
+        if !has_own_retention || !removes_all || log.log_start >= retained_end {
+            return Ok(());
+        }
+
+        Err(Problem::Failure(format!(
+            "the log must restart at the source's first offset, {source_start}, which would remove offsets {} to {} \
+             despite standby.retention.ms. Save the records that you need. Adding the topic to the mirror's \
+             standby.retention.exclude then destroys them, and continues mirroring",
+            log.log_start,
+            retained_end.plus(-1)
         )))
     }
 

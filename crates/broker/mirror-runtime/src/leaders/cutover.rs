@@ -3,9 +3,10 @@
 //! Each step depends only on the log and the directive, so a new leader can repeat or continue it.
 
 use super::leader::{MirrorLeader, Problem};
+use super::removal::{Removal, remove_all};
 use crate::MirrorManager;
 use metadata::Mirror;
-use partition::truncation::{Truncation, TruncationTarget, truncate_all};
+use partition::truncation::TruncationTarget;
 use protocol::messages::sync_mirror_replicas_request::{MirrorCutover, MirrorReplicaDirective};
 use protocol::mirror::{MirrorState, SCHEMAS_TOPIC};
 use record::{BatchBuilder, BatchOptions, Batches, NewRecord};
@@ -21,7 +22,7 @@ pub(super) async fn advance(
     mirror: &Mirror,
     partitions: &[(Rc<MirrorLeader>, &MirrorReplicaDirective)],
 ) {
-    let (mut truncations, mut truncated) = (Vec::new(), Vec::new());
+    let mut removals = Vec::new();
     for (leader, directive) in partitions {
         if leader.mirror_state() != MirrorState::Stopping {
             continue;
@@ -33,38 +34,48 @@ pub(super) async fn advance(
         let Some(cutover) = directive.cutover.as_ref().filter(|_| is_due) else {
             continue;
         };
-        let ended = match find_truncation(leader, directive, cutover).await {
-            Ok(Some(offset)) => {
-                let target = TruncationTarget::Rollback(offset);
-                truncations.push(Truncation {
-                    partition: leader.partition.clone(),
-                    leader_epoch: leader.epoch,
-                    target,
-                });
-                truncated.push((
-                    leader,
-                    format!(
-                        "rolled back offsets {offset} to {}",
-                        leader.partition.log_end().plus(-1)
-                    ),
-                ));
-                continue;
+
+        match prepare_rollback(manager, mirror, leader, directive, cutover).await {
+            Ok(Some(removal)) => removals.push((Rc::clone(leader), removal)),
+            Ok(None) => {
+                let ended = end_log(mirror, leader, cutover, Timestamp(manager.now()));
+
+                let mut state = leader.state.borrow_mut();
+                state.is_cut_over = ended.is_ok();
+                state.problem = ended.err();
             }
-            Ok(None) => end_log(mirror, leader, cutover, Timestamp(manager.now())),
-            Err(problem) => Err(problem),
-        };
-        let mut state = leader.state.borrow_mut();
-        (state.is_cut_over, state.problem) = (ended.is_ok(), ended.err());
-    }
-    for (result, (leader, incident)) in truncate_all(&manager.replicas, &truncations)
-        .into_iter()
-        .zip(truncated)
-    {
-        match result {
-            Ok(()) => leader.on_truncated(Some((incident, leader.partition.log_end()))),
-            Err(error) => leader.state.borrow_mut().problem = Some(error.into()),
+            Err(problem) => leader.state.borrow_mut().problem = Some(problem),
         }
     }
+
+    for (leader, problem) in remove_all(manager, removals) {
+        leader.state.borrow_mut().problem = Some(problem);
+    }
+}
+
+/// Returns the truncation that the partition still needs, if any, after setting its records aside.
+async fn prepare_rollback(
+    manager: &MirrorManager,
+    mirror: &Mirror,
+    leader: &MirrorLeader,
+    directive: &MirrorReplicaDirective,
+    cutover: &MirrorCutover,
+) -> Result<Option<Removal>, Problem> {
+    let Some(offset) = find_truncation(leader, directive, cutover).await? else {
+        return Ok(None);
+    };
+
+    let last = leader.partition.log_end().plus(-1);
+    let mut removal = Removal {
+        target: TruncationTarget::Rollback(offset),
+        description: Some(format!("rolled back offsets {offset} to {last}")),
+        rewind_offset: offset,
+        set_aside_from: Some(offset),
+    };
+    if config::sets_records_aside(&mirror.settings) {
+        removal.set_aside(manager, leader).await?;
+    }
+    Ok(Some(removal))
 }
 
 /// Appends what must precede the first write on this cluster.

@@ -8,7 +8,9 @@
 //!   The new epoch replaces this value, and makes followers and consumers check for truncation (KIP-320).
 
 use super::COPY_AGAIN_ADVICE;
+use super::removal::SetAsideRecords;
 use crate::cluster::MirrorError;
+use config::MirrorConfig;
 use metadata::MirrorLink;
 use mirror_coordinator::TransactionTracker;
 use partition::partition::Partition;
@@ -106,6 +108,7 @@ pub(super) struct LeaderState {
     /// anywhere below it, so no recovery point can be. A new leader assumes that of its first response.
     compacted_source_end: Option<i64>,
     transactions: TransactionTracker,
+    pub(super) set_aside: Option<SetAsideRecords>,
 }
 
 impl LeaderState {
@@ -171,6 +174,7 @@ impl MirrorLeader {
                 partition.log_end().0,
                 partition.open_transactions(),
             ),
+            set_aside: None,
         };
         Self {
             partition,
@@ -288,6 +292,18 @@ impl MirrorLeader {
         }
     }
 
+    /// Deletes the records below the source's log start offset, unless the topic has a standby retention.
+    pub(super) fn follow_log_start(&self, config: &MirrorConfig, source_start: Offset) {
+        let has_own_retention = config
+            .standby_retention_ms(&self.partition.tp.topic)
+            .is_some();
+
+        if self.state.borrow().is_verified && !has_own_retention {
+            self.partition
+                .follow_source_log_start(self.epoch, source_start);
+        }
+    }
+
     /// Applies the coordinator's directive, and returns the status unless the partition cannot be served.
     pub(super) fn sync(
         &self,
@@ -302,10 +318,6 @@ impl MirrorLeader {
         state
             .transactions
             .forget_before(directive.transactions_from);
-        if state.is_verified {
-            self.partition
-                .follow_source_log_start(self.epoch, Offset(directive.log_start_offset));
-        }
         let (partition_state, reason) = match &state.problem {
             _ if state.is_cut_over && log.is_fully_replicated => {
                 (MirrorPartitionState::Stopped, "")

@@ -56,7 +56,7 @@ pub(super) async fn run(manager: Arc<MirrorManager>, mirror: Mirror, leaders: Le
                                 &task_manager,
                                 &channel,
                                 assignments,
-                                fetchers.config.max_truncated_records,
+                                &fetchers.config,
                             )
                             .await,
                         ),

@@ -5,6 +5,7 @@
 
 use super::append::{CommitRequester, end_batch, validate_internal_batch};
 use super::follower::append_batches;
+use super::read::log_and_map_read_error;
 use super::{CommitQueueStatus, LockedPartitionState, Partition, offline_error, wake_all};
 use coordinator_core::{TransactionEnd, TransactionOutcome};
 use log_dirs::DiskWriter;
@@ -20,6 +21,9 @@ pub struct MirroredLog {
     pub log_start: Offset,
     /// The first offset that is on local disk.
     pub local_start: Offset,
+    /// The lowest offset to which the log can be truncated without making records in tiered storage unreadable. `None`
+    /// while the remote segments are unknown.
+    pub truncation_limit: Option<Offset>,
     /// The log end offset.
     pub log_end: Offset,
     /// The end of the committed records, not counting the markers that a cutover has appended.
@@ -44,6 +48,32 @@ impl LockedPartitionState {
         epochs
             .end_offset_for(epoch, log_end)
             .or(is_local.then(|| (epochs.latest().unwrap_or(epoch), log_end)))
+    }
+
+    /// Works like [`Self::epoch_end`], but confirms a local epoch of a mirrored partition. A consumer learns such an
+    /// epoch from the metadata, whereas a follower has it only from cutover markers that this log lacks.
+    pub(super) fn epoch_end_for_consumer(
+        &self,
+        epoch: LeaderEpoch,
+    ) -> Option<(LeaderEpoch, Offset)> {
+        let (found, end) = self.epoch_end(epoch)?;
+
+        let (_, current) = self.replica.leader_and_epoch();
+        let is_local = self.is_mirrored && !current.is_past_cluster_gap(epoch);
+        Some((if is_local { epoch } else { found }, end))
+    }
+
+    /// Returns the leader epoch that ListOffsets reports with the end offset `end`.
+    ///
+    /// The next batch of a mirrored partition has an epoch of the source, far below the local one. Clients order
+    /// positions by epoch first, so with the local epoch, every later position would appear to be older than this one.
+    pub(super) fn epoch_of_end_offset(&self, end: Offset) -> Option<LeaderEpoch> {
+        if self.is_mirrored {
+            return self.log.epochs().epoch_for_offset(end);
+        }
+
+        let (_, current) = self.replica.leader_and_epoch();
+        Some(current)
     }
 
     /// Makes the log's epoch history match the replica's role. Only a leader that writes its own records starts an
@@ -118,6 +148,7 @@ impl Partition {
         Ok(MirroredLog {
             log_start: state.log.log_start(),
             local_start: state.log.local_start(),
+            truncation_limit: state.truncation_limit(),
             log_end: state.log.log_end(),
             mirrored_end: first_local
                 .map_or(high_watermark, |entry| entry.start.min(high_watermark)),
@@ -126,6 +157,22 @@ impl Partition {
             has_transactions: state.log.producers().has_transactions(),
             is_fully_replicated: state.replica.is_fully_replicated(),
         })
+    }
+
+    /// Returns the size in bytes of the local batches, from the one that contains `from`.
+    pub(crate) fn suffix_bytes(&self, from: Offset) -> Result<u64, ApiError> {
+        let mut state = self.lock();
+        state.check_exists()?;
+        if let Some(error) = state.log.offline_error() {
+            return Err(offline_error(error));
+        }
+
+        let end = state.log.log_end();
+        let first = state
+            .log
+            .read(from, end, usize::MAX, true)
+            .map_err(|error| log_and_map_read_error(self, error))?;
+        Ok(first.len as u64 + state.log.size_bytes_from(first.segment_base.plus(1)))
     }
 
     /// Appends batches from the source unchanged, and requests that they be synced to disk. Each batch's leader epoch

@@ -788,11 +788,12 @@ impl Partition {
             self.check_not_restoring()?;
         }
         state.check_offset_available(isolation)?;
-        let (_, leader_epoch) = state.replica.leader_and_epoch();
+
+        let end = state.visible_end_offset(isolation);
         Ok(FoundOffset {
             timestamp: Timestamp::NONE,
-            offset: state.visible_end_offset(isolation).0,
-            epoch: Some(leader_epoch),
+            offset: end.0,
+            epoch: state.epoch_of_end_offset(end),
         })
     }
 
@@ -868,7 +869,7 @@ impl Partition {
     ) -> Result<Option<(LeaderEpoch, Offset)>, ApiError> {
         let state = self.lock();
         state.check_can_serve(believed)?;
-        Ok(state.epoch_end(requested_epoch))
+        Ok(state.epoch_end_for_consumer(requested_epoch))
     }
 }
 
@@ -881,7 +882,12 @@ fn find_diverging_epoch(
     // A mirrored leader that has restarted its log has no record in common with a follower.
     let is_restarted =
         state.is_mirrored && request.follower.is_some() && state.log.epochs().latest().is_none();
-    match state.epoch_end(requested_epoch) {
+    let epoch_end = match request.follower {
+        Some(_) => state.epoch_end(requested_epoch),
+        None => state.epoch_end_for_consumer(requested_epoch),
+    };
+
+    match epoch_end {
         Some((epoch, end)) if is_restarted || epoch < requested_epoch || end < request.offset => {
             Ok(Some((epoch, end)))
         }

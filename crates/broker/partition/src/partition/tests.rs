@@ -1,6 +1,7 @@
 mod background_syncs;
 mod commit_batching;
 mod fetch_watches;
+mod mirrored;
 mod missing_segments;
 mod replica_cleanup;
 

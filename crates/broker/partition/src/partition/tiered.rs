@@ -30,6 +30,39 @@ impl LockedPartitionState {
                 .collect(),
         )
     }
+
+    /// Returns the epoch history by which the leader chooses its uploads. A mirror's leader starts no epoch, so after a
+    /// truncation, a remote segment with the removed records would still match, and prevent its own replacement.
+    fn upload_epoch_history(&self) -> LeaderEpochHistory {
+        let mut entries = self.epoch_history().entries().to_vec();
+        let (_, current) = self.replica.leader_and_epoch();
+        let log_end = self.log.log_end();
+
+        let is_open_ended = entries
+            .last()
+            .is_some_and(|(epoch, start)| *epoch < current && *start < log_end);
+        if self.is_mirrored && is_open_ended {
+            entries.push((current, log_end));
+        }
+        LeaderEpochHistory::new(entries)
+    }
+
+    /// Returns the lowest offset to which the log can be truncated without losing earlier records, or `None` if that is
+    /// not known yet. A remote segment is unreadable as a whole once the log differs from any part of it, and it can
+    /// begin before the local log if another replica uploaded it.
+    pub(super) fn truncation_limit(&self) -> Option<Offset> {
+        let local_start = self.log.local_start();
+        if self.log.log_start() >= local_start {
+            return Some(local_start);
+        }
+        if !self.are_remote_segments_known {
+            return None;
+        }
+
+        let ends = self.rare.iter().flat_map(|rare| &rare.remote_segment_ends);
+        let last_needed = ends.copied().find(|end| *end >= local_start);
+        Some(last_needed.unwrap_or(local_start))
+    }
 }
 
 impl Partition {
@@ -92,7 +125,7 @@ impl Partition {
             log_start: state.log.log_start(),
             local_start: state.log.local_start(),
             bytes: state.log.size_bytes(),
-            epoch_history: state.epoch_history(),
+            epoch_history: state.upload_epoch_history(),
         };
         let policy = TieringPolicy {
             delete_enabled: config.delete,
@@ -163,6 +196,10 @@ impl Partition {
         state.log.set_tiered(from, coverage.end);
         state.log.keep_uploaded_segments(!may_delete_local);
         state.are_remote_segments_known = true;
+
+        let overlapping = remote.covering_segments(local.plus(-1).max(start), &epochs);
+        state.rare_mut().remote_segment_ends =
+            overlapping.iter().map(|one| one.end_offset()).collect();
 
         let new_start = state.log.log_start();
         let woken = if new_start > start {

@@ -135,6 +135,7 @@ impl SteppedNode {
         }
         let bootstrap = client_address(&addresses);
         if environment.mirror_transport.is_some() && broker.context.config.roles.broker {
+            broker.mirrors.set_local_address(bootstrap.clone());
             tasks
                 .set
                 .borrow()

@@ -295,10 +295,15 @@ impl Node {
                 _ = ended => {}
             }
         });
-        let (broker, host) = (Arc::clone(&self.broker), self.service_host());
+
+        let broker = Arc::clone(&self.broker);
+        let bootstrap = self
+            .service_host()
+            .listener_address(&broker.context.inter_broker_listener);
+        broker.mirrors.set_local_address(bootstrap.clone());
+
         self.register_event_loop_thread("mirror-sync", is_needed, async move |ended| {
             let _panic_guard = broker.context.halt.panic_guard("the mirror coordinator");
-            let bootstrap = host.listener_address(&broker.context.inter_broker_listener);
             match broker.authentication.internal_client_security() {
                 Ok(security) => tokio::select! {
                     () = Arc::clone(&broker.mirrors).run_coordinator(bootstrap, security) => {}

@@ -2,6 +2,7 @@
 
 mod cutover;
 mod fence;
+mod removal;
 mod report;
 mod selection;
 mod verify;
@@ -15,7 +16,9 @@ use cli_common::properties::load_properties;
 use cli_common::units::{parse_config, parse_size};
 use client::{Admin, MirrorChange};
 use cutover::TransactionPolicy;
+use protocol::messages::describe_mirrors_response::MirrorProgress;
 use protocol::mirror::{MirrorPartitionState, MirrorState};
+use removal::Mode;
 use report::{find_mirror, wait_for_progress};
 use selection::Selection;
 use serde_json::json;
@@ -38,7 +41,7 @@ pub(crate) enum MirrorCommand {
         name: String,
         #[command(flatten)]
         settings: SettingArgs,
-        /// Take over topics that were once mirrored to or from the source, and remove the records that only this
+        /// Take over topics that were once mirrored to or from the source, and set aside the records that only this
         /// cluster has
         #[arg(long)]
         failback: bool,
@@ -46,6 +49,9 @@ pub(crate) enum MirrorCommand {
         /// topics since that cutover
         #[arg(long, requires = "failback")]
         discard_cutover: bool,
+        /// Show how many topics would be copied and which records would be removed, and change nothing
+        #[arg(long)]
+        dry_run: bool,
         #[command(flatten)]
         confirm: ConfirmArgs,
         #[command(flatten)]
@@ -175,9 +181,12 @@ pub(crate) enum MirrorCommand {
     Delete {
         /// The mirror
         name: String,
-        /// Also delete the topics that are still read-only
+        /// Also delete the topics that are still read-only; the brokers set their replicas aside
         #[arg(long)]
         delete_topics: bool,
+        /// Show which records --delete-topics would remove, and change nothing
+        #[arg(long, requires = "delete_topics")]
+        dry_run: bool,
         #[command(flatten)]
         confirm: ConfirmArgs,
         #[command(flatten)]
@@ -298,6 +307,7 @@ pub(crate) async fn run(command: MirrorCommand) -> Result<(), Failure> {
             settings,
             failback,
             discard_cutover,
+            dry_run,
             confirm,
             ..
         } => {
@@ -308,14 +318,7 @@ pub(crate) async fn run(command: MirrorCommand) -> Result<(), Failure> {
                 "true"
             };
             settings.extend(failback.then(|| ("failback".to_owned(), mode.to_owned())));
-            if settings.get("failback").is_some_and(|mode| mode != "false") {
-                confirm.ask(
-                    "remove the records that the source lacks from",
-                    "cluster",
-                    &[admin.client().metadata().source_address.clone()],
-                )?;
-            }
-            create(&admin, &name, settings, format).await
+            create(&admin, &name, settings, Mode::new(dry_run, confirm), format).await
         }
         MirrorCommand::List { .. } => {
             report::print_list(&admin.describe_mirrors(None).await?, format)
@@ -402,15 +405,13 @@ pub(crate) async fn run(command: MirrorCommand) -> Result<(), Failure> {
         MirrorCommand::Delete {
             name,
             delete_topics,
+            dry_run,
             confirm,
             ..
         } => {
             if delete_topics {
-                confirm.ask(
-                    "delete the read-only topics of",
-                    "mirror",
-                    std::slice::from_ref(&name),
-                )?;
+                let mode = Mode::new(dry_run, confirm);
+                return removal::delete_with_topics(&admin, &name, mode, format).await;
             }
             apply(&name, MirrorChange::Delete { delete_topics }, "deleted").await
         }
@@ -421,36 +422,79 @@ async fn create(
     admin: &Admin,
     name: &str,
     settings: BTreeMap<String, String>,
+    mode: Mode,
     format: OutputFormat,
 ) -> Result<(), Failure> {
     let source = settings
         .get("bootstrap.servers")
         .cloned()
         .ok_or_else(|| Failure::msg("specify the source with --source HOST:PORT"))?;
+
+    let Mode::Apply(confirm) = mode else {
+        let preview = admin.preview_mirror(name, &settings).await?;
+        return removal::print_preview(name, &preview, format);
+    };
+
+    let is_failback = settings
+        .get("failback")
+        .is_some_and(|mode| mode.trim() != "false");
+    let mut removed = None;
+    if is_failback {
+        let preview = admin.preview_mirror(name, &settings).await?;
+        let summary = removal::summarize_failback(&preview);
+        let cluster = format!(
+            "{}: removes {summary}",
+            admin.client().metadata().source_address
+        );
+
+        confirm.ask(
+            "remove the records that the source lacks from",
+            "cluster",
+            &[cluster],
+        )?;
+        removed = Some(summary);
+    }
+
     admin
         .alter_mirror(name, &MirrorChange::Create(settings))
         .await?;
-    let first_sync = wait_for_progress(admin, name, |progress| progress.has_synced_topics);
+
+    let has_started = |progress: &MirrorProgress<'_>| {
+        progress.has_synced_topics && (!is_failback || has_aligned_all(progress))
+    };
+    let first_sync = wait_for_progress(admin, name, has_started);
     let mirror = match tokio::time::timeout(FIRST_SYNC_TIMEOUT, first_sync).await {
         Ok(mirror) => mirror?,
         Err(_) => find_mirror(admin, name).await?,
     };
     let progress = mirror.progress.clone().unwrap_or_default();
-    let (topics, groups) = (
-        format_count(progress.topics.len(), "topic"),
-        format_count(progress.group_count, "group"),
-    );
-    let sentence = match progress.has_synced_topics {
-        true => format!("created mirror {name}: copying {topics} and {groups} from {source}"),
-        false => format!(
-            "created mirror {name}: still starting; `thalweg mirror describe {name}` shows its progress"
-        ),
-    };
+
+    let mut sentence = format!("created mirror {name}: ");
+    if progress.has_synced_topics {
+        let topics = format_count(progress.topics.len(), "topic");
+        let groups = format_count(progress.group_count, "group");
+        sentence += &format!("copying {topics} and {groups} from {source}");
+    } else {
+        sentence += &format!("still starting; `thalweg mirror describe {name}` shows its progress");
+    }
+    if let Some(summary) = removed {
+        sentence += &format!("; the failback removes {summary}");
+    }
     output::print_result(format, admin_tools::mirror_to_json(&mirror), sentence)?;
+
+    if is_failback && format == OutputFormat::Text {
+        report::print_partition_messages(&progress)?;
+    }
     progress
         .problems
         .iter()
         .chain(&progress.notes)
         .for_each(output::print_warning);
     Ok(())
+}
+
+/// Returns whether each partition has removed the records that the source lacks, or has refused to.
+fn has_aligned_all(progress: &MirrorProgress<'_>) -> bool {
+    let mut partitions = progress.partitions();
+    partitions.all(|(_, one)| one.state != MirrorPartitionState::Waiting.name())
 }

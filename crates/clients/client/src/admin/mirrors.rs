@@ -4,6 +4,7 @@ use super::Admin;
 use crate::error::Error;
 use channel::Channel;
 use protocol::messages::alter_mirror_request::{AlterMirrorRequest, MirrorSetting};
+use protocol::messages::alter_mirror_response::MirrorPreview;
 use protocol::messages::describe_mirrors_request::DescribeMirrorsRequest;
 use protocol::messages::describe_mirrors_response::{DescribeMirrorsResponse, DescribedMirror};
 use protocol::messages::verify_mirror_request::{ChecksumRange, VerifyMirrorRequest};
@@ -109,6 +110,43 @@ impl Admin {
                 response.error_code,
                 response.error_message.as_deref(),
             )
+        };
+        self.client.with_retries(&context, attempt).await
+    }
+
+    /// Describes what [`MirrorChange::Create`] with these settings would copy and remove, and changes nothing. Requires
+    /// Alter on the cluster.
+    ///
+    /// # Errors
+    ///
+    /// Returns INVALID_CONFIG if a setting is invalid or the source cannot be reached with it, and DUPLICATE_RESOURCE
+    /// if the name is taken.
+    pub async fn preview_mirror(
+        &self,
+        name: &str,
+        settings: &BTreeMap<String, String>,
+    ) -> Result<MirrorPreview<'static>, Error> {
+        let settings = settings.iter().map(|(name, value)| MirrorSetting {
+            name: name.clone().into(),
+            value: Some(value.clone().into()),
+            ..MirrorSetting::default()
+        });
+        let request = AlterMirrorRequest {
+            name: name.into(),
+            operation: MirrorOperation::PreviewCreate.name().into(),
+            settings: settings.collect(),
+            ..AlterMirrorRequest::default()
+        };
+
+        let context = format!("cannot preview mirror {name}");
+        let attempt = async || {
+            let channel = self.client.any_channel().await?;
+            let frame = self.client.send(&channel, &request).await?;
+            let response = frame.decode()?.into_owned();
+
+            let message = response.error_message.as_deref();
+            Error::check_error_code(&*context, response.error_code, message)?;
+            Ok(response.preview.unwrap_or_default())
         };
         self.client.with_retries(&context, attempt).await
     }

@@ -1,6 +1,7 @@
 //! Runs the commands of the guide's mirroring pages between two nodes.
 
-use crate::scenarios::cli_commands::{Cli, thalweg_binary};
+use crate::scenarios::cli_commands::{Cli, ensure_contains, thalweg_binary};
+use crate::scenarios::mirroring::cluster::retry;
 use conformance::error::{ErrorContext, TestError, fail};
 use conformance::guide_code_blocks::code_blocks;
 use conformance::harness::{ScenarioContext, workspace_root};
@@ -118,6 +119,13 @@ pub(crate) fn commands_work(context: &ScenarioContext<'_>) -> Result<(), TestErr
     let [create, describe, verify, create_secured] = commands_of(PAGES[0])?;
     for create in [create, create_secured] {
         run_on_destination(&[&create, &describe, &verify])?;
+        retry(|| {
+            let preview = thalweg(
+                &destination,
+                "mirror delete legacy --delete-topics --dry-run",
+            )?;
+            ensure_contains(&preview, &["would remove 1 record"])
+        })?;
         thalweg(&destination, "mirror delete legacy --delete-topics --yes")?;
     }
 
@@ -138,11 +146,13 @@ pub(crate) fn commands_work(context: &ScenarioContext<'_>) -> Result<(), TestErr
     thalweg(&destination, "topic delete orders payments --yes")?;
     thalweg(&source, "topic delete payments --yes")?;
 
-    let [create, fail_over, fail_back] = commands_of(PAGES[2])?;
+    let [create, fail_over, preview, fail_back] = commands_of(PAGES[2])?;
     run_on_destination(&[&create, &fail_over])?;
     produce(&source, "lost")?;
     produce(&destination, "2")?;
-    thalweg(&source, &fail_back)?;
+    ensure_contains(&thalweg(&source, &preview)?, &["remove 1 record"])?;
+    await_values(&source, "1\nlost\n")?;
+    ensure_contains(&thalweg(&source, &fail_back)?, &["removes 1 record"])?;
     thalweg(&source, "mirror promote return")?;
     thalweg(&destination, "mirror delete standby")?;
     thalweg(&destination, &format!("{create} --failback --yes"))?;

@@ -5,14 +5,16 @@ use crate::api::forwarding::send_to_controller;
 use crate::request::caller::Caller;
 use network::Reply;
 use protocol::messages::alter_mirror_request::AlterMirrorRequest;
+use protocol::messages::alter_mirror_response::AlterMirrorResponse;
 use protocol::messages::describe_mirrors_request::DescribeMirrorsRequest;
 use protocol::messages::describe_mirrors_response::DescribeMirrorsResponse;
 use protocol::messages::sync_mirror_replicas_request::SyncMirrorReplicasRequest;
 use protocol::messages::verify_mirror_request::VerifyMirrorRequest;
 use protocol::mirror::MirrorOperation;
 use protocol::wire::FromApiError;
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use types::ApiError;
+use types::{ApiError, ErrorCode};
 
 const TIMEOUT_MS: i32 = 30_000;
 
@@ -25,6 +27,9 @@ pub(crate) fn alter(
     Reply::Deferred(Box::pin(async move {
         let outcome = async {
             if !caller.is_on_controller_listener() {
+                if request.operation == MirrorOperation::PreviewCreate.name() {
+                    return preview(&broker, &request).await;
+                }
                 check_source(&broker, &mut request).await?;
             }
             send_to_controller(
@@ -42,6 +47,27 @@ pub(crate) fn alter(
                 .unwrap_or_else(|error| FromApiError::from_error(&error)),
         )
     }))
+}
+
+/// Describes what the creation of a mirror would do.
+async fn preview(
+    broker: &Broker,
+    request: &AlterMirrorRequest<'_>,
+) -> Result<AlterMirrorResponse<'static>, ApiError> {
+    let (_, config) = controller::merged_mirror_settings(BTreeMap::new(), request)?;
+    let security = broker
+        .authentication
+        .internal_client_security()
+        .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
+
+    let preview = broker
+        .mirrors
+        .preview(&request.name, &config, security)
+        .await?;
+    Ok(AlterMirrorResponse {
+        preview: Some(preview),
+        ..AlterMirrorResponse::default()
+    })
 }
 
 /// Connects to the source if the request changes how it is reached, so that a mistake is reported immediately.

@@ -14,9 +14,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A disk that reports less free space than the default reserve while `is_full` is set.
 #[derive(Debug, Default)]
-struct FillableDisk {
+pub(super) struct FillableDisk {
     disk: RealDisk,
-    is_full: AtomicBool,
+    pub(super) is_full: AtomicBool,
 }
 
 impl DiskWrapper for FillableDisk {

@@ -4,6 +4,7 @@ mod access;
 mod by_topic;
 mod cutover;
 mod faults;
+mod removal;
 mod schemas;
 mod verification;
 
@@ -714,6 +715,10 @@ async fn invalid_changes_are_rejected() {
         ErrorCode::ResourceNotFound,
         "does not exist",
     );
+    wait_until("the replica is set aside", async || {
+        removal::set_aside_offsets(&destination.cluster, 1) == Vec::from_iter(0..10)
+    })
+    .await;
     destination.mirror_from(&source, &[]).await;
     destination.wait_for_offset("t", 10).await;
     assert_ne!(

@@ -1,5 +1,6 @@
 //! Promotion, failover and failback.
 
+use super::removal::{preview_failback, set_aside_offsets};
 use super::{FIRST_SEGMENT, Site, mirrored_pair};
 use crate::cluster::damage::{NO_TAIL_CACHE, stray_dirs};
 use crate::cluster::metadata_loss::recover_metadata;
@@ -258,6 +259,8 @@ async fn failover_without_a_recovery_point_waits_for_a_decision() {
             .records,
         3
     );
+    assert_eq!(set_aside_offsets(&destination.cluster, 1), [2, 3]);
+
     destination.produce("t", 100..101).await;
     assert_eq!(
         read_partition_values(&destination.client, Isolation::ReadCommitted, "t", 0, 2).await,
@@ -321,13 +324,21 @@ async fn failback_copies_only_the_difference() {
             delete_topics: false,
         })
         .await;
+    assert_eq!(
+        preview_failback(&first, &second, "true").await,
+        [0, 0, 10, 30]
+    );
+
     first.mirror_from(&second, &[("failback", "true")]).await;
     first.wait_for_offset("t", 15).await;
     first
         .wait_for_partition("t", |one| {
             one.last_incident.starts_with("removed offsets 10 to 29")
+                && one.last_incident.ends_with("-stray")
         })
         .await;
+    assert_eq!(set_aside_offsets(&first.cluster, 1), Vec::from_iter(10..30));
+
     let report = first.cut_over(CutoverKind::Promotion).await;
     assert_eq!(first.committed("g").await.unwrap().offset, 12);
 
@@ -402,10 +413,16 @@ async fn followers_discard_a_drill_below_the_log_start_of_the_source() {
             delete_topics: false,
         })
         .await;
+    let previewed = preview_failback(&standby, &source, "discard-cutover").await;
+    assert_eq!(previewed, [0, 0, 0, 20]);
+
     standby
         .mirror_from(&source, &[("failback", "discard-cutover")])
         .await;
     standby.wait_for_offset("t", 15).await;
+    let set_aside = (1..=3).flat_map(|node| set_aside_offsets(&standby.cluster, node));
+    assert_eq!(Vec::from_iter(set_aside), Vec::from_iter(0..20));
+
     source.produce("t", 15..30).await;
     standby.wait_for_offset("t", 30).await;
     standby.assert_values("t", 15..30).await;

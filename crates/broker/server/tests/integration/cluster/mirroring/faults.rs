@@ -1,5 +1,6 @@
 //! A mirror either heals after a fault, or stops the partition with a reason.
 
+use super::removal::set_aside_offsets;
 use super::{FIRST_SEGMENT, Site, mirrored_pair};
 use crate::cluster::nodes::wait_until;
 use crate::cluster::{consume_values, create};
@@ -70,6 +71,9 @@ async fn recreated_source_topic_stops_its_partitions_and_keeps_their_records() {
     destination.wait_for_offset("t", 20).await;
     destination.client.refresh_all().await.unwrap();
     destination.assert_values("t", 100..120).await;
+
+    // Deleting a topic by name frees its disk space.
+    assert!(set_aside_offsets(&destination.cluster, 1).is_empty());
 }
 
 #[tokio::test]
@@ -117,6 +121,9 @@ async fn mirror_truncates_after_an_unclean_election_at_the_source() {
             one.last_incident.starts_with("removed offsets 5 to 9")
         })
         .await;
+    let set_aside = (1..=3).flat_map(|node| set_aside_offsets(&destination.cluster, node));
+    assert_eq!(Vec::from_iter(set_aside), Vec::from_iter(5..10));
+
     let expected = source.cluster.read_bytes(3, FIRST_SEGMENT);
     wait_until("all replicas match", async || {
         (1..=3).all(|node| destination.cluster.read_bytes(node, FIRST_SEGMENT) == expected)

@@ -1,0 +1,281 @@
+//! The dry run of a new mirror: which topics it would copy, and which records a failback would remove.
+//!
+//! It compares the leader epochs of both clusters (KIP-279) as alignment does, but with requests only, because this
+//! broker may lead none of the partitions. It does not compare batches, so alignment may still refuse a partition.
+
+use super::topics::{read_source_configs, source_topic};
+use crate::MirrorManager;
+use crate::cluster::{Cluster, MirrorError, OffsetKind, check_code};
+use config::MirrorConfig;
+use futures_util::{StreamExt, stream};
+use metadata::{MetadataImage, Mirror, TopicImage};
+use mirror_coordinator::{PartitionName, SourceTopic, TopicPlanner};
+use protocol::messages::alter_mirror_response::{MirrorPreview, PreviewedPartition};
+use protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use protocol::mirror::MirrorTopicAction;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use types::Uuid;
+
+const MAX_CONCURRENT_COMPARISONS: usize = 32;
+/// The most leader epochs that are compared for one partition. A failback normally needs one or two.
+const MAX_COMPARED_EPOCHS: usize = 64;
+
+type Offsets = BTreeMap<PartitionName, i64>;
+
+/// Describes what a mirror with this `name` and `config` would do.
+pub(crate) async fn preview(
+    manager: &MirrorManager,
+    name: &str,
+    config: &MirrorConfig,
+    local: &Cluster,
+    source: &Cluster,
+) -> Result<MirrorPreview<'static>, MirrorError> {
+    let image = manager.replicas.context.image();
+    let sources = read_selected_topics(source, config).await?;
+    local.refresh(None).await?;
+
+    let existing: Vec<PartitionName> = sources
+        .keys()
+        .flat_map(|topic| partitions_of(&image, topic))
+        .collect();
+    let comparison = LogComparison {
+        config,
+        local,
+        source,
+        starts: list_offsets(local, &existing, OffsetKind::LogStart).await,
+        local_starts: list_offsets(local, &existing, OffsetKind::LocalStart).await,
+        ends: list_offsets(local, &existing, OffsetKind::HighWatermark).await,
+        source_starts: list_offsets(source, &existing, OffsetKind::LogStart).await,
+    };
+
+    let is_empty = |topic: &TopicImage| {
+        let mut has_records = false;
+        for partition in partitions_of(&image, topic.name()) {
+            has_records |= *comparison.ends.get(&partition)? > 0;
+        }
+        Some(!has_records)
+    };
+    let mirror = Mirror::new(name.to_owned(), Uuid::ZERO, source.id(), BTreeMap::new());
+    let node_config = &manager.replicas.context.config;
+    let planner = TopicPlanner {
+        mirror: &mirror,
+        config,
+        image: &image,
+        defaults: &BTreeMap::new(),
+        has_tiered_storage: node_config.tiered_storage.is_some(),
+        has_authorizer: node_config.has_authorizer,
+        may_fail_back: config.is_failback,
+        is_empty: &is_empty,
+    };
+    let plan = planner.plan(&sources);
+
+    let mut taken_over = Vec::new();
+    for change in &plan.changes {
+        if change.action == MirrorTopicAction::Attach.name() {
+            taken_over.extend(partitions_of(&image, &change.name));
+        }
+    }
+    let partitions = stream::iter(&taken_over)
+        .map(|partition| comparison.describe(partition))
+        .buffered(MAX_CONCURRENT_COMPARISONS)
+        .collect()
+        .await;
+
+    Ok(MirrorPreview {
+        topic_count: i32::try_from(plan.changes.len()).unwrap_or(i32::MAX),
+        problems: plan
+            .problems
+            .into_iter()
+            .map(|problem| problem.message.into())
+            .collect(),
+        partitions,
+        ..MirrorPreview::default()
+    })
+}
+
+async fn read_selected_topics(
+    source: &Cluster,
+    config: &MirrorConfig,
+) -> Result<BTreeMap<String, SourceTopic>, MirrorError> {
+    // The mirror may take such a topic over as soon as it is available, so a preview without it would be too low.
+    let errors = source.refresh(None).await?;
+    if let Some((topic, code)) = errors.iter().find(|(name, _)| config.topics.matches(name)) {
+        return Err(format!("the source cannot describe topic {topic}: {}", code.name()).into());
+    }
+
+    let mut sources = BTreeMap::new();
+    for topic in source.client.metadata().topics.values() {
+        if !topic.internal && config.topics.matches(&topic.name) {
+            sources.insert(topic.name.clone(), source_topic(topic, None));
+        }
+    }
+
+    read_source_configs(source, &mut sources, true).await?;
+    Ok(sources)
+}
+
+fn partitions_of(image: &MetadataImage, topic: &str) -> Vec<PartitionName> {
+    let Some(local) = image.topics().by_name(topic) else {
+        return Vec::new();
+    };
+
+    let indexes = local.partitions_from(0).map(|(index, _)| index);
+    indexes.map(|index| (topic.to_owned(), index)).collect()
+}
+
+async fn list_offsets(
+    cluster: &Cluster,
+    partitions: &[PartitionName],
+    kind: OffsetKind,
+) -> Offsets {
+    let mut by_leader = cluster.by_leader(partitions);
+    cluster.list_offsets(&mut by_leader, kind).await
+}
+
+/// The two clusters, and the offsets of the partitions that both have. Unavailable partitions have no offsets.
+struct LogComparison<'a> {
+    config: &'a MirrorConfig,
+    local: &'a Cluster,
+    source: &'a Cluster,
+    starts: Offsets,
+    local_starts: Offsets,
+    ends: Offsets,
+    source_starts: Offsets,
+}
+
+impl LogComparison<'_> {
+    async fn describe(&self, partition: &PartitionName) -> PreviewedPartition<'static> {
+        let mut described = PreviewedPartition {
+            topic: partition.0.clone().into(),
+            partition_index: partition.1,
+            log_start_offset: self.starts.get(partition).copied().unwrap_or(-1),
+            log_end_offset: self.ends.get(partition).copied().unwrap_or(-1),
+            ..PreviewedPartition::default()
+        };
+
+        match self.kept_offsets(partition).await {
+            Ok(kept) => {
+                described.first_kept_offset = kept.start;
+                described.truncation_offset = kept.end;
+            }
+            Err(reason) => described.reason = reason.to_string().into(),
+        }
+        described
+    }
+
+    /// Returns the offsets of the local records that a failback would keep.
+    async fn kept_offsets(&self, partition: &PartitionName) -> Result<Range<i64>, MirrorError> {
+        let here = |offsets: &Offsets| {
+            let offset = offsets.get(partition).copied();
+            offset.ok_or("the partition is unavailable on this cluster")
+        };
+        let start = here(&self.starts)?;
+        let local_start = here(&self.local_starts)?;
+        let end = here(&self.ends)?;
+        let Some(source_start) = self.source_starts.get(partition).copied() else {
+            return Err("the partition is unavailable at the source".into());
+        };
+
+        if start >= end {
+            return Ok(end..end);
+        }
+
+        let common_end = self.common_end(partition).await?.min(end);
+        let has_own_retention = self.config.standby_retention_ms(&partition.0).is_some();
+        let is_tiered = start < local_start;
+
+        if common_end <= source_start.max(start) {
+            if has_own_retention && start < source_start {
+                return Err("the partition would fail: it must be copied again, despite standby.retention.ms".into());
+            }
+            if is_tiered && self.config.sets_records_aside {
+                return Err(
+                    "the partition would fail: its records in tiered storage cannot be set aside"
+                        .into(),
+                );
+            }
+            return Ok(start..start);
+        }
+
+        if common_end < end && common_end <= local_start {
+            let reason = format!(
+                "the partition would fail: the source lacks offsets {common_end} to {}, which are in tiered storage",
+                end - 1
+            );
+            return Err(reason.into());
+        }
+
+        if has_own_retention {
+            Ok(start..common_end)
+        } else {
+            Ok(start.max(source_start)..common_end)
+        }
+    }
+
+    /// Returns the end of the last leader epoch that both logs have.
+    async fn common_end(&self, partition: &PartitionName) -> Result<i64, MirrorError> {
+        let mut epoch = i32::MAX;
+
+        for _ in 0..MAX_COMPARED_EPOCHS {
+            let ours = epoch_end(self.local, partition, epoch).await?;
+            let theirs = epoch_end(self.source, partition, ours.epoch).await?;
+            if theirs.epoch >= ours.epoch {
+                return Ok(ours.offset.min(theirs.offset));
+            }
+            epoch = theirs.epoch;
+        }
+
+        Err("the two logs differ in too many leader epochs to compare".into())
+    }
+}
+
+/// A leader epoch, and the offset at which it ends.
+struct EpochEnd {
+    epoch: i32,
+    offset: i64,
+}
+
+/// Returns the last epoch of a partition's log that is at most `epoch`.
+async fn epoch_end(
+    cluster: &Cluster,
+    (topic, index): &PartitionName,
+    epoch: i32,
+) -> Result<EpochEnd, MirrorError> {
+    let metadata = cluster.client.metadata();
+    let known = metadata
+        .partition(topic, *index)
+        .ok_or("the partition no longer exists")?;
+
+    let partition = OffsetForLeaderPartition {
+        partition: *index,
+        current_leader_epoch: known.leader_epoch,
+        leader_epoch: epoch.min(known.leader_epoch),
+        ..OffsetForLeaderPartition::default()
+    };
+    let request = OffsetForLeaderEpochRequest {
+        replica_id: -1,
+        topics: vec![OffsetForLeaderTopic {
+            topic: topic.as_str().into(),
+            partitions: vec![partition],
+            ..OffsetForLeaderTopic::default()
+        }],
+        ..OffsetForLeaderEpochRequest::default()
+    };
+    let frame = cluster.send(known.leader, &request).await?;
+    let response = frame.decode()?;
+
+    let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
+    let found = results.next().ok_or("the response omits the partition")?;
+    check_code("OffsetForLeaderEpoch", found.error_code)?;
+    if found.leader_epoch < 0 || found.end_offset < 0 {
+        return Err("a leader does not know its log's leader epochs".into());
+    }
+
+    Ok(EpochEnd {
+        epoch: found.leader_epoch,
+        offset: found.end_offset,
+    })
+}

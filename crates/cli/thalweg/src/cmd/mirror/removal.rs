@@ -1,0 +1,285 @@
+//! Counts the records that `thalweg mirror create --failback` and `thalweg mirror delete --delete-topics` remove.
+//!
+//! The counts are of offsets, so they include transaction markers and the records that compaction has removed.
+
+use super::report::{NO_COORDINATOR, find_mirror, format_offset};
+use cli_common::confirm::ConfirmArgs;
+use cli_common::options::OutputFormat;
+use cli_common::output::{self, Failure, format_count, format_thousands};
+use client::{Admin, Isolation, MirrorChange};
+use protocol::messages::alter_mirror_response::{MirrorPreview, PreviewedPartition};
+use protocol::messages::describe_mirrors_response::DescribedMirror;
+use protocol::mirror::{MirrorPartitionState, MirrorState};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// The ListOffsets timestamp that asks for the log start offset.
+const EARLIEST_TIMESTAMP: i64 = -2;
+/// How long to wait for log start offsets. An offline partition must not prevent the deletion of its mirror.
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Whether a command changes anything.
+#[derive(Clone, Copy)]
+pub(super) enum Mode {
+    DryRun,
+    Apply(ConfirmArgs),
+}
+
+impl Mode {
+    pub(super) fn new(dry_run: bool, confirm: ConfirmArgs) -> Mode {
+        if dry_run {
+            Mode::DryRun
+        } else {
+            Mode::Apply(confirm)
+        }
+    }
+}
+
+/// The records that one partition loses.
+struct PartitionLoss {
+    topic: String,
+    partition: i32,
+    /// The first offset that is removed, or -1 if it is unknown.
+    from: i64,
+    /// The log end offset, or -1 if it is unknown.
+    end: i64,
+    /// The number of older records that are deleted because the source has deleted them.
+    expired: u64,
+}
+
+impl PartitionLoss {
+    fn of_failback(previewed: &PreviewedPartition<'_>) -> PartitionLoss {
+        PartitionLoss {
+            topic: previewed.topic.to_string(),
+            partition: previewed.partition_index,
+            from: previewed.truncation_offset,
+            end: previewed.log_end_offset,
+            expired: count_between(previewed.log_start_offset, previewed.first_kept_offset)
+                .unwrap_or(0),
+        }
+    }
+
+    fn removed(&self) -> Option<u64> {
+        count_between(self.from, self.end)
+    }
+
+    fn to_json(&self) -> Value {
+        let known = |offset: i64| (offset >= 0).then_some(offset);
+        json!({
+            "topic": self.topic, "partition": self.partition, "removed_from": known(self.from),
+            "log_end_offset": known(self.end), "removed": self.removed(), "expired": self.expired,
+        })
+    }
+}
+
+/// Returns the number of offsets from `from` to just before `end`, unless one of them is unknown.
+fn count_between(from: i64, end: i64) -> Option<u64> {
+    let from = u64::try_from(from).ok()?;
+    let end = u64::try_from(end).ok()?;
+
+    Some(end.saturating_sub(from))
+}
+
+/// Returns a phrase such as "150 records", which also mentions the partitions that could not be counted.
+fn format_total(losses: &[PartitionLoss]) -> String {
+    let counted = losses.iter().filter_map(PartitionLoss::removed);
+    let records = format_count(counted.fold(0, u64::saturating_add), "record");
+
+    let unknown = losses.iter().filter(|loss| loss.removed().is_none());
+    match unknown.count() {
+        0 => records,
+        count => format!(
+            "{records}, and an unknown number in {}",
+            format_count(count, "partition")
+        ),
+    }
+}
+
+fn print_losses(losses: &[PartitionLoss], format: OutputFormat) -> Result<(), Failure> {
+    if format != OutputFormat::Text || losses.is_empty() {
+        return Ok(());
+    }
+
+    let mut headings = vec!["TOPIC", "PARTITION", "REMOVED FROM", "LOG END", "RECORDS"];
+    let has_expired = losses.iter().any(|loss| loss.expired > 0);
+    if has_expired {
+        headings.push("DELETED AT SOURCE");
+    }
+
+    let mut rows = Vec::new();
+    for loss in losses {
+        let mut row = vec![
+            loss.topic.clone(),
+            loss.partition.to_string(),
+            format_offset(loss.from),
+            format_offset(loss.end),
+            loss.removed()
+                .map_or_else(|| "unknown".to_owned(), format_thousands),
+        ];
+        if has_expired {
+            row.push(format_thousands(loss.expired));
+        }
+        rows.push(row);
+    }
+
+    output::print_line("")?;
+    output::print_table(&headings, &rows)
+}
+
+/// Describes in a few words what a failback would remove.
+pub(super) fn summarize_failback(preview: &MirrorPreview<'_>) -> String {
+    let losses = failback_losses(preview);
+    let total = format_total(&losses);
+
+    let expired = losses.iter().map(|loss| loss.expired);
+    match expired.fold(0, u64::saturating_add) {
+        0 => total,
+        count => format!(
+            "{total}, and {} that the source has deleted",
+            format_count(count, "older record")
+        ),
+    }
+}
+
+fn failback_losses(preview: &MirrorPreview<'_>) -> Vec<PartitionLoss> {
+    let partitions = preview.partitions.iter();
+    partitions.map(PartitionLoss::of_failback).collect()
+}
+
+/// Prints the dry run of `thalweg mirror create`.
+pub(super) fn print_preview(
+    name: &str,
+    preview: &MirrorPreview<'_>,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    let mut problems: Vec<String> = preview.problems.iter().map(ToString::to_string).collect();
+    for one in &preview.partitions {
+        if !one.reason.is_empty() {
+            let partition = format!("{}-{}", one.topic, one.partition_index);
+            problems.push(format!("{partition}: {}", one.reason));
+        }
+    }
+
+    let losses = failback_losses(preview);
+    let result = json!({
+        "name": name, "dry_run": true, "topics": preview.topic_count, "problems": problems,
+        "partitions": losses.iter().map(PartitionLoss::to_json).collect::<Value>(),
+    });
+    let sentence = format!(
+        "dry run of mirror {name}: would copy {} and remove {}",
+        format_count(preview.topic_count, "topic"),
+        summarize_failback(preview)
+    );
+
+    output::print_result(format, result, sentence)?;
+    print_losses(&losses, format)?;
+    problems.iter().for_each(output::print_warning);
+    Ok(())
+}
+
+/// Runs `thalweg mirror delete --delete-topics`.
+pub(super) async fn delete_with_topics(
+    admin: &Admin,
+    name: &str,
+    mode: Mode,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    let mirror = find_mirror(admin, name).await?;
+    let losses = read_only_partitions(admin, &mirror).await;
+    let total = match mirror.progress {
+        Some(_) => format_total(&losses),
+        None => "an unknown number of records".to_owned(),
+    };
+    let partitions: Value = losses.iter().map(PartitionLoss::to_json).collect();
+
+    let Mode::Apply(confirm) = mode else {
+        if mirror.progress.is_none() {
+            return Err(Failure::msg(NO_COORDINATOR));
+        }
+
+        let result = json!({ "name": name, "dry_run": true, "partitions": partitions });
+        let sentence = format!("dry run of mirror {name}: would remove {total}");
+        output::print_result(format, result, sentence)?;
+        return print_losses(&losses, format);
+    };
+
+    let summary = format!("{name}: removes {total}");
+    confirm.ask("delete the read-only topics of", "mirror", &[summary])?;
+    let change = MirrorChange::Delete {
+        delete_topics: true,
+    };
+    admin.alter_mirror(name, &change).await?;
+
+    let has_records =
+        mirror.progress.is_none() || losses.iter().any(|loss| loss.removed() != Some(0));
+    let is_set_aside = has_records && sets_records_aside(&mirror);
+    let mut sentence = format!("deleted mirror {name} and removed {total}");
+    if is_set_aside {
+        sentence.push_str("; the brokers have set their replicas aside as TOPIC-N.ID-stray");
+    }
+
+    let result = json!({ "name": name, "deleted": true, "set_aside": is_set_aside, "partitions": partitions });
+    output::print_result(format, result, sentence)?;
+    print_losses(&losses, format)
+}
+
+fn sets_records_aside(mirror: &DescribedMirror<'_>) -> bool {
+    let settings = mirror.settings.iter().filter_map(|setting| {
+        let value = setting.value.as_ref()?;
+        Some((setting.name.to_string(), value.to_string()))
+    });
+
+    config::sets_records_aside(&settings.collect())
+}
+
+/// Returns the records of the partitions that a mirror has not made writable.
+async fn read_only_partitions(admin: &Admin, mirror: &DescribedMirror<'_>) -> Vec<PartitionLoss> {
+    let Some(progress) = &mirror.progress else {
+        return Vec::new();
+    };
+
+    // During a cutover, a partition is stopped before its topic is writable.
+    let is_stopping = mirror.state == MirrorState::Stopping.name();
+    let mut read_only = Vec::new();
+    for topic in &progress.topics {
+        for one in &topic.partitions {
+            let is_stopped = one.state == MirrorPartitionState::Stopped.name();
+            if topic.earlier_cutover.is_empty() && (is_stopping || !is_stopped) {
+                read_only.push((&*topic.name, one));
+            }
+        }
+    }
+
+    let names: Vec<_> = read_only
+        .iter()
+        .map(|(topic, one)| (*topic, one.partition_index))
+        .collect();
+    let listing =
+        admin
+            .client()
+            .list_offsets(&names, EARLIEST_TIMESTAMP, Isolation::ReadUncommitted);
+    let starts = match tokio::time::timeout(LIST_TIMEOUT, listing).await {
+        Ok(Ok(starts)) => starts,
+        Ok(Err(error)) => {
+            output::print_warning(format!("cannot count the records: {error}"));
+            Default::default()
+        }
+        Err(_) => {
+            output::print_warning("cannot count the records: a partition is unavailable");
+            Default::default()
+        }
+    };
+
+    let mut losses = Vec::new();
+    for (topic, one) in read_only {
+        let start = starts.get(&(topic, one.partition_index)).copied();
+        losses.push(PartitionLoss {
+            topic: topic.to_owned(),
+            partition: one.partition_index,
+            from: start.unwrap_or(-1),
+            end: one.mirrored_end_offset,
+            expired: 0,
+        });
+    }
+    losses
+}
