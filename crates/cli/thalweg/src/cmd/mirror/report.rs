@@ -11,7 +11,7 @@ use client::Admin;
 use protocol::messages::describe_mirrors_response::{
     DescribedMirror, MirrorProgress, MirroredPartition, MirroredTopic,
 };
-use protocol::mirror::{CutoverKind, MirrorLag, MirrorPartitionState, MirrorState};
+use protocol::mirror::{CutoverKind, MirrorLag, MirrorPartitionState, MirrorState, SCHEMAS_TOPIC};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -290,6 +290,8 @@ fn topic_row(topic: &MirroredTopic<'_>) -> Vec<String> {
     if !topic.earlier_cutover.is_empty() && state == MirrorPartitionState::Stopped.name() {
         state = match CutoverKind::from_name(&topic.earlier_cutover) {
             Some(CutoverKind::Promotion) => MirrorState::Promoted.name().to_owned(),
+            // Any cutover by topic releases the registry, whose schemas continue to arrive.
+            _ if topic.name == SCHEMAS_TOPIC => "writable".to_owned(),
             _ => MirrorState::FailedOver.name().to_owned(),
         };
     }
