@@ -6,15 +6,16 @@
 use super::topics::{read_source_configs, source_topic};
 use crate::MirrorManager;
 use crate::cluster::{Cluster, MirrorError, OffsetKind, check_code};
+use crate::schema_log::SchemaLog;
 use config::MirrorConfig;
 use futures_util::{StreamExt, stream};
 use metadata::{MetadataImage, Mirror, TopicImage};
-use mirror_coordinator::{PartitionName, SourceTopic, TopicPlanner};
+use mirror_coordinator::{PartitionName, SchemaFacts, SchemaHandling, SourceTopic, TopicPlanner};
 use protocol::messages::alter_mirror_response::{MirrorPreview, PreviewedPartition};
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use protocol::mirror::MirrorTopicAction;
+use protocol::mirror::{MirrorTopicAction, SCHEMAS_TOPIC};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use types::Uuid;
@@ -34,8 +35,17 @@ pub(crate) async fn preview(
     source: &Cluster,
 ) -> Result<MirrorPreview<'static>, MirrorError> {
     let image = manager.replicas.context.image();
-    let sources = read_selected_topics(source, config).await?;
+    let mut sources = read_selected_topics(source, config).await?;
     local.refresh(None).await?;
+
+    let is_registry_writable = image.mirror_of_topic(SCHEMAS_TOPIC).is_none();
+    if let Some(topic) = sources.get(SCHEMAS_TOPIC)
+        && is_registry_writable
+        && schema_handling(config, topic, local, source).await? == SchemaHandling::Merge
+    {
+        // A merge removes nothing, and a registry that is in use is no obstacle to it.
+        sources.remove(SCHEMAS_TOPIC);
+    }
 
     let existing: Vec<PartitionName> = sources
         .keys()
@@ -94,6 +104,32 @@ pub(crate) async fn preview(
         partitions,
         ..MirrorPreview::default()
     })
+}
+
+/// Returns what a new mirror would do with the source's `_schemas` topic, which it selects.
+async fn schema_handling(
+    config: &MirrorConfig,
+    topic: &SourceTopic,
+    local: &Cluster,
+    source: &Cluster,
+) -> Result<SchemaHandling, MirrorError> {
+    let mut local_log = SchemaLog::default();
+    local_log.catch_up(&local.client).await?;
+
+    let mut source_log = SchemaLog::default();
+    if local_log.has_records() {
+        source_log.catch_up(&source.client).await?;
+    }
+
+    let facts = SchemaFacts {
+        is_selected: true,
+        has_departed_topics: false,
+        may_fail_back: config.is_failback,
+        is_source_a_mirror: topic.may_be_read_only(),
+        has_local_records: local_log.has_records(),
+        has_separate_ranges: local_log.state.id_range() != source_log.state.id_range(),
+    };
+    Ok(facts.handling())
 }
 
 async fn read_selected_topics(

@@ -4,7 +4,7 @@ use super::MirrorTask;
 use super::schemas::SchemaRestrictions;
 use crate::cluster::{Cluster, MirrorError, OffsetKind, check_code, send};
 use client::TopicMetadata;
-use metadata::{MetadataImage, MirrorLink, TopicImage};
+use metadata::{MetadataImage, TopicImage};
 use mirror_coordinator::{
     ConfigsError, SourceConfig, SourceSample, SourceTopic, TopicPlan, TopicPlanner, TopicProblem,
 };
@@ -45,16 +45,9 @@ impl TopicSync {
 
     /// Returns whether a mirror of the source keeps a topic read-only, or may do so.
     pub(super) fn may_be_read_only_at_source(&self, name: &str) -> bool {
-        let Some(topic) = self.sources.get(name) else {
-            return false;
-        };
-
-        match &topic.configs {
-            Ok(configs) => configs.contains_key(MirrorLink::MIRROR_CONFIG),
-            // Only a topic that is or was mirrored has such a leader epoch.
-            Err(ConfigsError::Denied) => topic.leader_epoch >= LeaderEpoch::CLUSTER_GAP,
-            Err(ConfigsError::Unavailable(_)) => false,
-        }
+        self.sources
+            .get(name)
+            .is_some_and(SourceTopic::may_be_read_only)
     }
 }
 

@@ -3,9 +3,11 @@
 use super::{SourceTopic, TOPIC_RESOURCE_TYPE, TopicPlanner};
 use crate::verification::{Report, Severity};
 use config::SQL_CATALOG_TOPIC;
+use metadata::MirrorLink;
 use protocol::messages::alter_mirror_topics_request::MirrorTopicConfig;
 use protocol::mirror::{MirrorCheck, SCHEMAS_TOPIC};
 use std::collections::{BTreeMap, BTreeSet};
+use types::LeaderEpoch;
 
 /// The topics that the controller accepts only if they are compacted.
 const COMPACTED_TOPICS: [&str; 2] = [SCHEMAS_TOPIC, SQL_CATALOG_TOPIC];
@@ -24,6 +26,17 @@ impl SourceTopic {
     #[must_use]
     pub fn has_denied_configs(&self) -> bool {
         matches!(self.configs, Err(ConfigsError::Denied))
+    }
+
+    /// Returns whether a mirror of the source keeps this topic read-only, or may do so.
+    #[must_use]
+    pub fn may_be_read_only(&self) -> bool {
+        match &self.configs {
+            Ok(configs) => configs.contains_key(MirrorLink::MIRROR_CONFIG),
+            // Only a topic that is or was mirrored has such a leader epoch.
+            Err(ConfigsError::Denied) => self.leader_epoch >= LeaderEpoch::CLUSTER_GAP,
+            Err(ConfigsError::Unavailable(_)) => false,
+        }
     }
 
     /// Returns the age in milliseconds at which the source deletes records, if it is known to do so.

@@ -8,6 +8,7 @@ use protocol::mirror::CutoverKind;
 use schema_formats::registry::{NewSchema, RegistryChange};
 use schema_registry::{SchemaSnapshot, SchemaStore, load_schemas};
 use serde_json::json;
+use std::collections::BTreeMap;
 
 impl Site {
     /// Registers a record with one optional field, and returns its ID.
@@ -84,6 +85,20 @@ async fn both_registries_assign_ids_during_a_cutover_by_topic_and_its_failback()
 
     // The old cluster takes one topic back, and must not lose or reuse the IDs of the other.
     let settings = [("failback", "true"), ("topics.include", "moves,_schemas")];
+    let mut all_settings =
+        BTreeMap::from(settings.map(|(name, value)| (name.into(), value.into())));
+    all_settings.insert(
+        "bootstrap.servers".into(),
+        destination.cluster.bootstrap_servers(),
+    );
+    let preview = source
+        .admin
+        .preview_mirror("m", &all_settings)
+        .await
+        .unwrap();
+    let taken_over = Vec::from_iter(preview.partitions.iter().map(|one| &*one.topic));
+    assert_eq!(taken_over, ["moves"]);
+
     source.mirror_from(&destination, &settings).await;
     source.wait_for_ids("moves-value", &[1, here]).await;
     let there = source.register("stays-value", "later").await;
