@@ -39,6 +39,8 @@ use tokio::time::{Duration, Instant};
 
 /// How long a failover waits for one last sample of a source that may still be running.
 const LAST_SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the cutover of some topics goes before further attempts to reach a source that has failed.
+const DEPARTURE_PRIORITY: Duration = Duration::from_secs(10);
 /// How often the progress is stored while only its times change.
 const IDLE_STORE_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the records of deleted mirrors are compared with the metadata.
@@ -166,6 +168,8 @@ struct MirrorTask {
     acls: acls::AclSync,
     settings: settings::SettingsSync,
     configs_due_at: Instant,
+    /// When this task started, or last found the mirror changed.
+    changed_at: Instant,
     schemas: Option<schemas::SchemaSync>,
     promotion_check: promotion_check::PromotionCheck,
     cycles: usize,
@@ -200,6 +204,7 @@ impl MirrorTask {
             acls: acls::AclSync::default(),
             settings: settings::SettingsSync::default(),
             configs_due_at: Instant::now(),
+            changed_at: Instant::now(),
             schemas: None,
             promotion_check: promotion_check::PromotionCheck::default(),
             cycles: 0,
@@ -249,6 +254,21 @@ impl MirrorTask {
         }
     }
 
+    fn should_read_source(&self) -> bool {
+        // Each step of a cutover takes a cycle, which a source that does not respond would stretch to its timeout.
+        let is_departure_urgent =
+            self.core.has_departing_topics() && self.changed_at.elapsed() < DEPARTURE_PRIORITY;
+        let has_source_failed = self.source.is_none();
+
+        match self.mirror.state {
+            MirrorState::Stopping => false,
+            MirrorState::Mirroring | MirrorState::Paused => {
+                !(is_departure_urgent && has_source_failed)
+            }
+            _ => true,
+        }
+    }
+
     fn set_topics(&mut self, image: &MetadataImage) {
         let topics = image
             .mirrored_topics(&self.mirror.name)
@@ -276,6 +296,7 @@ impl MirrorTask {
                 "mirror changed"
             );
             self.last_stored = None;
+            self.changed_at = Instant::now();
             self.source
                 .take_if(|_| mirror.settings != self.mirror.settings);
             (self.config, self.mirror, self.configs_due_at) =
@@ -289,7 +310,7 @@ impl MirrorTask {
         // Directives must depend only on stored progress, and the last cycle may have failed to store it.
         self.store().await?;
         self.set_topics(&image);
-        if state != MirrorState::Stopping {
+        if self.should_read_source() {
             if let Err(error) = self.revoke_acls_of_local_topics(&image).await {
                 self.messages
                     .problems

@@ -2,7 +2,7 @@
 //! the command line, the console and the metrics derive from a response.
 
 use crate::messages::describe_mirrors_response::{
-    DescribedMirror, MirrorProgress, MirroredPartition, TopicLink,
+    DescribedMirror, MirrorProgress, MirroredPartition, MirroredTopic, TopicLink,
 };
 use std::collections::BTreeSet;
 
@@ -260,11 +260,16 @@ impl MirrorLag {
 }
 
 impl MirrorProgress<'_> {
-    /// Returns the partitions, each with its topic's name, except those that an earlier cutover has taken out.
-    pub fn partitions(&self) -> impl Iterator<Item = (&str, &MirroredPartition<'_>)> {
+    /// Returns the topics, except those that an earlier cutover has taken out.
+    pub fn current_topics(&self) -> impl Iterator<Item = &MirroredTopic<'_>> {
         self.topics
             .iter()
             .filter(|topic| topic.earlier_cutover.is_empty())
+    }
+
+    /// Returns the partitions of the current topics, each with its topic's name.
+    pub fn partitions(&self) -> impl Iterator<Item = (&str, &MirroredPartition<'_>)> {
+        self.current_topics()
             .flat_map(|topic| std::iter::repeat(&*topic.name).zip(&topic.partitions))
     }
 
@@ -299,7 +304,11 @@ impl TopicLink<'_> {
             return None;
         }
 
-        let selected = self.topics.iter().find(|one| selection.contains(&***one))?;
+        let may_go_first =
+            |topic| kind == CutoverKind::Promotion && self.may_go_first.contains(topic);
+        let mut selected = self.topics.iter().filter(|one| selection.contains(&***one));
+
+        let selected = selected.find(|one| !may_go_first(*one))?;
         let left_out = self
             .topics
             .iter()

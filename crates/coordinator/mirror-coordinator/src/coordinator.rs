@@ -180,6 +180,18 @@ impl MirrorCoordinator {
         !self.departing_topics.is_empty()
     }
 
+    /// Returns the partitions of the departed topics that are still read-only.
+    fn departing_partitions(&self) -> impl Iterator<Item = (&PartitionName, &StoredPartition)> {
+        let departed = self.stored.departed.iter();
+
+        departed.filter(|((topic, _), _)| self.departing_topics.contains(topic))
+    }
+
+    fn has_departing_transactions(&self) -> bool {
+        self.departing_partitions()
+            .any(|(name, partition)| partition.can_roll_back(name))
+    }
+
     /// Returns a partition that is mirrored or has departed.
     fn partition(&self, name: &PartitionName) -> Option<&StoredPartition> {
         self.stored
@@ -301,13 +313,12 @@ impl MirrorCoordinator {
     /// Returns the directive for the replicas of each read-only partition.
     pub fn directives(&self, mirror: &Mirror) -> impl Iterator<Item = MirrorReplicaDirective> {
         let has_transactions = self.has_transactions();
-        let departing = self
-            .stored
-            .departed
-            .iter()
-            .filter(|((topic, _), _)| self.departing_topics.contains(topic));
 
-        let partitions = self.stored.partitions.iter().chain(departing);
+        let partitions = self
+            .stored
+            .partitions
+            .iter()
+            .chain(self.departing_partitions());
         partitions.map(move |(name, partition)| {
             let state = mirror.state_of(&name.0);
             let unreached_offset = self.oldest_pending_offset(name, true);

@@ -73,11 +73,11 @@ impl TransactionLinks {
         self.topic_sets.insert(topics.clone(), hour);
     }
 
-    /// Records that the offsets of `group` may be committed together with records of `topic`.
-    pub(crate) fn link_group(&mut self, group: &str, topic: &str) {
+    /// Records that the source has named the producers of `group`, and that they write to `topics`.
+    pub(crate) fn link_group<'a>(&mut self, group: &str, topics: impl Iterator<Item = &'a String>) {
         let outputs = self.group_outputs.entry(group.to_owned()).or_default();
 
-        outputs.insert(topic.to_owned());
+        outputs.extend(topics.cloned());
     }
 
     /// Forgets the topic sets without a recent transaction, and the groups for which `is_linked` is false.
@@ -92,6 +92,7 @@ impl TransactionLinks {
         self.topic_sets.keys()
     }
 
+    /// Returns `None` if the source has not named the group's producers.
     pub(crate) fn group_outputs(&self, group: &str) -> Option<&Topics> {
         self.group_outputs.get(group)
     }

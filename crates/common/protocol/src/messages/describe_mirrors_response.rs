@@ -598,6 +598,7 @@ pub struct TopicLink<'a> {
     pub topics: Vec<Cow<'a, str>>,
     pub reason: Cow<'a, str>,
     pub binds_only_failover: bool,
+    pub may_go_first: Vec<Cow<'a, str>>,
     pub unknown_tags: UnknownTags,
 }
 
@@ -608,6 +609,7 @@ impl<'a> Decode<'a> for TopicLink<'a> {
         value.topics = reader.array(true, |reader| reader.string(true))?;
         value.reason = reader.string(true)?;
         value.binds_only_failover = reader.bool()?;
+        value.may_go_first = reader.array(true, |reader| reader.string(true))?;
         reader.tagged(&mut value.unknown_tags, |_, _| Ok(false))?;
         Ok(value)
     }
@@ -621,6 +623,10 @@ impl Encode for TopicLink<'_> {
         }
         sink.string(true, Some(&self.reason))?;
         sink.bool(self.binds_only_failover);
+        sink.length(true, Some(self.may_go_first.len()))?;
+        for element in &self.may_go_first {
+            sink.string(true, Some(element))?;
+        }
         sink.uvarint(self.unknown_tags.len() as u32);
         sink.unknown_tags(&self.unknown_tags)?;
         Ok(())
@@ -636,6 +642,7 @@ impl TopicLink<'_> {
             topics: self.topics.into_iter().map(|element| Cow::Owned(element.into_owned())).collect(),
             reason: Cow::Owned(self.reason.into_owned()),
             binds_only_failover: self.binds_only_failover,
+            may_go_first: self.may_go_first.into_iter().map(|element| Cow::Owned(element.into_owned())).collect(),
             unknown_tags: self.unknown_tags,
         }
     }

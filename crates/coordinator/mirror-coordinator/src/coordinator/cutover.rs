@@ -18,6 +18,11 @@ const REQUIRED_IDLE_MS: i64 = 2_000;
 /// The most that the recovery point of a default failover may be older than the newest mirrored record.
 const MAX_DEFAULT_ROLLBACK_MS: i64 = 5_000;
 
+/// How long a group that has stopped committing is taken for an application that may be about to move.
+const RECENT_GROUP_MS: i64 = 3_600_000;
+/// The number of groups that a warning names.
+const MAX_NAMED_GROUPS: usize = 10;
+
 /// The recent writes and offset commits at the source.
 #[derive(Debug, Default)]
 pub(super) struct SourceActivity {
@@ -25,7 +30,7 @@ pub(super) struct SourceActivity {
     watched_since: i64,
     /// The last change of each topic that has not been idle for long enough.
     changes: BTreeMap<String, Change>,
-    /// The time of the last commit of each group that has not been idle for long enough.
+    /// The time of the last commit of each group that has committed within [`RECENT_GROUP_MS`].
     commit_times: BTreeMap<String, i64>,
 }
 
@@ -40,7 +45,9 @@ impl SourceActivity {
     pub(super) fn record(&mut self, previous: Option<&SourceSample>, sample: &SourceSample) {
         self.changes
             .retain(|_, change| is_recent(change.time, sample));
-        self.commit_times.retain(|_, time| is_recent(*time, sample));
+        self.commit_times.retain(|id, time| {
+            sample.time - *time < RECENT_GROUP_MS && sample.groups.contains_key(id)
+        });
 
         let Some(previous) = previous else {
             self.watched_since = sample.time;
@@ -160,8 +167,8 @@ impl MirrorCoordinator {
             }
         }
 
-        if self.selects_transactions(mirror) {
-            blockers.extend(self.outdated_group_blocker(mirror, sample));
+        if !mirror.selection.is_empty() {
+            blockers.extend(self.outdated_group_blockers(mirror, sample));
         }
 
         if blockers.is_empty() && !sample.is_consistent {
@@ -201,33 +208,55 @@ impl MirrorCoordinator {
         None
     }
 
-    /// Names a stopped group that would repeat work whose output the selected topics may already have. Its input stays
-    /// mirrored, so its offsets on this cluster are those of the recovery point.
-    fn outdated_group_blocker(&self, mirror: &Mirror, sample: &SourceSample) -> Option<String> {
-        let point = self.stored.recovery_point.as_ref()?;
+    /// Names the stopped groups that would repeat work whose output the selected topics may already have. Their input
+    /// stays mirrored, so its offsets on this cluster can be behind those at the source.
+    fn outdated_group_blockers(&self, mirror: &Mirror, sample: &SourceSample) -> Vec<String> {
+        let targets = self.group_targets(mirror);
+        let mut blockers = Vec::new();
 
         for (id, group) in &sample.groups {
-            let is_running =
-                sample.active_groups.contains(id) || self.activity.commit_times.contains_key(id);
-            if is_running || self.stored.plain_groups.contains(id) {
+            let is_outdated = |(name, latest): &(&PartitionName, &GroupOffset)| {
+                let target = targets.get(id).and_then(|group| group.offsets.get(*name));
+                !is_selected(mirror, &name.0)
+                    && target.is_none_or(|target| target.offset != latest.offset)
+            };
+            let Some(((topic, _), _)) = group.offsets.iter().find(is_outdated) else {
+                continue;
+            };
+            if !self.may_be_moving(id, mirror, sample) {
                 continue;
             }
 
-            let at_point = point.groups.get(id);
-            for (name, latest) in &group.offsets {
-                let is_outdated =
-                    at_point.and_then(|group| group.offsets.get(name)) != Some(latest);
-
-                if is_outdated && !is_selected(mirror, &name.0) {
-                    return Some(format!(
-                        "group {id} has stopped at the source, but the recovery point does not have its last offsets \
-                         yet"
-                    ));
-                }
-            }
+            let cause = if mirror.state_of(topic).is_fetching() {
+                "are still behind on this cluster"
+            } else {
+                "cannot be copied until the mirror is resumed"
+            };
+            blockers.push(format!(
+                "group {id} has stopped at the source, and its offsets in {topic} {cause}"
+            ));
         }
 
-        None
+        blockers
+    }
+
+    /// Returns whether a group may belong to the application that has stopped writing the selected topics.
+    fn may_be_moving(&self, group: &str, mirror: &Mirror, sample: &SourceSample) -> bool {
+        let commit_time = self.activity.commit_times.get(group);
+        if commit_time.is_some_and(|time| is_recent(*time, sample)) {
+            return false;
+        }
+
+        // Kafka Streams and static members stay in their group after they have stopped.
+        let may_write_selection = !self.possible_outputs(group).is_disjoint(&mirror.selection);
+        let reads_selection = sample.groups[group]
+            .offsets
+            .keys()
+            .any(|(topic, _)| is_selected(mirror, topic));
+        let has_just_left =
+            commit_time.is_some() && !sample.active_groups.iter().any(|id| id == group);
+
+        may_write_selection || reads_selection || has_just_left
     }
 
     /// Returns why a failover of this kind needs another decision by the operator, if it does.
@@ -370,9 +399,67 @@ impl MirrorCoordinator {
             partition.cutover = Some(cutover);
         }
 
-        self.stored.cutover_notes.clear();
+        if !self.has_departing_topics() {
+            self.stored.cutover_notes.clear();
+        }
+
         if mirror.cutover == CutoverKind::Promotion {
             self.warn_of_active_groups(mirror);
+        } else if has_transactions && mirror.cutover.uses_recovery_point() {
+            self.warn_of_plain_groups(mirror);
+            self.record_recovery_point_of_selection(mirror);
+        }
+    }
+
+    /// Names the groups that keep offsets from after the recovery point. Their offsets were in no transaction, but their
+    /// application may still have written records that the rollback removes.
+    fn warn_of_plain_groups(&mut self, mirror: &Mirror) {
+        let Some(point) = &self.stored.recovery_point else {
+            return;
+        };
+        let removes_records = self
+            .selected(mirror)
+            .any(|(name, partition)| self.has_later_commits(name, partition));
+
+        let has_advanced = |id: &&String| self.stored.groups.get(*id) != point.groups.get(*id);
+        let advanced: Vec<&str> = self
+            .stored
+            .plain_groups
+            .iter()
+            .filter(has_advanced)
+            .map(String::as_str)
+            .collect();
+        if !removes_records || advanced.is_empty() {
+            return;
+        }
+
+        let mut names = advanced[..advanced.len().min(MAX_NAMED_GROUPS)].join(", ");
+        if advanced.len() > MAX_NAMED_GROUPS {
+            names += &format!(" and {} more", advanced.len() - MAX_NAMED_GROUPS);
+        }
+        self.stored.cutover_notes.insert(format!(
+            "these groups commit without transactions and keep their latest offsets: {names}. Reset any whose \
+             application writes to a partition that was rolled back"
+        ));
+    }
+
+    /// Records the weaknesses of the recovery point, which moves on once the selected topics have left the mirror.
+    fn record_recovery_point_of_selection(&mut self, mirror: &Mirror) {
+        if mirror.selection.is_empty() {
+            return;
+        }
+
+        if let Some(caveat) = self.atomicity_caveat() {
+            let note = format!(
+                "transactions of the topics that failed over may be visible in part: {caveat}"
+            );
+            self.stored.cutover_notes.insert(note);
+        }
+
+        let point = self.stored.recovery_point.as_ref();
+        if point.is_some_and(|point| !point.has_exact_groups) {
+            let note = "the topics that failed over have at-least-once group offsets".to_owned();
+            self.stored.cutover_notes.insert(note);
         }
     }
 

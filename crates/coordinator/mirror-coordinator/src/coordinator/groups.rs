@@ -84,8 +84,11 @@ impl MirrorCoordinator {
 
         let cutover = self.partition(name)?.cutover.as_ref()?;
         // A leader may report its first transaction only after the cutover was planned.
-        let has_late_transactions =
-            mirror.state == MirrorState::Stopping && self.has_transactions();
+        let has_late_transactions = if mirror.departed.contains_key(&name.0) {
+            self.has_departing_transactions()
+        } else {
+            self.has_transactions()
+        };
         let keeps_all = mirror.cutover_of(&name.0) == CutoverKind::KeepAll;
 
         let rolls_back = !keeps_all && (cutover.has_transactions || has_late_transactions);

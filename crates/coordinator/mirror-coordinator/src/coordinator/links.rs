@@ -4,7 +4,7 @@ use super::MirrorCoordinator;
 use crate::sample::SourceSample;
 use protocol::messages::describe_mirrors_response::TopicLink;
 use protocol::mirror::is_exempt_from_rollback;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 impl MirrorCoordinator {
     /// Records the transactions that the source has described, and the producers of its groups.
@@ -19,14 +19,11 @@ impl MirrorCoordinator {
         }
 
         for (group, producers) in &sample.offset_producers {
-            for topic in producers.iter().flat_map(|id| self.producer_topics.of(*id)) {
-                links.link_group(group, topic);
-            }
+            let topics = producers.iter().flat_map(|id| self.producer_topics.of(*id));
+            links.link_group(group, topics);
         }
 
-        links.expire(sample.time, |group| {
-            sample.groups.contains_key(group) && !sample.is_plain_group(group)
-        });
+        links.expire(sample.time, |group| sample.groups.contains_key(group));
     }
 
     /// Records the transactions that the leaders have reported.
@@ -56,40 +53,65 @@ impl MirrorCoordinator {
         self.stored.partitions.contains_key(&(topic.to_owned(), 0))
     }
 
-    /// Returns the sets of mirrored topics that a cutover must not split, each with one of its reasons.
+    /// Returns the mirrored topics that may have records in the transactions of a group.
+    pub(super) fn possible_outputs(&self, group: &str) -> BTreeSet<String> {
+        if self.stored.plain_groups.contains(group) {
+            return BTreeSet::new();
+        }
+
+        match self.stored.transaction_links.group_outputs(group) {
+            Some(outputs) => self.mirrored_among(outputs),
+            None => {
+                let transactional = self
+                    .partitions()
+                    .filter(|(_, has_transactions)| *has_transactions);
+                transactional.map(|((topic, _), _)| topic.clone()).collect()
+            }
+        }
+    }
+
+    /// Returns the sets of mirrored topics that a cutover must not split.
     pub(super) fn topic_links(&self) -> Vec<TopicLink<'static>> {
-        let mut always = BTreeMap::new();
-        let mut in_failover = BTreeMap::new();
+        let mut links = Vec::new();
 
         for topics in self.stored.transaction_links.topic_sets() {
-            let reason = "a transactional producer writes to".to_owned();
-            always.insert(self.mirrored_among(topics), reason);
+            links.push(link(
+                &self.mirrored_among(topics),
+                "a transactional producer writes to".to_owned(),
+            ));
         }
 
         for (id, group) in &self.stored.groups {
-            let inputs = self.mirrored_among(group.offsets.keys().map(|(topic, _)| topic));
+            let mut topics = self.mirrored_among(group.offsets.keys().map(|(topic, _)| topic));
 
-            // After a promotion of its output alone, the group can read its mirrored input on this cluster. After a
-            // failover, its offsets would follow the source past the output that is missing.
-            if let Some(outputs) = self.stored.transaction_links.group_outputs(id) {
-                let topics = self.mirrored_among(inputs.iter().chain(outputs));
-                in_failover.insert(topics, format!("the transactions of group {id} may cover"));
-            }
+            // A streams application can move with its own topics, and read its mirrored input on this cluster.
+            let mut inputs = link(&topics, format!("group {id} reads"));
+            inputs.may_go_first = inputs.topics.clone();
+            inputs
+                .may_go_first
+                .retain(|topic| is_streams_topic(topic, id));
+            links.push(inputs);
 
-            always.insert(inputs, format!("group {id} reads"));
-        }
-
-        let mut links = Vec::new();
-        for (sets, binds_only_failover) in [(always, false), (in_failover, true)] {
-            for (topics, reason) in sets.into_iter().filter(|(topics, _)| topics.len() > 1) {
+            // After a failover of its output alone, the group's offsets would follow the source past what is missing.
+            let outputs = self.possible_outputs(id);
+            if !topics.is_empty() && !outputs.is_subset(&topics) {
+                topics.extend(outputs);
                 links.push(TopicLink {
-                    topics: topics.into_iter().map(Into::into).collect(),
-                    reason: reason.into(),
-                    binds_only_failover,
-                    ..TopicLink::default()
+                    binds_only_failover: true,
+                    ..link(&topics, format!("group {id} may have transactions with"))
                 });
             }
         }
+
+        let mut seen = BTreeSet::new();
+        links.retain(|one| {
+            let rule = (
+                one.topics.clone(),
+                one.may_go_first.clone(),
+                one.binds_only_failover,
+            );
+            one.topics.len() > 1 && seen.insert(rule)
+        });
         links
     }
 
@@ -123,4 +145,25 @@ impl MirrorCoordinator {
 
         None
     }
+}
+
+fn link(topics: &BTreeSet<String>, reason: String) -> TopicLink<'static> {
+    TopicLink {
+        topics: topics.iter().cloned().map(Into::into).collect(),
+        reason: reason.into(),
+        ..TopicLink::default()
+    }
+}
+
+/// Returns whether Kafka Streams names an internal topic so that the application with this ID both writes and reads.
+fn is_streams_topic(topic: &str, application_id: &str) -> bool {
+    let suffixes = [
+        "-repartition",
+        "-subscription-registration-topic",
+        "-subscription-response-topic",
+    ];
+    let is_join_topic = topic.contains("-FK-JOIN-SUBSCRIPTION-") && topic.ends_with("-topic");
+
+    let has_prefix = topic.starts_with(&format!("{application_id}-"));
+    has_prefix && (is_join_topic || suffixes.iter().any(|suffix| topic.ends_with(suffix)))
 }

@@ -119,7 +119,10 @@ impl Controller {
             // The selected topics stop by themselves, so an offline partition of theirs does not hold up the others.
             MirrorState::Promoting | MirrorState::FailingOver => {
                 for topic in std::mem::take(&mut mirror.selection) {
-                    mirror.departed.insert(topic, mirror.cutover);
+                    let was_deleted = self.image.mirror_of_topic(&topic).is_none();
+                    if !was_deleted {
+                        mirror.departed.insert(topic, mirror.cutover);
+                    }
                 }
 
                 // The applications that move need a writable registry. The mirror merges the source's schemas from

@@ -61,7 +61,7 @@ function keyFigures(data) {
     !isFinished(data) && { label: "Time lag", value: timeLag(progress), hint: "Slowest partition" },
     { label: "Last contact", value: contact === null ? "Never" : age(contact), hint: contact !== null && time(contact, false) },
     { label: "Recovery point", ...recoveryPoint() },
-    { label: "Topics", value: count(progress.topics.length), hint: `${plural(progress.groups, "group")}, ${plural(progress.acls, "ACL")}` },
+    { label: "Topics", value: count(progress.topics.filter((topic) => !topic.earlier_cutover).length), hint: `${plural(progress.groups, "group")}, ${plural(progress.acls, "ACL")}` },
   ]);
 }
 

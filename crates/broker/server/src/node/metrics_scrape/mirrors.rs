@@ -48,7 +48,7 @@ pub(super) fn write_mirror_metrics(
 
     let topics = mirrors
         .iter()
-        .flat_map(|(name, one)| std::iter::repeat(name).zip(&one.topics));
+        .flat_map(|(name, one)| std::iter::repeat(name).zip(one.current_topics()));
     let lags: Vec<_> = topics
         .map(|(name, topic)| {
             (

@@ -142,6 +142,14 @@ async fn cancel(
     undo: &MirrorChange,
     connection: &ConnectionArgs,
 ) -> Result<(), Failure> {
+    // The undo would also cancel a cutover that someone else has started since.
+    let current = find_mirror(admin, name).await?;
+    let is_replaced = current.state == MirrorState::FailingOver.name()
+        || (current.state == MirrorState::Promoting.name() && !selection.is_promoting(&current));
+    if is_replaced {
+        return Err(Failure::msg("another cutover has been requested since"));
+    }
+
     admin.alter_mirror(name, undo).await?;
     if let Selection::All = selection {
         return Ok(());
@@ -186,7 +194,7 @@ pub(super) async fn fail_over(
 
         let Some(confirm) = confirm else {
             let headline = format!("dry run of {subject}: {summary}");
-            print_missing(&preview, &headline, connection.output)?;
+            print_missing(&preview, &headline, Times::Current, connection.output)?;
             return match (&preview.progress, connection.output) {
                 (Some(progress), OutputFormat::Text) => print_partition_messages(progress),
                 _ => Ok(()),
@@ -324,11 +332,7 @@ fn print_result(
 ) -> Result<(), Failure> {
     let mut progress = mirror.progress.take().unwrap_or_default();
     let was_promoted = selection.was_promoted(&progress);
-    let remaining = progress
-        .topics
-        .iter()
-        .filter(|topic| topic.earlier_cutover.is_empty())
-        .count();
+    let remaining = progress.current_topics().count();
 
     selection.narrow(&mut progress);
     mirror.progress = Some(progress.clone());
@@ -364,11 +368,12 @@ fn print_result(
             "failed over"
         };
         let missing = format_count(missing, "record");
-        print_missing(
-            mirror,
-            &format!("{verb} {subject}: {topics}, {missing} known to be missing"),
-            format,
-        )?;
+        let headline = format!("{verb} {subject}: {topics}, {missing} known to be missing");
+        let times = match selection {
+            Selection::All => Times::Current,
+            Selection::Topics(_) => Times::MovedOn,
+        };
+        print_missing(mirror, &headline, times, format)?;
     }
 
     if format == OutputFormat::Text {
@@ -378,9 +383,18 @@ fn print_result(
     Ok(())
 }
 
+/// Whether a mirror's last contact and recovery point are those of the cutover.
+#[derive(Clone, Copy)]
+enum Times {
+    Current,
+    /// The mirror has continued with its other topics.
+    MovedOn,
+}
+
 fn print_missing(
     mirror: &DescribedMirror<'_>,
     headline: &str,
+    times: Times,
     format: OutputFormat,
 ) -> Result<(), Failure> {
     output::print_result(format, mirror_to_json(mirror), headline)?;
@@ -391,11 +405,27 @@ fn print_missing(
     else {
         return Ok(());
     };
-    print_times(progress)?;
-    print_field(
-        "also missing",
-        "anything that the source received after the last contact",
-    )?;
+    match times {
+        Times::Current => {
+            print_times(progress)?;
+            print_field(
+                "also missing",
+                "anything that the source received after the last contact",
+            )?;
+        }
+        Times::MovedOn => {
+            if progress.atomicity_caveat == KEEP_ALL_CAVEAT {
+                print_field(
+                    "transactions",
+                    format!("may be visible in part: {KEEP_ALL_CAVEAT}"),
+                )?;
+            }
+            print_field(
+                "also missing",
+                "anything that the source has from LAST SOURCE END on",
+            )?;
+        }
+    }
     if progress.missing_oldest() > 0 {
         let oldest = format_count(progress.missing_oldest(), "record");
         print_field("also missing", format!("the source's oldest {oldest}"))?;

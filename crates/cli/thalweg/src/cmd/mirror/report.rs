@@ -75,7 +75,7 @@ pub(super) fn print_list(
         let figures = mirror.progress.as_ref().map(|progress| {
             let [records, time] = lag_cells(progress.lag());
             [
-                progress.topics.len().to_string(),
+                progress.current_topics().count().to_string(),
                 records,
                 time,
                 (progress.problems.len() + progress.lag().failed_partitions).to_string(),
@@ -176,7 +176,7 @@ pub(super) fn print_mirror(
         return print_field("problem", NO_COORDINATOR);
     };
     let counts = [
-        (progress.topics.len() as i32, "topic"),
+        (progress.current_topics().count() as i32, "topic"),
         (progress.group_count, "group"),
         (progress.acl_count, "ACL"),
     ];

@@ -2,7 +2,9 @@
 
 use cli_common::output::Failure;
 use client::MirrorChange;
-use protocol::messages::describe_mirrors_response::{MirrorProgress, MirroredTopic};
+use protocol::messages::describe_mirrors_response::{
+    DescribedMirror, MirrorProgress, MirroredTopic,
+};
 use protocol::mirror::{
     CutoverKind, KEEP_ALL_CAVEAT, MirrorPartitionState, MirrorState, SCHEMAS_TOPIC,
 };
@@ -94,8 +96,18 @@ impl Selection {
         }
     }
 
+    /// Returns whether the mirror is waiting to promote exactly this selection.
+    pub(super) fn is_promoting(&self, mirror: &DescribedMirror<'_>) -> bool {
+        let is_same = match self {
+            Selection::All => mirror.selection.is_empty(),
+            Selection::Topics(names) => names.iter().eq(&mirror.selection),
+        };
+
+        is_same && mirror.state == MirrorState::Promoting.name()
+    }
+
     pub(super) fn stage(&self, progress: &MirrorProgress<'_>) -> Stage {
-        if let Selection::Topics(names) = self {
+        if let Selection::Topics(_) = self {
             let departed: Vec<_> = self
                 .topics(progress)
                 .filter(|topic| !topic.earlier_cutover.is_empty())
@@ -109,7 +121,8 @@ impl Selection {
             let awaited = departed.iter().copied().chain(registry);
             let mut partitions = awaited.flat_map(|topic| &topic.partitions);
 
-            if departed.len() == names.len() {
+            // A topic that was deleted meanwhile is not in the progress.
+            if !departed.is_empty() && departed.len() == self.topics(progress).count() {
                 let is_writable =
                     partitions.all(|one| one.state == MirrorPartitionState::Stopped.name());
                 return if is_writable {

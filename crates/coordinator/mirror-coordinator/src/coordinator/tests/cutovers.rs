@@ -138,6 +138,12 @@ fn rollback_leaves_out_schemas_and_groups_without_transactions() {
     assert!(!schemas.cutover.unwrap().roll_back);
     assert_eq!(input_offset(coordinator, &mirror, "app"), 10);
     assert_eq!(input_offset(coordinator, &mirror, "reader"), 20);
+
+    let note = coordinator.stored.cutover_notes.first().unwrap();
+    assert!(
+        note.contains("keep their latest offsets: reader."),
+        "{note}"
+    );
 }
 
 #[test]
@@ -307,5 +313,71 @@ fn transaction_with_a_topic_outside_the_mirror_is_not_called_atomic() {
             .atomicity_caveat()
             .unwrap()
             .contains("topic audit")
+    );
+}
+
+#[test]
+fn failover_does_not_split_a_group_from_transactions_that_the_source_does_not_explain() {
+    let coordinator = &mut started();
+    let mut sample = sample(1_000, [10; 4]);
+    let unknown = sample.groups["app"].clone();
+    sample.groups.insert("unknown".to_owned(), unknown);
+    cycle(coordinator, Some(sample), leaders([10; 4]));
+
+    for topic in ["input", "debits"] {
+        let blockers =
+            coordinator.failover_blockers(&cutting_over(CutoverKind::RecoveryPoint, &[topic]));
+
+        assert!(
+            blockers[0].starts_with("group unknown may have transactions"),
+            "{blockers:?}"
+        );
+    }
+}
+
+#[test]
+fn streams_application_may_move_its_own_topics_before_its_input() {
+    let coordinator = &mut started();
+    let repartition = ("reader-by-key-repartition".to_owned(), 0);
+    coordinator
+        .stored
+        .partitions
+        .insert(repartition.clone(), StoredPartition::default());
+    let reader = coordinator.stored.groups.get_mut("reader").unwrap();
+    reader
+        .offsets
+        .insert(repartition.clone(), GroupOffset::at(3));
+
+    let is_refused = |topic: &str, kind| {
+        let selection = [topic.to_owned()].into();
+        coordinator
+            .topic_links()
+            .iter()
+            .any(|link| link.refusal(&selection, kind).is_some())
+    };
+
+    assert!(!is_refused(&repartition.0, CutoverKind::Promotion));
+    assert!(is_refused(&repartition.0, CutoverKind::RecoveryPoint));
+    assert!(is_refused("input", CutoverKind::Promotion));
+}
+
+#[test]
+fn promotion_of_an_output_waits_for_the_lagging_input_of_a_group_that_has_just_stopped() {
+    let coordinator = &mut started();
+    for time in [1_000, 4_000] {
+        cycle(
+            coordinator,
+            Some(sample(time, [10, 10, 10, 20])),
+            leaders([10, 10, 10, 15]),
+        );
+    }
+
+    let blockers =
+        coordinator.promotion_blockers(&cutting_over(CutoverKind::Promotion, &["debits"]));
+
+    let expected = "group reader has stopped at the source, and its offsets in input are still behind on this cluster";
+    assert!(
+        blockers.iter().any(|reason| reason == expected),
+        "{blockers:?}"
     );
 }
