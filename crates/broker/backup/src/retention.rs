@@ -92,12 +92,12 @@ impl Expiry {
         (expiry.offsets > 0).then_some(expiry)
     }
 
-    /// Applies the rules of retention: whole segments are deleted from the start of the log. A chunk counts as one.
+    /// Applies the rules of retention: whole segments are deleted from the start of the log.
     fn add_log(&mut self, log: &RecoveredLog, config: &TopicConfig, now_ms: i64) {
-        let pieces = LogPiece::of(log);
-        let total_bytes = pieces
+        let segments = Segment::of(log, config);
+        let total_bytes = segments
             .iter()
-            .map(|piece| piece.bytes)
+            .map(|segment| segment.bytes)
             .fold(0, u64::saturating_add);
         let mut surplus_bytes = match u64::try_from(config.retention_bytes) {
             Ok(limit) => total_bytes.saturating_sub(limit),
@@ -105,44 +105,66 @@ impl Expiry {
         };
 
         let mut start = log.start;
-        for piece in pieces {
-            let age_ms = now_ms.saturating_sub(piece.timestamp_ms);
+        for segment in segments {
+            let age_ms = now_ms.saturating_sub(segment.timestamp_ms);
             let is_old = config.retention_ms >= 0 && age_ms > config.retention_ms;
-            let is_surplus = surplus_bytes > 0 && surplus_bytes >= piece.bytes;
+            let is_surplus = surplus_bytes > 0 && surplus_bytes >= segment.bytes;
             if !is_old && !is_surplus {
                 break;
             }
 
             self.exceeds_time |= is_old;
             self.exceeds_size |= is_surplus;
-            surplus_bytes = surplus_bytes.saturating_sub(piece.bytes);
-            start = start.max(piece.end_offset);
+            surplus_bytes = surplus_bytes.saturating_sub(segment.bytes);
+            start = start.max(segment.end_offset);
         }
 
         self.offsets = self.offsets.saturating_add(start.saturating_sub(log.start));
     }
 }
 
-/// A segment or a chunk.
-struct LogPiece {
+/// A segment of a restored log.
+struct Segment {
     end_offset: i64,
     bytes: u64,
     timestamp_ms: i64,
 }
 
-impl LogPiece {
-    fn of(log: &RecoveredLog) -> Vec<LogPiece> {
-        let segments = log.segments.iter().map(|segment| LogPiece {
+impl Segment {
+    /// Returns the remote segments of `log`, or an estimate of the local segments that its chunks fill.
+    fn of(log: &RecoveredLog, config: &TopicConfig) -> Vec<Segment> {
+        let remote = log.segments.iter().map(|segment| Segment {
             end_offset: segment.end_offset().0,
             bytes: segment.bytes.into(),
             timestamp_ms: segment.max_timestamp.0,
         });
-        let chunks = log.chunks.iter().map(|chunk| LogPiece {
-            end_offset: chunk.end_offset,
-            bytes: chunk.bytes,
-            timestamp_ms: chunk.last_timestamp_ms,
-        });
-        segments.chain(chunks).collect()
+        let mut segments: Vec<Segment> = remote.collect();
+
+        let mut started_at_ms = 0;
+        for chunk in &log.chunks {
+            let span_ms = chunk.last_timestamp_ms.saturating_sub(started_at_ms);
+            let fits = |last: &Segment| {
+                last.bytes.saturating_add(chunk.bytes) <= config.segment_bytes
+                    && span_ms <= config.segment_ms
+            };
+
+            match segments.last_mut() {
+                Some(last) if fits(last) => {
+                    last.end_offset = chunk.end_offset;
+                    last.bytes += chunk.bytes;
+                    last.timestamp_ms = last.timestamp_ms.max(chunk.last_timestamp_ms);
+                }
+                Some(_) | None => {
+                    started_at_ms = chunk.last_timestamp_ms;
+                    segments.push(Segment {
+                        end_offset: chunk.end_offset,
+                        bytes: chunk.bytes,
+                        timestamp_ms: chunk.last_timestamp_ms,
+                    });
+                }
+            }
+        }
+        segments
     }
 }
 

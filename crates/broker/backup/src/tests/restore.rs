@@ -1,6 +1,6 @@
 //! Tests of what a restore takes from the bucket, and of the configs and ACLs that it gives a topic.
 
-use super::{partition, segments, topic};
+use super::{copied, partition, segments, topic};
 use crate::{
     AclBackup, Backup, Configs, Coverage, Expiry, RecoveredLog, SelectedTopic, SelectionError,
     StoredTopic, TopicBackup, acl_changes, stored_topics,
@@ -192,6 +192,21 @@ fn only_the_exceeded_limit_is_lifted_and_local_limits_stay() {
     let by_size = configs(&[("retention.bytes", "-1"), ("local.retention.bytes", "1")]);
     let limits = [("retention.bytes", "2"), ("local.retention.bytes", "1")];
     assert_eq!(suspend(&limits), Some((5, by_size)));
+}
+
+#[test]
+fn copied_records_expire_only_with_their_whole_segment() {
+    let mut log = copied(0..20, &[(0, 0)], &[(10, 1), (20, 1)]).recover_chunks(2);
+    log.chunks[1].last_timestamp_ms = 1_000;
+
+    let expired = |segment_ms| {
+        let overrides = configs(&[("retention.ms", "500"), ("segment.ms", segment_ms)]);
+        let config = TopicConfig::resolve(&|_| None, &overrides).unwrap();
+        Expiry::of([&log], &config, 1_000).map(|expiry| expiry.offsets)
+    };
+
+    assert_eq!(expired("1000"), None);
+    assert_eq!(expired("999"), Some(10));
 }
 
 #[test]
