@@ -15,11 +15,11 @@ mod sampling;
 mod schemas;
 mod settings;
 mod state_topic;
-pub(crate) mod topics;
+mod topics;
 
 use crate::cluster::{Cluster, MirrorError, check_code};
 use crate::verification::LocalAccess;
-use crate::{LOCAL_TIMEOUT, MirrorManager, TICK, TaskGuard};
+use crate::{LOCAL_TIMEOUT, MirrorManager, TICK, TaskGuard, parse_settings};
 use config::MirrorConfig;
 use futures_util::future::join_all;
 use metadata::{MetadataImage, Mirror};
@@ -671,11 +671,6 @@ impl MirrorTask {
             }),
         );
     }
-}
-
-pub(crate) fn parse_settings(mirror: &Mirror) -> Result<MirrorConfig, MirrorError> {
-    MirrorConfig::parse(&mirror.settings)
-        .map_err(|error| format!("mirror {}: {error}", mirror.name).into())
 }
 
 /// Waits until the definition of a mirror changes.

@@ -12,6 +12,7 @@ mod coordinator;
 mod leaders;
 mod schema_log;
 mod source_security;
+mod source_topics;
 mod verification;
 
 use client::{ChannelOptions, ClientSecurity};
@@ -344,4 +345,9 @@ impl Drop for TaskGuard {
     fn drop(&mut self) {
         self.0.abort();
     }
+}
+
+fn parse_settings(mirror: &Mirror) -> Result<MirrorConfig, MirrorError> {
+    MirrorConfig::parse(&mirror.settings)
+        .map_err(|error| format!("mirror {}: {error}", mirror.name).into())
 }

@@ -11,10 +11,10 @@ mod checksums;
 mod groups;
 mod offsets;
 
-use crate::MirrorManager;
 use crate::cluster::{Cluster, MirrorError};
-use crate::coordinator::topics::{local_topic_defaults, read_source_configs, source_topic};
 use crate::schema_log::SchemaLog;
+use crate::source_topics::{local_topic_defaults, read_source_configs, source_topic};
+use crate::{MirrorManager, parse_settings};
 use client::ChannelOptions;
 use client::acl::Acl;
 use config::MirrorConfig;
@@ -153,7 +153,7 @@ impl Verification {
         mirror: Mirror,
         purpose: Purpose,
     ) -> Result<Verification, MirrorError> {
-        let config = crate::coordinator::parse_settings(&mirror)?;
+        let config = parse_settings(&mirror)?;
 
         let source = manager
             .connect_to_source(&config, Some(&mirror.source_cluster_id))

@@ -10,8 +10,9 @@ mod links;
 mod progress;
 mod recovery_points;
 
+use crate::offsets::PartitionName;
 use crate::sample::SourceSample;
-use crate::stored::{PartitionName, StoredMirror, StoredPartition};
+use crate::stored::{StoredMirror, StoredPartition};
 use crate::transaction_links::ProducerTopics;
 use cutover::SourceActivity;
 use metadata::{Mirror, TopicImage};

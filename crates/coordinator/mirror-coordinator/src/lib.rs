@@ -7,9 +7,11 @@ mod as_pairs;
 mod atomic_cut;
 mod coordinator;
 mod offset_origins;
+mod offsets;
 mod origins;
 mod sample;
 mod schemas;
+mod setting_owner;
 mod settings;
 mod stored;
 mod timeline;
@@ -21,15 +23,15 @@ mod verification;
 pub use acls::{AclPlan, AclPlanner, TopicRole, TopicRoles, acl_covers, local_acls};
 pub use coordinator::MirrorCoordinator;
 pub use offset_origins::{GroupCommit, LocalOffset, LocalOffsets, OffsetOrigin};
+pub use offsets::{GroupOffset, GroupOffsets, Groups, PartitionName};
 pub use origins::{CopiedState, OtherMirrors};
 pub use sample::{SampledPartition, SharePosition, SourceSample};
 pub use schemas::{
     SchemaFacts, SchemaHandling, SubjectDifference, compare_registries, subject_owner,
 };
-pub use settings::{
-    SettingChanges, SettingOwner, Settings, SettingsPlan, SettingsPlanner, local_settings,
-};
-pub use stored::{GroupOffset, GroupOffsets, Groups, PartitionName, StoredMirror};
+pub use setting_owner::{SettingChanges, SettingOwner, Settings};
+pub use settings::{SettingsPlan, SettingsPlanner, local_settings};
+pub use stored::StoredMirror;
 pub use timeline::{OngoingTransaction, RequestSpan, Tick, Timeline};
 pub use topics::{ConfigsError, SourceConfig, SourceTopic, TopicPlan, TopicPlanner, TopicProblem};
 pub use transaction_tracker::TransactionTracker;

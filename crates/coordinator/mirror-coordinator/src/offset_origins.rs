@@ -5,7 +5,7 @@
 //! has delivered from it.
 
 use crate::as_pairs;
-use crate::stored::{GroupOffset, PartitionName};
+use crate::offsets::{GroupOffset, PartitionName};
 use protocol::mirror::OffsetCommitMode;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,7 +4,7 @@
 //! copies do, so that a later mirror of the same source continues with them.
 
 use crate::as_pairs;
-use crate::settings::{CopiedSetting, SettingKey, Settings};
+use crate::setting_owner::{CopiedSetting, SettingKey, Settings};
 use authorizer::Acl;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

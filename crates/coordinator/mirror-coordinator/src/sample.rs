@@ -1,6 +1,6 @@
 //! A sample of the source's offsets.
 
-use crate::stored::{Groups, PartitionName};
+use crate::offsets::{Groups, PartitionName};
 use crate::timeline::Timeline;
 use std::collections::{BTreeMap, BTreeSet};
 

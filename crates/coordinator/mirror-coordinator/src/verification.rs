@@ -7,8 +7,8 @@
 mod checksums;
 mod report;
 
+use crate::offsets::PartitionName;
 use crate::schemas::SubjectDifference;
-use crate::stored::PartitionName;
 use protocol::mirror::MirrorCheck;
 use std::collections::BTreeMap;
 use std::ops::Range;

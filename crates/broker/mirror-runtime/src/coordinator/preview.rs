@@ -3,10 +3,10 @@
 //! It compares the leader epochs of both clusters (KIP-279) as alignment does, but with requests only, because this
 //! broker may lead none of the partitions. It does not compare batches, so alignment may still refuse a partition.
 
-use super::topics::{read_source_configs, source_topic};
 use crate::MirrorManager;
 use crate::cluster::{Cluster, MirrorError, OffsetKind, check_code};
 use crate::schema_log::SchemaLog;
+use crate::source_topics::{read_source_configs, source_topic};
 use config::MirrorConfig;
 use futures_util::{StreamExt, stream};
 use metadata::{MetadataImage, Mirror, TopicImage};

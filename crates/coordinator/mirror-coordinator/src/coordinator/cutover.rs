@@ -3,10 +3,9 @@
 //! A cutover applies to the mirror's selection, or to all its topics. These are its *selected* partitions.
 
 use super::MirrorCoordinator;
+use crate::offsets::{GroupOffset, Groups, PartitionName};
 use crate::sample::SourceSample;
-use crate::stored::{
-    GroupOffset, Groups, PartitionCutover, PartitionName, RecoveryPoint, StoredPartition,
-};
+use crate::stored::{PartitionCutover, RecoveryPoint, StoredPartition};
 use metadata::{Mirror, TopicImage};
 use protocol::messages::alter_mirror_topics_request::{MirrorPartitionEpoch, MirrorTopicChange};
 use protocol::messages::sync_mirror_replicas_response::MirrorLeaderStatus;

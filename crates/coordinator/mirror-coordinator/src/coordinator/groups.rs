@@ -2,7 +2,7 @@
 
 use super::MirrorCoordinator;
 use crate::offset_origins::{GroupCommit, GroupPartition, LocalOffsets, OffsetOrigin};
-use crate::stored::{GroupOffset, GroupOffsets, Groups, PartitionName};
+use crate::offsets::{GroupOffset, GroupOffsets, Groups, PartitionName};
 use metadata::Mirror;
 use protocol::messages::sync_mirror_replicas_response::MirrorLeaderStatus;
 use protocol::mirror::{CutoverKind, MirrorPartitionState, MirrorState, OffsetCommitMode};

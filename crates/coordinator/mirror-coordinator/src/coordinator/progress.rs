@@ -1,7 +1,8 @@
 //! Describes a mirror's progress to its users.
 
 use super::MirrorCoordinator;
-use crate::stored::{PartitionName, StoredPartition};
+use crate::offsets::PartitionName;
+use crate::stored::StoredPartition;
 use crate::verification::describe_missing_start;
 use metadata::Mirror;
 use protocol::messages::describe_mirrors_response::{

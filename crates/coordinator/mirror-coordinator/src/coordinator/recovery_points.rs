@@ -4,8 +4,9 @@ use super::MirrorCoordinator;
 use crate::atomic_cut::{
     PartitionCut, PartitionHistory, Undecided, find_cut, is_idle_in_first_gap,
 };
+use crate::offsets::PartitionName;
 use crate::sample::SourceSample;
-use crate::stored::{PartitionName, PartitionRecoveryPoint, RecoveryPoint};
+use crate::stored::{PartitionRecoveryPoint, RecoveryPoint};
 use protocol::messages::sync_mirror_replicas_response::TransactionFragment;
 use protocol::mirror::is_exempt_from_rollback;
 use std::collections::BTreeMap;
