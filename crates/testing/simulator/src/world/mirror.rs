@@ -323,8 +323,17 @@ impl Simulation {
             .record("cutover", [destination as i64, kind as i64, 0, 0]);
         let is_failback =
             self.model.event_counts.promotions + self.model.event_counts.failovers > 0;
+
+        // The source's applications must not continue in a topic that is added after the others have failed over.
+        let is_source_silent = kind == CutoverKind::Promotion || self.mirror.is_source_cut_off;
+        let starts_by_topic = is_source_silent && self.options.seed % 5 < 2;
+        let choice = (self.options.seed / 5 % 64) as usize;
+
         let progress = Rc::clone(&self.mirror.progress);
         let operator = self.spawn(destination, async move |admin| {
+            if starts_by_topic {
+                operator::cut_over_by_topic(&admin, kind, choice, is_failback, &progress).await?;
+            }
             operator::cut_over(&admin, kind, is_failback, &progress).await
         });
         let mut leaders = Vec::new();
@@ -350,7 +359,14 @@ impl Simulation {
         }
         self.kill_processes();
         (self.mirror.is_source_cut_off, self.mirror.stopping) = (false, None);
-        let (report, journal) = (self.mirror.progress.take(), self.mirror.journal.borrow());
+
+        // The checks treat the topics that went first like all others.
+        let mut report = self.mirror.progress.take();
+        for topic in &mut report.topics {
+            topic.earlier_cutover = "".into();
+        }
+
+        let journal = self.mirror.journal.borrow();
         let incidents = |start| {
             report
                 .partitions()

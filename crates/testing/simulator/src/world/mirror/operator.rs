@@ -7,11 +7,14 @@ use client::{Admin, Error, MirrorChange, Producer, ProducerOptions, ProducerReco
 use protocol::messages::describe_mirrors_response::MirrorProgress;
 use protocol::mirror::{CutoverKind, MirrorPartitionState, MirrorState};
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use tokio::time::{Duration, sleep};
 use types::{ErrorCode, SeededRng};
 
 pub(super) const MIRROR_NAME: &str = "mirror";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How often the operator checks a cutover of some topics before canceling it.
+const MAX_SELECTION_POLLS: usize = 60;
 
 /// Creates the mirror. Then pauses it occasionally and tries to write to its topics, until there is a violation.
 pub(super) async fn supervise(
@@ -95,6 +98,65 @@ async fn write(admin: &Admin, topic: &str, partition: i32) -> Result<(), Error> 
         ..Default::default()
     };
     producer.send(topic, &record).await?.wait().await.map(drop)
+}
+
+/// Requests a cutover of some topics, and waits until they have left the mirror or it is clear that they cannot.
+///
+/// A promotion takes the topic at index `choice`, and those linked to it. A failover takes all topics, because the
+/// mirror may not have seen a transaction that links two of them.
+pub(super) async fn cut_over_by_topic(
+    admin: &Admin,
+    kind: CutoverKind,
+    choice: usize,
+    is_failback: bool,
+    last_seen: &RefCell<MirrorProgress<'static>>,
+) -> Result<(), String> {
+    let progress = next_progress(admin, is_failback, last_seen).await?;
+    let mut selection: BTreeSet<String> = progress
+        .topics
+        .iter()
+        .map(|topic| topic.name.to_string())
+        .collect();
+
+    if kind == CutoverKind::Promotion {
+        selection = linked_topics(&progress, choice);
+    } else if progress.recovery_point_time < 0 {
+        return Ok(());
+    }
+
+    let change = MirrorChange::CutoverTopics(kind, selection);
+    retry_until_ok(async || {
+        allow(
+            admin.alter_mirror(MIRROR_NAME, &change).await,
+            ErrorCode::InvalidRequest,
+        )
+    })
+    .await;
+
+    for _ in 0..MAX_SELECTION_POLLS {
+        let progress = next_progress(admin, is_failback, last_seen).await?;
+        if progress.current_topics().count() < progress.topics.len() {
+            return Ok(());
+        }
+    }
+
+    retry_until_ok(async || admin.alter_mirror(MIRROR_NAME, &MirrorChange::Resume).await).await;
+    Ok(())
+}
+
+/// Returns one topic, and all those that a promotion must take with it.
+fn linked_topics(progress: &MirrorProgress<'_>, choice: usize) -> BTreeSet<String> {
+    let chosen = progress.topics.iter().cycle().nth(choice);
+    let mut selection: BTreeSet<String> =
+        chosen.iter().map(|topic| topic.name.to_string()).collect();
+
+    loop {
+        let mut links = progress.topic_links.iter();
+        match links.find(|link| link.refusal(&selection, CutoverKind::Promotion).is_some()) {
+            Some(split) => selection.extend(split.topics.iter().map(ToString::to_string)),
+            None => return selection,
+        }
+    }
 }
 
 /// Requests a cutover and waits for it. Leaves its report in `last_seen`.
