@@ -238,13 +238,10 @@ async fn read_only_partitions(admin: &Admin, mirror: &DescribedMirror<'_>) -> Ve
         return Vec::new();
     };
 
-    // During a cutover, a partition is stopped before its topic is writable.
-    let is_stopping = mirror.state == MirrorState::Stopping.name();
     let mut read_only = Vec::new();
     for topic in &progress.topics {
         for one in &topic.partitions {
-            let is_stopped = one.state == MirrorPartitionState::Stopped.name();
-            if topic.earlier_cutover.is_empty() && (is_stopping || !is_stopped) {
+            if is_read_only(&mirror.state, &topic.earlier_cutover, &one.state) {
                 read_only.push((&*topic.name, one));
             }
         }
@@ -282,4 +279,30 @@ async fn read_only_partitions(admin: &Admin, mirror: &DescribedMirror<'_>) -> Ve
         });
     }
     losses
+}
+
+/// Returns whether a partition in `state` is deleted with its mirror.
+fn is_read_only(mirror_state: &str, earlier_cutover: &str, state: &str) -> bool {
+    if state != MirrorPartitionState::Stopped.name() {
+        return true;
+    }
+
+    // In the cutover of a whole mirror, a partition is stopped before its topic is writable.
+    mirror_state == MirrorState::Stopping.name() && earlier_cutover.is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_read_only;
+    use protocol::mirror::CutoverKind;
+
+    #[test]
+    fn topic_whose_own_cutover_is_unfinished_is_counted() {
+        let cutover = CutoverKind::RecoveryPoint.name();
+
+        assert!(is_read_only("mirroring", cutover, "waiting"));
+        assert!(!is_read_only("mirroring", cutover, "stopped"));
+        assert!(!is_read_only("stopping", cutover, "stopped"));
+        assert!(is_read_only("stopping", "", "stopped"));
+    }
 }
