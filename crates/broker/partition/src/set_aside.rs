@@ -8,6 +8,7 @@ use crate::partition::Partition;
 use log_dirs::{DiskWriter, LogDirHandle, SpaceReservation};
 use partition_log::{DiskError, OpenMode};
 use record::Batches;
+use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use types::{ApiError, ErrorCode, Offset, Uuid};
@@ -38,7 +39,7 @@ pub enum SetAsideError {
 /// failed attempt leaves nothing behind.
 ///
 /// # Errors
-/// See [`SetAsideError`]. A write error other than a lack of space also takes the log directory offline.
+/// See [`SetAsideError`]. A failure of the disk also takes the log directory offline.
 pub async fn set_aside(
     manager: &ReplicaManager,
     partition: &Partition,
@@ -163,9 +164,27 @@ impl RecordCopy<'_> {
         }
 
         if let SetAsideError::Write(error) = cause
-            && !partition_log::is_out_of_space(&error.source)
+            && is_disk_failure(&error.source)
         {
             self.handle.report_failure(error);
         }
+    }
+}
+
+/// Returns whether a failed write must take the log directory offline. The operator or a short retention may delete a
+/// stray directory at any time, even during the copy.
+fn is_disk_failure(error: &io::Error) -> bool {
+    !partition_log::is_out_of_space(error) && error.kind() != io::ErrorKind::NotFound
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_disk_failure;
+    use std::io;
+
+    #[test]
+    fn deletion_of_an_unfinished_copy_is_not_a_disk_failure() {
+        assert!(!is_disk_failure(&io::ErrorKind::NotFound.into()));
+        assert!(is_disk_failure(&io::Error::other("input/output error")));
     }
 }
