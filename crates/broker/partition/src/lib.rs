@@ -710,12 +710,7 @@ fn resolve_config(
             .expect("the default configs should be valid")
     });
     resolved.mirror = image.mirror_of_topic(topic);
-    if follows_source_log_start(image, topic) {
-        // The mirror moves the log start offset after the source's. With its own retention, the topic would lose
-        // records that the source keeps, for example because the source's retention was raised during a pause.
-        resolved.retention_ms = -1;
-        resolved.retention_bytes = -1;
-    }
+    apply_mirror_retention(image, topic, &mut resolved);
     if metadata::is_internal_topic(topic) || topic == remote_log::METADATA_TOPIC {
         // Always use fsync durability for internal topics and the remote log metadata topic. Clients rely on committed
         // offsets, so a crash must not roll them back. The remote log metadata must not be rolled back either, because
@@ -728,15 +723,30 @@ fn resolve_config(
     (resolved, log)
 }
 
-/// Returns whether a topic is mirrored, and only its source decides which records expire.
-fn follows_source_log_start(image: &MetadataImage, topic: &str) -> bool {
+/// Overrides the retention that a mirror has copied. With that, the topic would lose records that the source keeps,
+/// for example because the source's retention was raised during a pause.
+fn apply_mirror_retention(image: &MetadataImage, topic: &str, resolved: &mut TopicConfig) {
     let Some(link) = image.active_mirror_link(topic) else {
-        return false;
+        return;
     };
     if link.is_reserved || link.has_unknown_configs {
-        return false;
+        return;
+    }
+    let Some(mut mirror) = link.mirror.and_then(|name| image.mirror(&name)) else {
+        return;
+    };
+
+    let standby_setting = mirror.settings.remove("standby.retention.ms");
+    let is_chosen_per_topic = !config::has_source_retention(&mirror.settings);
+    if is_chosen_per_topic {
+        return;
     }
 
-    let mirror = link.mirror.and_then(|name| image.mirror(&name));
-    mirror.is_some_and(|mirror| config::has_source_retention(&mirror.settings))
+    // A new standby retention reaches the topic's configs only while the mirror is running and can reach its source.
+    let standby_ms = standby_setting.and_then(|ms| ms.trim().parse::<i64>().ok());
+    resolved.retention_ms = match standby_ms {
+        Some(ms) if ms > 0 && resolved.retention_ms >= 0 => ms.max(resolved.retention_ms),
+        Some(_) | None => -1,
+    };
+    resolved.retention_bytes = -1;
 }

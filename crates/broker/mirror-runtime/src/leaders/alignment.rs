@@ -97,7 +97,7 @@ impl Alignment<'_> {
         let Some(mut removal) = self.find_repair(&log, source_start).await? else {
             return Ok(None);
         };
-        self.check_standby_retention(&log, source_start, removal.target)?;
+        self.check_own_retention(manager, &log, source_start, removal.target)?;
 
         if self.config.sets_records_aside && self.assignment.is_current() {
             removal.set_aside(manager, leader).await?;
@@ -251,18 +251,15 @@ impl Alignment<'_> {
         Ok(removal)
     }
 
-    /// Fails if a truncation would remove the records that only the standby retention has kept.
-    fn check_standby_retention(
+    /// Fails if a truncation would remove records that the source has deleted, and that this cluster must keep.
+    fn check_own_retention(
         &self,
+        manager: &MirrorManager,
         log: &MirroredLog,
         source_start: Offset,
         target: TruncationTarget,
     ) -> Result<(), Problem> {
         let partition = &self.assignment.leader.partition;
-        let has_own_retention = self
-            .config
-            .standby_retention_ms(&partition.tp.topic)
-            .is_some();
         let retained_end = source_start.min(log.log_end);
 
         let removes_all = match target {
@@ -272,17 +269,40 @@ impl Alignment<'_> {
                 offset < log.cleaner_offset && partition.configs().0.is_compacted
             }
         };
-        if !has_own_retention || !removes_all || log.log_start >= retained_end {
+        if !removes_all || log.log_start >= retained_end {
             return Ok(());
         }
 
+        let standby_ms = self.config.standby_retention_ms(&partition.tp.topic);
+        let advice = if standby_ms.is_some() {
+            "despite standby.retention.ms. Save the records that you need. Adding the topic to the mirror's \
+             standby.retention.exclude"
+        } else if self.awaits_configs(manager) {
+            "although the topic's retention is unknown. Save the records that you need. Setting its retention.ms on \
+             this cluster"
+        } else {
+            return Ok(());
+        };
+
         Err(Problem::Failure(format!(
             "the log must restart at the source's first offset, {source_start}, which would remove offsets {} to {} \
-             despite standby.retention.ms. Save the records that you need. Adding the topic to the mirror's \
-             standby.retention.exclude then destroys them, and continues mirroring",
+             {advice} then destroys them, and continues mirroring",
             log.log_start,
             retained_end.plus(-1)
         )))
+    }
+
+    /// Returns whether the source denies DescribeConfigs on the topic, and the operator has not let it lose records.
+    fn awaits_configs(&self, manager: &MirrorManager) -> bool {
+        let partition = &self.assignment.leader.partition;
+
+        // The leader's copy of the link does not follow a change of the permission.
+        let image = manager.replicas.context.image();
+        let link = image.active_mirror_link(&partition.tp.topic);
+        let has_unknown_configs = link.is_some_and(|link| link.has_unknown_configs);
+
+        let config = partition.configs().0;
+        has_unknown_configs && config.retention_ms < 0 && config.retention_bytes < 0
     }
 
     /// Returns the offset from which the local records are not the source's, if there is one.

@@ -30,16 +30,16 @@ impl Site {
         range.await.expect("the leader should respond").0
     }
 
-    /// Waits until retention has run, by letting it delete the records of a topic of its own.
-    async fn wait_for_retention(&self) {
-        let created = create(&self.client, "expiring", &[("retention.ms", "1")]).await;
+    /// Waits until retention has run, by letting it delete the records of the new `topic`.
+    async fn wait_for_retention(&self, topic: &str) {
+        let created = create(&self.client, topic, &[("retention.ms", "1")]).await;
         created.expect("the topic should be created");
 
         // The first pass may have reached the other topics before this call.
         for end in [1, 2] {
-            self.produce("expiring", 0..1).await;
+            self.produce(topic, 0..1).await;
             wait_until("retention has run", async || {
-                self.log_start("expiring").await == end
+                self.log_start(topic).await == end
             })
             .await;
         }
@@ -116,9 +116,17 @@ async fn promotion_does_not_leave_the_oldest_records_behind_unasked() {
 
     destination.mirror_from(&source, &[]).await;
     destination.wait_for_offset("t", 10).await;
-    destination.wait_for_retention().await;
+    destination.wait_for_retention("first").await;
     assert_eq!(destination.log_start("t").await, 0);
 
+    // A paused mirror does not update the topic's configs, so the copied retention must stay without effect.
+    destination.pause().await;
+    destination.set("standby.retention.ms", "-1").await;
+    destination.wait_for_retention("expiring").await;
+    assert_eq!(destination.log_start("t").await, 0);
+
+    destination.set("standby.retention.ms", "0").await;
+    destination.change(MirrorChange::Resume).await;
     destination
         .set("topic.properties.exclude", "retention.ms")
         .await;
@@ -187,15 +195,30 @@ async fn topic_whose_configs_are_denied_keeps_all_records_until_the_operator_set
     source.admin.delete_records("t", 0, 5).await.unwrap();
     source.produce("t", 10..11).await;
     destination.wait_for_offset("t", 11).await;
-    destination.wait_for_retention().await;
+    destination.wait_for_retention("expiring").await;
     assert_eq!(destination.log_start("t").await, 0);
+
+    // The log cannot have a gap, and must not restart after one by itself.
+    destination.pause().await;
+    source.produce("t", 11..20).await;
+    source.admin.delete_records("t", 0, 20).await.unwrap();
+    destination.change(MirrorChange::Resume).await;
+    destination
+        .wait_for_partition("t", |one| {
+            one.state == "failed" && one.reason.contains("would remove offsets 0 to 10")
+        })
+        .await;
+    destination.assert_values("t", 0..11).await;
 
     let topic = ConfigResource::Topic("t".to_owned());
     set_config(&destination.client, &topic, "retention.ms", Some("1"))
         .await
         .unwrap();
+
+    // A changed setting ends the long backoff of a failed partition.
+    destination.set("sync.interval.ms", "49").await;
     wait_until("the operator's retention applies", async || {
-        destination.log_start("t").await == 11
+        destination.log_start("t").await == 20
     })
     .await;
 
