@@ -284,6 +284,7 @@ impl MirrorCoordinator {
     }
 
     fn set_source_groups(&mut self, sample: &SourceSample) {
+        self.record_moved_groups();
         let before = std::mem::replace(&mut self.stored.groups, sample.groups.clone());
 
         // Departing topics are no longer sampled, but their offsets have yet to be committed.

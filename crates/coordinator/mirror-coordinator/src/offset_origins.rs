@@ -88,12 +88,14 @@ impl OffsetOrigins {
         }
     }
 
-    /// Records a start offset before it is requested.
+    /// Records a start offset before it is requested. However many requests fail, `current_start` stays known as a copy
+    /// if it is one.
     pub(crate) fn on_share_start(
         &mut self,
         key: GroupPartition,
         start: i64,
         mode: OffsetCommitMode,
+        current_start: Option<i64>,
     ) {
         if mode == OffsetCommitMode::Own {
             self.share_starts.remove(&key);
@@ -104,7 +106,8 @@ impl OffsetOrigins {
         starts.retain(|known| *known != start);
         starts.push(start);
         if starts.len() > MAX_SHARE_STARTS {
-            starts.remove(0);
+            let oldest_unused = usize::from(Some(starts[0]) == current_start);
+            starts.remove(oldest_unused);
         }
     }
 

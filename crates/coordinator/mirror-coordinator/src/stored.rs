@@ -80,6 +80,10 @@ pub struct StoredMirror {
     pub(crate) recovery_point: Option<RecoveryPoint>,
     /// The latest offsets of the source's groups.
     pub groups: Groups,
+    /// Those of `groups` that have had offsets in a departed topic. Their application runs on this cluster, even if it
+    /// still reads mirrored topics.
+    #[serde(default)]
+    pub(crate) moved_groups: BTreeSet<String>,
     #[serde(flatten)]
     pub(crate) offset_origins: OffsetOrigins,
 }

@@ -111,19 +111,6 @@ impl MirrorTask {
         parse_fence(&self.core.stored.acl_fence)
     }
 
-    /// Returns the groups that read only topics whose ACLs follow the source.
-    pub(super) fn following_groups(&self, topics: &TopicRoles) -> BTreeSet<String> {
-        let mut following = BTreeSet::new();
-
-        for (id, group) in &self.core.stored.groups {
-            let mut roles = group.offsets.keys().map(|(topic, _)| topics.get(topic));
-            if roles.all(|role| role == Some(&TopicRole::Following)) {
-                following.insert(id.clone());
-            }
-        }
-        following
-    }
-
     /// Returns the role of each topic, except for the internal ones that every cluster has.
     pub(super) fn topic_roles(&self, image: &MetadataImage) -> Result<TopicRoles, MirrorError> {
         // Another mirror may share ACLs with this one, so its fence applies as soon as it is requested.
@@ -144,11 +131,20 @@ impl MirrorTask {
                 roles.insert(topic.name().to_string(), role);
             }
         }
+
+        // An application that has moved may delete a topic and create it again, as when Kafka Streams is reset.
+        for name in self.mirror.departed.keys() {
+            roles.entry(name.clone()).or_insert(TopicRole::Promoted);
+        }
         Ok(roles)
     }
 
     fn topic_role(&self, topic: &TopicImage, image: &MetadataImage, fences: &Fences) -> TopicRole {
         let name = &**topic.name();
+        if self.mirror.departed.contains_key(name) && image.mirror_of_topic(name).is_none() {
+            return TopicRole::Promoted;
+        }
+
         let link = image.mirror_link(topic.id());
         let Some(link) = link.filter(|link| !link.is_reserved) else {
             return TopicRole::Local;
@@ -202,7 +198,7 @@ impl MirrorTask {
             config: &self.config,
             topics: &topics,
             local: &local_acls(&image),
-            following_groups: &self.following_groups(&topics),
+            following_groups: &self.core.following_groups(&topics),
             others: &self.state_topic.other_mirrors(self.mirror.id, &image),
             now: self.manager.now(),
         };

@@ -76,7 +76,7 @@ impl MirrorTask {
 
         // Once applications start to move, their settings are cleaned up at the source.
         let topics = self.topic_roles(&image)?;
-        let following_groups = self.following_groups(&topics);
+        let following_groups = self.core.following_groups(&topics);
         let has_moved_topics = !self.mirror.departed.is_empty()
             || topics.values().any(|role| *role == TopicRole::Fenced);
         let config = &self.config;

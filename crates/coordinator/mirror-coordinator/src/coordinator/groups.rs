@@ -1,6 +1,7 @@
 //! Decides which offsets the groups get on this cluster.
 
 use super::MirrorCoordinator;
+use crate::acls::{TopicRole, TopicRoles};
 use crate::offset_origins::{GroupCommit, GroupPartition, LocalOffsets, OffsetOrigin};
 use crate::offsets::{GroupOffset, GroupOffsets, Groups, PartitionName};
 use metadata::Mirror;
@@ -148,7 +149,7 @@ impl MirrorCoordinator {
             }
         }
 
-        self.record_share_starts(group, &commit);
+        self.record_share_starts(group, &commit, current);
         commit
     }
 
@@ -194,7 +195,7 @@ impl MirrorCoordinator {
             commit.offsets.insert(name.clone(), (lowered, mode));
         }
 
-        self.record_share_starts(group, &commit);
+        self.record_share_starts(group, &commit, current);
         commit
     }
 
@@ -283,16 +284,18 @@ impl MirrorCoordinator {
         is_stopped.then_some(leader.log_end_offset)
     }
 
-    fn record_share_starts(&mut self, group: &str, commit: &GroupCommit) {
+    fn record_share_starts(&mut self, group: &str, commit: &GroupCommit, current: &LocalOffsets) {
         if !commit.is_share_group {
             return;
         }
 
         for (name, (start, mode)) in &commit.offsets {
             let key = (group.to_owned(), name.clone());
+            let current_start = current.get(name).map(|local| local.committed.offset);
+
             self.stored
                 .offset_origins
-                .on_share_start(key, start.offset, *mode);
+                .on_share_start(key, start.offset, *mode, current_start);
         }
     }
 
@@ -327,10 +330,40 @@ impl MirrorCoordinator {
         ));
     }
 
+    /// Returns the groups that read only topics whose ACLs follow the source, and have read no departed one.
+    #[must_use]
+    pub fn following_groups(&self, topics: &TopicRoles) -> BTreeSet<String> {
+        let is_following =
+            |(topic, _): &PartitionName| topics.get(topic) == Some(&TopicRole::Following);
+        let mut following = BTreeSet::new();
+
+        for (id, group) in &self.stored.groups {
+            let has_moved = self.stored.moved_groups.contains(id);
+            if !has_moved && !group.offsets.is_empty() && group.offsets.keys().all(is_following) {
+                following.insert(id.clone());
+            }
+        }
+        following
+    }
+
+    /// Remembers the groups of the departed topics, before a sample without those topics replaces their offsets.
+    pub(super) fn record_moved_groups(&mut self) {
+        let has_departed = |name: &PartitionName| self.stored.departed.contains_key(name);
+
+        for (id, group) in &self.stored.groups {
+            if group.offsets.keys().any(has_departed) {
+                self.stored.moved_groups.insert(id.clone());
+            }
+        }
+    }
+
     /// Bounds what is remembered about the groups and partitions that the source no longer has.
     pub(super) fn forget_deleted_groups(&mut self) {
         let groups = &self.stored.groups;
 
+        self.stored
+            .moved_groups
+            .retain(|id| groups.contains_key(id));
         self.stored.offset_origins.prune(|(id, name)| {
             groups
                 .get(id)

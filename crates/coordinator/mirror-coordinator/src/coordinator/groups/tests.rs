@@ -1,10 +1,12 @@
 //! Tests which offsets of a group the mirror may change.
 
 use crate::OffsetOrigin::{Source, ThisCluster};
+use crate::stored::StoredPartition;
 use crate::{
     GroupCommit, GroupOffset, GroupOffsets, LocalOffset, LocalOffsets, MirrorCoordinator,
-    OffsetOrigin, PartitionName,
+    OffsetOrigin, PartitionName, SourceSample, TopicRole, TopicRoles,
 };
+use protocol::mirror::MirrorState;
 use protocol::mirror::OffsetCommitMode::{self, Follow, Own, Replace};
 
 fn partition(topic: &str, index: i32) -> PartitionName {
@@ -95,6 +97,51 @@ fn share_group_follows_until_it_is_read_or_reset_here() {
     ] {
         let commit = coordinator.plan_group_commit("g", &at(100, true), &current, false);
         assert_eq!(change(commit), expected);
+    }
+}
+
+#[test]
+fn share_group_still_follows_after_many_failed_requests() {
+    let mut coordinator = MirrorCoordinator::default();
+    coordinator.plan_group_commit("g", &at(10, true), &LocalOffsets::new(), false);
+
+    for target in 11..30 {
+        let unchanged = current(10, Source);
+        let commit = coordinator.plan_group_commit("g", &at(target, true), &unchanged, false);
+        assert_eq!(change(commit), Some((target, Follow)));
+    }
+}
+
+#[test]
+fn group_that_has_moved_with_one_topic_does_not_follow_with_its_mirrored_input() {
+    let repartition = partition("app-repartition", 0);
+    let mut both = at(5, false);
+    both.offsets.insert(repartition.clone(), GroupOffset::at(5));
+
+    let mut coordinator = MirrorCoordinator::default();
+    let stored = &mut coordinator.stored;
+    stored.groups.insert("app".to_owned(), both);
+    stored
+        .departed
+        .insert(repartition, StoredPartition::default());
+
+    let sample = SourceSample {
+        groups: ["app", "other"]
+            .map(|id| (id.to_owned(), at(5, false)))
+            .into(),
+        has_all_groups: true,
+        ..SourceSample::default()
+    };
+    let topics = TopicRoles::from([("t".to_owned(), TopicRole::Following)]);
+
+    for _cycle in 0..2 {
+        coordinator.on_sample(MirrorState::Mirroring, Some(sample.clone()));
+        assert_eq!(
+            Vec::from_iter(coordinator.following_groups(&topics)),
+            ["other"]
+        );
+
+        coordinator = MirrorCoordinator::new(coordinator.stored);
     }
 }
 

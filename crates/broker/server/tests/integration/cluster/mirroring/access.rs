@@ -1,6 +1,7 @@
 //! ACLs, quotas and group configs through the life of a migration.
 
-use super::{AUTHORIZER, Site};
+use super::by_topic::{cutover_of, is_writable};
+use super::{AUTHORIZER, Site, create};
 use crate::cluster::nodes::wait_until;
 use crate::cluster::set_config;
 use client::acl::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
@@ -164,4 +165,56 @@ async fn access_follows_a_recreated_mirror_until_it_is_fenced() {
     destination
         .wait_for_acls(&[may_write("app", "t"), may_write("later", "v")])
         .await;
+}
+
+#[tokio::test]
+async fn departed_topic_keeps_its_acls_while_it_is_deleted_and_created_again() {
+    let source = Site::source("mirror-departed-acls", 1, AUTHORIZER).await;
+    let destination = Site::destination("mirror-departed-acls", 1, AUTHORIZER).await;
+    source.create_with("t", 0..1).await;
+    source.create_with("u", 0..1).await;
+    let grant = may_write("app", "t");
+    source
+        .admin
+        .create_acls(std::slice::from_ref(&grant))
+        .await
+        .unwrap();
+    destination.mirror_from(&source, &[]).await;
+    destination.wait_for_offset("t", 1).await;
+
+    destination
+        .change(cutover_of(CutoverKind::KeepAll, &["t"]))
+        .await;
+    destination
+        .wait_for(|progress| is_writable(progress, "t"))
+        .await;
+    wait_until("the topic is released", async || {
+        destination.admin.delete_topic("t").await.is_ok()
+    })
+    .await;
+    wait_until("the broker has removed the topic", async || {
+        let configs = destination
+            .admin
+            .describe_configs(&ConfigResource::Topic("t".to_owned()))
+            .await;
+        configs.is_err()
+    })
+    .await;
+
+    // The change to the other topic shows when the mirror has compared the ACLs.
+    let denial = Acl {
+        permission: Permission::Deny,
+        ..grant.clone()
+    };
+    let marker = may_write("marker", "u");
+    source
+        .admin
+        .create_acls(&[denial, marker.clone()])
+        .await
+        .unwrap();
+    destination.wait_for_acls(&[grant.clone(), marker]).await;
+
+    create(&destination.client, "t", &[]).await.unwrap();
+    source.revoke("marker").await;
+    destination.wait_for_acls(&[grant]).await;
 }

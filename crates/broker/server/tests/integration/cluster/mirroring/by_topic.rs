@@ -8,11 +8,11 @@ use protocol::messages::describe_mirrors_response::MirrorProgress;
 use protocol::mirror::CutoverKind;
 use types::ErrorCode;
 
-fn cutover_of(kind: CutoverKind, topics: &[&str]) -> MirrorChange {
+pub(super) fn cutover_of(kind: CutoverKind, topics: &[&str]) -> MirrorChange {
     MirrorChange::CutoverTopics(kind, topics.iter().map(|name| (*name).to_owned()).collect())
 }
 
-fn is_writable(progress: &MirrorProgress<'_>, topic: &str) -> bool {
+pub(super) fn is_writable(progress: &MirrorProgress<'_>, topic: &str) -> bool {
     let mut departed = progress
         .topics
         .iter()
