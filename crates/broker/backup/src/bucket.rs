@@ -1,7 +1,9 @@
 //! Finds the topics that have segments in the store, and relates them to a backup, which may be older than they are.
 
 use crate::format::{Backup, Configs, Coverage, PartitionBackup, TopicBackup};
-use remote_log::layout::{LOG_SUFFIX, MANIFEST_SUFFIX};
+use crate::recovery::RecoveredLog;
+use remote_log::TopicIdPartition;
+use remote_log::layout::{LOG_SUFFIX, MANIFEST_SUFFIX, SegmentDirectory};
 use std::collections::{BTreeMap, BTreeSet};
 use types::Uuid;
 
@@ -81,6 +83,23 @@ impl StoredTopic {
             partitions: vec![PartitionBackup::default(); self.partition_count],
         }
     }
+
+    /// Returns a stand-in for a partition that was added after the backup of the topic that is restored as `new_name`.
+    fn added_partition(&self, index: i32, new_name: &str) -> PartitionBackup {
+        let mut partition = PartitionBackup::default();
+
+        // The directories of the segments keep the old name.
+        if new_name != self.name {
+            let tp = TopicIdPartition {
+                topic: self.name.clone(),
+                topic_id: self.id,
+                partition: index,
+            };
+            let directory = SegmentDirectory::for_uploads(&tp);
+            partition.directories.push(directory);
+        }
+        partition
+    }
 }
 
 impl Backup {
@@ -122,12 +141,21 @@ impl Backup {
 }
 
 impl TopicBackup {
+    /// Returns whether the segments of this topic may have records of `partition` that its recovered `copy` lacks. A
+    /// tiered topic is copied if it is named like a repartition topic, but can be too large for that.
+    #[must_use]
+    pub fn needs_segments(&self, partition: &PartitionBackup, copy: &RecoveredLog) -> bool {
+        self.is_enabled("remote.storage.enable") && partition.missing_offsets(copy) > 0
+    }
+
+    fn is_enabled(&self, config: &str) -> bool {
+        let value = self.configs.get(config);
+        value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    }
+
     fn extend_to_stored(&mut self, stored: &StoredTopic, changes: &mut Vec<String>) {
         let name = &self.name;
-        let deletes_segments = self
-            .configs
-            .get("remote.log.delete.on.disable")
-            .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+        let deletes_segments = self.is_enabled("remote.log.delete.on.disable");
 
         match self.coverage {
             Coverage::Tiered | Coverage::TieredWithDelay => {}
@@ -138,6 +166,13 @@ impl TopicBackup {
                 changes.push(format!(
                     "topic {name}: tiered storage was enabled after the backup; restoring the uploaded records"
                 ));
+            }
+            Coverage::Copied if self.is_enabled("remote.storage.enable") => {
+                changes.push(format!(
+                    "topic {name}: it was backed up as a repartition topic, so its segments in the bucket are restored \
+                     only for partitions whose copy is incomplete"
+                ));
+                return;
             }
             Coverage::NotTiered | Coverage::Copied | Coverage::CopyDisabled => {
                 changes.push(format!(
@@ -150,8 +185,9 @@ impl TopicBackup {
 
         let backed_up = self.partitions.len();
         if stored.partition_count > backed_up {
+            let added = (0..).take(stored.partition_count).skip(backed_up);
             self.partitions
-                .resize(stored.partition_count, PartitionBackup::default());
+                .extend(added.map(|index| stored.added_partition(index, name)));
             changes.push(format!(
                 "topic {name}: partitions were added after the backup; restoring {} instead of {backed_up}, but there \
                  may have been more",

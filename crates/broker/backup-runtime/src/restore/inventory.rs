@@ -37,7 +37,10 @@ impl RestorePlan {
                 Coverage::Tiered | Coverage::TieredWithDelay => {
                     self.recover_tiered(&tp, partition, &mut damage).await?
                 }
-                Coverage::Copied => self.recover_copied(partition, &mut damage).await?,
+                Coverage::Copied => {
+                    self.recover_copied_or_tiered(topic, &tp, partition, &mut damage)
+                        .await?
+                }
                 Coverage::CopyDisabled | Coverage::NotTiered => partition.recover_nothing(),
             };
             Ok::<_, BackupError>((tp, log, damage))
@@ -79,6 +82,27 @@ impl RestorePlan {
         let mut selected = self.selected.iter();
         let is_unknown = selected.any(|topic| topic.id == topic_id && !topic.is_backed_up);
         self.options.source == BackupSource::TakeOver && !is_unknown
+    }
+
+    /// Recovers the copy of a partition, unless its remote segments have more of the backup's records.
+    async fn recover_copied_or_tiered(
+        &self,
+        topic: &TopicBackup,
+        tp: &TopicIdPartition,
+        partition: &PartitionBackup,
+        damage: &mut Vec<String>,
+    ) -> Result<RecoveredLog, BackupError> {
+        let copy = self.recover_copied(partition, damage).await?;
+        if !topic.needs_segments(partition, &copy) {
+            return Ok(copy);
+        }
+
+        let tiered = self.recover_tiered(tp, partition, damage).await?;
+        if partition.missing_offsets(&tiered) < partition.missing_offsets(&copy) {
+            Ok(tiered)
+        } else {
+            Ok(copy)
+        }
     }
 
     /// Reads every chunk, so that damage is found before the cluster is changed.

@@ -100,6 +100,33 @@ fn later_partitions_and_uploads_extend_a_topic() {
 }
 
 #[test]
+fn renamed_topic_finds_the_segments_of_partitions_that_were_added_after_the_backup() {
+    let mut backup = backup_of(tiered(1, &[]));
+    backup.select(&["t".to_owned()], Some("copy"), &[]).unwrap();
+
+    assert_eq!(backup.extend_to_stored(&[stored("t", 1, 3)]).len(), 1);
+
+    let partitions = backup.topics[0].partitions.iter();
+    let directories = partitions.flat_map(|partition| &partition.directories);
+    let paths: Vec<_> = directories.map(|one| one.path.clone()).collect();
+    let expected = [0, 1, 2].map(|index| format!("t-{}/{index}/", Uuid(1)));
+    assert_eq!(paths, expected);
+}
+
+#[test]
+fn incomplete_copy_of_a_tiered_topic_needs_its_segments() {
+    let partition = copied(0..20, &[(0, 0)], &[(10, 1), (20, 1)]);
+    let needs_segments = |topic: TopicBackup, chunks| {
+        topic.needs_segments(&partition, &partition.recover_chunks(chunks))
+    };
+
+    assert!(needs_segments(tiered(1, &[]), 0));
+    assert!(needs_segments(tiered(1, &[]), 1));
+    assert!(!needs_segments(tiered(1, &[]), 2));
+    assert!(!needs_segments(topic(1, partition.clone()), 0));
+}
+
+#[test]
 fn selection_prefers_the_backup_and_rejects_ambiguous_names() {
     let unknown = [stored("t", 2, 1), stored("u", 3, 1), stored("u", 4, 1)];
     let select = |names: &[&str]| {
