@@ -189,7 +189,7 @@ impl TopicPlanner<'_> {
             Err(ConfigsError::Unavailable(reason)) => return Err(reason.clone()),
         };
         let configs = if has_unknown_configs {
-            notes.push(configs::describe_denial(name));
+            notes.push(self.describe_denial(name));
             self.lossless_configs(name)
         } else {
             self.copied_configs(name, all_configs, local.is_none(), notes)

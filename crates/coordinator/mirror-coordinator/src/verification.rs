@@ -101,6 +101,24 @@ impl Report {
         source.start.max(local.start)..source.end.min(local.end)
     }
 
+    /// Checks that a mirrored partition does not end after the source's, whose end must have been read later.
+    pub fn check_surplus(
+        &mut self,
+        (topic, index): &PartitionName,
+        local_end: i64,
+        later_source_end: i64,
+    ) {
+        if local_end <= later_source_end {
+            return;
+        }
+
+        let message = format!(
+            "{topic}-{index} has offsets {later_source_end} to {}, which the source has lost or never had",
+            local_end - 1
+        );
+        self.add(MirrorCheck::LogEnds, topic, Severity::Difference, message);
+    }
+
     /// Compares the offsets of a group. A group that is behind counts with the severity `if_behind`.
     pub fn check_group(
         &mut self,

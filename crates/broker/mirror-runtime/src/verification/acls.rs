@@ -41,6 +41,7 @@ impl Verification {
         };
         let local = local_acls(image);
         let has_frozen_topics = self.has_frozen_topics(image);
+        let has_authorizer = self.manager.replicas.context.config.has_authorizer;
         let topics: BTreeSet<String> = stages.keys().cloned().collect();
 
         for acl in at_source.iter().filter(|acl| self.is_selected(acl)) {
@@ -56,7 +57,10 @@ impl Verification {
 
             report.count(MirrorCheck::Acls, 1);
             if !local.contains(*acl) {
-                let severity = if self.follows_source(acl, stages, has_frozen_topics) {
+                // Without an authorizer, the mirror runs if the operator has excluded the ACLs of its topics.
+                let is_required = has_authorizer || acl.resource_type == ResourceType::Topic;
+                let severity = if is_required && self.follows_source(acl, stages, has_frozen_topics)
+                {
                     Severity::Difference
                 } else {
                     Severity::Warning

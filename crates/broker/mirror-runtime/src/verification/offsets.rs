@@ -41,6 +41,18 @@ impl Verification {
         let source_starts = list(&self.source, &partitions, OffsetKind::LogStart).await;
         let local_ends = list(&self.local, &partitions, OffsetKind::HighWatermark).await;
 
+        // A partition may only seem to be ahead, because the source has grown since it was read.
+        let is_ahead = |name: &&PartitionName| {
+            stages[&name.0] == TopicStage::Mirrored
+                && local_ends.get(*name) > source.ends.get(*name)
+        };
+        let ahead = Vec::from_iter(partitions.iter().filter(is_ahead).cloned());
+        for (name, later_end) in list(&self.source, &ahead, OffsetKind::HighWatermark).await {
+            if let Some(local_end) = local_ends.get(&name) {
+                report.check_surplus(&name, *local_end, later_end);
+            }
+        }
+
         let is_cut_over = |(topic, _): &&PartitionName| stages[topic] == TopicStage::CutOver;
         let cutover_offsets = self
             .cutover_offsets(partitions.iter().filter(is_cut_over))

@@ -65,7 +65,7 @@ impl TopicPlanner<'_> {
             Ok(configs) => configs,
             Err(ConfigsError::Denied) => {
                 report.count_skipped(check, 1);
-                return report.add(check, topic, Severity::Warning, describe_denial(topic));
+                return report.add(check, topic, Severity::Warning, self.describe_denial(topic));
             }
             Err(ConfigsError::Unavailable(reason)) => {
                 let message =
@@ -117,9 +117,13 @@ impl TopicPlanner<'_> {
     pub(super) fn lossless_configs(&self, topic: &str) -> Vec<MirrorTopicConfig<'static>> {
         let mut configs = vec![("retention.bytes", "-1"), ("retention.ms", "-1")];
 
+        let deletes_by_default =
+            self.defaults.get("cleanup.policy").map(String::as_str) == Some("delete");
+
+        // An existing limit stays, and another policy would make it delete the records of a compacted topic.
         if COMPACTED_TOPICS.contains(&topic) {
             configs = vec![("cleanup.policy", "compact")];
-        } else if self.defaults.get("cleanup.policy").map(String::as_str) != Some("delete") {
+        } else if !deletes_by_default && !self.has_retention_limit(topic) {
             configs.insert(0, ("cleanup.policy", "delete"));
         }
 
@@ -130,11 +134,69 @@ impl TopicPlanner<'_> {
         });
         configs.collect()
     }
+
+    /// Describes what a denial of DescribeConfigs means for the records of a topic.
+    pub(super) fn describe_denial(&self, topic: &str) -> String {
+        let consequence = if self.has_retention_limit(topic) {
+            "It applies the retention that it has on this cluster, even to records that the source keeps. Check that \
+             retention"
+        } else {
+            "It keeps all its records here until you set its retention and cleanup.policy on this cluster"
+        };
+
+        format!(
+            "the source denies DescribeConfigs on topic {topic}, so its configs are not copied. {consequence}, or \
+             grant that permission"
+        )
+    }
+
+    /// Returns whether the local topic has its own limit, from the operator or from before the denial.
+    fn has_retention_limit(&self, topic: &str) -> bool {
+        let mut configs = self.image.configs(TOPIC_RESOURCE_TYPE, topic);
+
+        configs.any(|(name, value)| {
+            matches!(name, "retention.ms" | "retention.bytes") && value.trim() != "-1"
+        })
+    }
 }
 
-pub(super) fn describe_denial(topic: &str) -> String {
-    format!(
-        "the source denies DescribeConfigs on topic {topic}, so its configs are not copied. It keeps all its records \
-         here until you set its retention and cleanup.policy on this cluster, or grant that permission"
-    )
+#[cfg(test)]
+mod tests {
+    use super::{TOPIC_RESOURCE_TYPE, TopicPlanner};
+    use config::MirrorConfig;
+    use metadata::{MetadataChanges, MetadataImage, Mirror};
+    use protocol::messages::config_record::ConfigRecord;
+    use types::Uuid;
+
+    #[test]
+    fn denial_does_not_make_a_compacted_topic_apply_its_retention() {
+        let retention = ConfigRecord {
+            resource_type: TOPIC_RESOURCE_TYPE,
+            resource_name: "copied".into(),
+            name: "retention.ms".into(),
+            value: Some("1000".into()),
+            ..ConfigRecord::default()
+        };
+        let mut image = MetadataImage::default();
+        image.apply(&retention.into(), &mut MetadataChanges::default());
+
+        let settings = [("bootstrap.servers".to_owned(), "a:1".to_owned())];
+        let planner = TopicPlanner {
+            mirror: &Mirror::new("m".to_owned(), Uuid::ZERO, String::new(), [].into()),
+            config: &MirrorConfig::parse(&settings.into()).unwrap(),
+            image: &image,
+            defaults: &[("cleanup.policy".to_owned(), "compact".to_owned())].into(),
+            has_tiered_storage: false,
+            has_authorizer: false,
+            may_fail_back: false,
+            is_empty: &|_| None,
+        };
+        let sets_policy = |topic| {
+            let configs = planner.lossless_configs(topic);
+            configs.iter().any(|one| one.name == "cleanup.policy")
+        };
+
+        assert!(sets_policy("new"));
+        assert!(!sets_policy("copied"));
+    }
 }

@@ -44,6 +44,20 @@ fn mirrored_partition_must_have_every_unexpired_record_of_the_source_but_may_hav
 }
 
 #[test]
+fn mirrored_partition_must_not_have_records_that_the_source_has_lost() {
+    let name = ("t".to_owned(), 0);
+    let mut report = report("");
+
+    report.check_surplus(&name, 100, 100);
+    report.check_surplus(&name, 100, 101);
+    assert!(!report.has_differences());
+
+    report.check_surplus(&name, 100, 40);
+    let finding = report.findings(Severity::Difference).next().unwrap();
+    assert!(finding.message.contains("offsets 40 to 99"), "{finding:?}");
+}
+
+#[test]
 fn writable_partition_has_its_own_retention_but_reveals_later_writes_to_the_source() {
     let cut_over = |source, local| differences(TopicStage::CutOver, source, local);
 

@@ -171,15 +171,18 @@ async fn topic_whose_configs_are_denied_keeps_all_records_until_the_operator_set
     let acl = |operation, permission| {
         Acl::from_codes([2, 3, operation, permission], "t", "User:*", "*").unwrap()
     };
-    let allow_all_but_describe_configs = [acl(2, 3), acl(10, 2)];
+    let group_acl = Acl::from_codes([3, 3, 2, 3], "g", "User:*", "*").unwrap();
+    let allow_all_but_describe_configs = [acl(2, 3), acl(10, 2), group_acl];
     source
         .admin
         .create_acls(&allow_all_but_describe_configs)
         .await
         .unwrap();
 
+    source.commit("g", 5).await;
+
     destination
-        .mirror_from(&source, &[("acls.include", "")])
+        .mirror_from(&source, &[("acls.exclude", "topic:t")])
         .await;
     destination.wait_for_offset("t", 10).await;
     let progress = destination
@@ -191,6 +194,12 @@ async fn topic_whose_configs_are_denied_keeps_all_records_until_the_operator_set
         })
         .await;
     assert!(progress.problems.is_empty(), "{progress:?}");
+
+    // This cluster has no authorizer, so the group's ACL must not block a promotion.
+    destination.wait_for_commit("g", 5).await;
+    let report = destination.verify().await;
+    assert!(differences(&report).is_empty(), "{report:?}");
+    assert!(report.findings.iter().any(|one| one.check == "acls"));
 
     source.admin.delete_records("t", 0, 5).await.unwrap();
     source.produce("t", 10..11).await;
@@ -221,6 +230,12 @@ async fn topic_whose_configs_are_denied_keeps_all_records_until_the_operator_set
         destination.log_start("t").await == 20
     })
     .await;
+    destination
+        .wait_for(|progress| {
+            let mut notes = progress.notes.iter();
+            notes.any(|note| note.contains("applies the retention that it has on this cluster"))
+        })
+        .await;
 
     source
         .admin
