@@ -212,7 +212,8 @@ impl MirrorTask {
             });
             let is_unprotected = is_exposed || !sync.withheld.is_empty();
 
-            if at_source.is_empty() || !is_unprotected {
+            // A source without any ACL is not open: by default, it admits only its super users.
+            if !is_unprotected {
                 sync.withheld.clear();
                 return Ok(());
             }
@@ -252,7 +253,7 @@ impl MirrorTask {
 
     /// Returns the error for a source with ACLs. Pauses the mirror if it already copies a topic that they protect.
     async fn refuse_without_authorizer(&self, is_exposed: bool) -> MirrorError {
-        let reason = "the source has ACLs, but this cluster has no authorizer";
+        let reason = "the source enforces ACLs, but this cluster has no authorizer";
         if !is_exposed {
             return format!("{reason}. {OPT_OUT_HINT}").into();
         }

@@ -549,6 +549,14 @@ async fn acls_follow_and_local_ones_remain() {
         .await;
     assert!(acls().await.iter().eq([&local]));
 
+    // A source without ACLs admits only its super users.
+    open.change(MirrorChange::Resume).await;
+    wait_until("the mirror has paused itself again", async || {
+        let mirrors = open.admin.describe_mirrors(Some("m")).await.unwrap();
+        mirrors[0].state == "paused"
+    })
+    .await;
+
     // A failback takes over the ACLs that both clusters have.
     source
         .admin
