@@ -87,6 +87,11 @@ pub(crate) enum MirrorCommand {
         /// Restore a setting's default; may be repeated
         #[arg(long, value_name = "NAME")]
         unset: Vec<String>,
+        /// Show whether the change would delete records, and change nothing
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
         #[command(flatten)]
         connection: ConnectionArgs,
     },
@@ -330,21 +335,12 @@ pub(crate) async fn run(command: MirrorCommand) -> Result<(), Failure> {
             name,
             settings,
             unset,
+            dry_run,
+            confirm,
             ..
         } => {
-            let set = settings
-                .into_settings()?
-                .into_iter()
-                .map(|(name, value)| (name, Some(value)));
-            let changes: BTreeMap<_, _> = set
-                .chain(unset.into_iter().map(|name| (name, None)))
-                .collect();
-            if changes.is_empty() {
-                return Err(Failure::msg(
-                    "nothing to change: specify a setting, such as --throttle or --set NAME=VALUE",
-                ));
-            }
-            apply(&name, MirrorChange::Alter(changes), "changed").await
+            let mode = Mode::new(dry_run, confirm);
+            alter(&admin, &name, settings, unset, mode, format).await
         }
         MirrorCommand::Pause { name, .. } => {
             admin.alter_mirror(&name, &MirrorChange::Pause).await?;
@@ -416,6 +412,52 @@ pub(crate) async fn run(command: MirrorCommand) -> Result<(), Failure> {
             apply(&name, MirrorChange::Delete { delete_topics }, "deleted").await
         }
     }
+}
+
+async fn alter(
+    admin: &Admin,
+    name: &str,
+    settings: SettingArgs,
+    unset: Vec<String>,
+    mode: Mode,
+    format: OutputFormat,
+) -> Result<(), Failure> {
+    let mut changes = BTreeMap::new();
+    for (setting, value) in settings.into_settings()? {
+        changes.insert(setting, Some(value));
+    }
+    for setting in unset {
+        changes.insert(setting, None);
+    }
+    if changes.is_empty() {
+        return Err(Failure::msg(
+            "nothing to change: specify a setting, such as --throttle or --set NAME=VALUE",
+        ));
+    }
+
+    let loss = removal::loss_of_change(admin, name, &changes).await?;
+    let Mode::Apply(confirm) = mode else {
+        let effect = loss.as_deref().unwrap_or("deletes no records");
+        let result = json!({ "name": name, "dry_run": true, "deletes_records": loss.is_some() });
+        return output::print_result(
+            format,
+            result,
+            format_args!("dry run of mirror {name}: {effect}"),
+        );
+    };
+    if let Some(loss) = loss {
+        confirm.ask(
+            "shorten the retention of",
+            "mirror",
+            &[format!("{name}: {loss}")],
+        )?;
+    }
+
+    admin
+        .alter_mirror(name, &MirrorChange::Alter(changes))
+        .await?;
+    let result = json!({ "name": name, "changed": true });
+    output::print_result(format, result, format_args!("changed mirror {name}"))
 }
 
 async fn create(

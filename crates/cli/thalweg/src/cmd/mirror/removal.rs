@@ -1,4 +1,4 @@
-//! Counts the records that `thalweg mirror create --failback` and `thalweg mirror delete --delete-topics` remove.
+//! Counts the records that `thalweg mirror create --failback`, `alter` and `delete --delete-topics` remove.
 //!
 //! The counts are of offsets, so they include transaction markers and the records that compaction has removed.
 
@@ -11,12 +11,14 @@ use protocol::messages::alter_mirror_response::{MirrorPreview, PreviewedPartitio
 use protocol::messages::describe_mirrors_response::DescribedMirror;
 use protocol::mirror::{MirrorPartitionState, MirrorState};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The ListOffsets timestamp that asks for the log start offset.
 const EARLIEST_TIMESTAMP: i64 = -2;
 /// How long to wait for log start offsets. An offline partition must not prevent the deletion of its mirror.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+const RETENTION_SETTING: &str = "standby.retention.ms";
 
 /// Whether a command changes anything.
 #[derive(Clone, Copy)]
@@ -223,6 +225,56 @@ pub(super) async fn delete_with_topics(
     print_losses(&losses, format)
 }
 
+/// Describes the records that a change of settings may delete, if it shortens the standby's retention.
+pub(super) async fn loss_of_change(
+    admin: &Admin,
+    name: &str,
+    changes: &BTreeMap<String, Option<String>>,
+) -> Result<Option<String>, Failure> {
+    let mirror = find_mirror(admin, name).await?;
+    let setting = mirror
+        .settings
+        .iter()
+        .find(|setting| setting.name == RETENTION_SETTING);
+    let current = setting.and_then(|setting| setting.value.as_deref());
+
+    if !may_shorten_retention(current, changes) {
+        return Ok(None);
+    }
+
+    let total = match mirror.progress {
+        Some(_) => format_total(&read_only_partitions(admin, &mirror).await),
+        None => "an unknown number of records".to_owned(),
+    };
+    Ok(Some(format!(
+        "of {total}, deletes for good those that only the longer retention has kept"
+    )))
+}
+
+fn may_shorten_retention(
+    current: Option<&str>,
+    changes: &BTreeMap<String, Option<String>>,
+) -> bool {
+    let current_ms = retention_ms(current);
+    if current_ms == 0 {
+        return false;
+    }
+
+    changes.iter().any(|(name, value)| match name.as_str() {
+        RETENTION_SETTING => retention_ms(value.as_deref()) < current_ms,
+        "standby.retention.include" | "standby.retention.exclude" => true,
+        _ => false,
+    })
+}
+
+/// Returns the value of [`RETENTION_SETTING`], with -1 as the longest. The controller rejects any other non-number.
+fn retention_ms(value: Option<&str>) -> u64 {
+    match value.map(str::trim) {
+        None => 0,
+        Some(text) => text.parse().unwrap_or(u64::MAX),
+    }
+}
+
 fn sets_records_aside(mirror: &DescribedMirror<'_>) -> bool {
     let settings = mirror.settings.iter().filter_map(|setting| {
         let value = setting.value.as_ref()?;
@@ -293,8 +345,28 @@ fn is_read_only(mirror_state: &str, earlier_cutover: &str, state: &str) -> bool 
 
 #[cfg(test)]
 mod tests {
-    use super::is_read_only;
+    use super::{RETENTION_SETTING, is_read_only, may_shorten_retention};
     use protocol::mirror::CutoverKind;
+
+    #[test]
+    fn only_a_shorter_standby_retention_needs_confirmation() {
+        for (current, name, value, expected) in [
+            (Some("-1"), RETENTION_SETTING, Some("9"), true),
+            (Some("9"), RETENTION_SETTING, None, true),
+            (Some("9"), "standby.retention.exclude", Some("t"), true),
+            (Some("9"), RETENTION_SETTING, Some("-1"), false),
+            (Some("9"), "sync.interval.ms", Some("10"), false),
+            (None, "standby.retention.exclude", Some("t"), false),
+        ] {
+            let changes = [(name.to_owned(), value.map(str::to_owned))].into();
+
+            assert_eq!(
+                may_shorten_retention(current, &changes),
+                expected,
+                "{current:?}, {changes:?}"
+            );
+        }
+    }
 
     #[test]
     fn topic_whose_own_cutover_is_unfinished_is_counted() {
