@@ -296,6 +296,11 @@ impl Alignment<'_> {
     fn awaits_configs(&self, manager: &MirrorManager) -> bool {
         let partition = &self.assignment.leader.partition;
 
+        // Kafka Streams deletes these records as soon as it has processed them.
+        if partition.tp.topic.ends_with("-repartition") {
+            return false;
+        }
+
         // The leader's copy of the link does not follow a change of the permission.
         let image = manager.replicas.context.image();
         let link = image.active_mirror_link(&partition.tp.topic);
