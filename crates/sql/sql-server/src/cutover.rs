@@ -201,7 +201,10 @@ pub(crate) async fn check_progress_is_complete(
         .group_offsets(application, Isolation::ReadCommitted)
         .await?;
 
-    names.push(&query.into.topic);
+    // The target of an INSERT INTO has other writers, so its records say nothing about this query.
+    if query.kind != "INSERTQUERY" {
+        names.push(&query.into.topic);
+    }
     let metadata = client.refresh_topics(&names).await?;
 
     for name in names {

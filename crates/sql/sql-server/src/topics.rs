@@ -166,6 +166,11 @@ impl TopicPreparer<'_> {
         {
             configs.push(("cleanup.policy".to_owned(), "delete".to_owned()));
             configs.push((TIERING_CONFIG.to_owned(), "true".to_owned()));
+
+            // The brokers' local retention must not exceed that of the topic. -2 makes the two equal.
+            if requested.retention_ms.is_some() {
+                configs.push(("local.retention.ms".to_owned(), "-2".to_owned()));
+            }
         }
 
         let inherited = writer.map_or_else(TopicSettings::default, |query| {
