@@ -118,6 +118,7 @@ impl AclPlanner<'_> {
             .sort_by_key(|acl| acl.permission == Permission::Allow);
 
         self.record_revocations(&plan, copied);
+        copied.unselected_denials = self.unselected_denials(at_source);
         plan
     }
 
@@ -226,10 +227,11 @@ impl AclPlanner<'_> {
         let grants =
             deleted.filter(|acl| acl.permission == Permission::Allow && self.local.contains(acl));
 
-        // The denials that the source has from the start take nothing away.
+        // A denial takes nothing away if the source had it before the mirror began to copy its resource.
         let is_first_copy = !std::mem::replace(&mut copied.has_compared_acls, true);
+        let is_new = |acl: &Acl| !is_first_copy && !copied.unselected_denials.contains(acl);
         let created = plan.create.iter();
-        let denials = created.filter(|acl| acl.permission == Permission::Deny && !is_first_copy);
+        let denials = created.filter(|acl| acl.permission == Permission::Deny && is_new(acl));
 
         for acl in grants.chain(denials).map(StoredAcl::new) {
             if !copied.revocations.iter().any(|known| known.acl == acl) {
@@ -243,6 +245,17 @@ impl AclPlanner<'_> {
         copied
             .revocations
             .retain(|one| self.now - one.time < RECENT_REVOCATION_MS);
+    }
+
+    fn unselected_denials(&self, at_source: &BTreeSet<Acl>) -> BTreeSet<Acl> {
+        let is_unselected_denial =
+            |acl: &&Acl| acl.permission == Permission::Deny && !self.is_selected(acl);
+
+        at_source
+            .iter()
+            .filter(is_unselected_denial)
+            .cloned()
+            .collect()
     }
 
     /// Returns whether an ACL matches the ACL patterns, and does not name a topic or group that is not mirrored.

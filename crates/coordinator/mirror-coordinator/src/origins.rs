@@ -24,6 +24,9 @@ pub struct CopiedState {
     /// Whether the mirror has ever read the source's ACLs.
     #[serde(default)]
     pub(crate) has_compared_acls: bool,
+    /// The source's denials that the last comparison did not select, as for a topic that was not mirrored yet.
+    #[serde(default, with = "as_codes", skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) unselected_denials: BTreeSet<Acl>,
     /// The latest changes that took access away, oldest first.
     #[serde(default)]
     pub(crate) revocations: Vec<Revocation>,
@@ -102,6 +105,7 @@ impl CopiedState {
         self.acls.retain(is_needed);
         self.released_acls.retain(is_needed);
         self.revocations.clear();
+        self.unselected_denials.clear();
         self.has_compared_acls = false;
         self.settings.retain(|key, copied| {
             let Some(value) = settings.get(key) else {

@@ -209,6 +209,21 @@ fn grant_that_would_open_a_local_topic_is_refused() {
 }
 
 #[test]
+fn old_denial_of_a_topic_that_joins_the_mirror_is_not_a_revocation() {
+    let at_source = ["deny a topic _schemas"];
+    let mut destination = Destination::default();
+    destination.set("_schemas", Local);
+    destination.check(&at_source, &[]);
+
+    destination.set("_schemas", Following);
+    destination.check(&at_source, &at_source);
+
+    let copied = &destination.copied;
+    let warnings = copied.revocation_warnings(&destination.local, &["_schemas"]);
+    assert!(warnings.is_empty(), "{warnings:?}");
+}
+
+#[test]
 fn cutover_warns_about_recent_revocations_on_its_topics() {
     let copied = ["allow a topic t", "allow a topic u", "deny old topic t"];
     let mut destination = Destination::mirroring(&["t", "u"], &copied);
