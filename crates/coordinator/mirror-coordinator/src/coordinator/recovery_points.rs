@@ -46,6 +46,8 @@ pub(super) enum NoCut {
     FirstTransaction,
     /// A partition's high watermark was lower than in an earlier round.
     LostRecords(PartitionName),
+    /// The leader does not know all transactions that overlap the sample.
+    UnknownTransactions(PartitionName),
     Undecided(PartitionName, Undecided),
 }
 
@@ -59,6 +61,11 @@ impl fmt::Display for NoCut {
             NoCut::LostRecords((topic, index)) => {
                 write!(formatter, "{topic}-{index} has lost records at the source")
             }
+            NoCut::UnknownTransactions((topic, index)) => write!(
+                formatter,
+                "the source has compacted records of {topic}-{index} before they were mirrored, or that partition has \
+                 a new leader here"
+            ),
             NoCut::Undecided((topic, index), fragment) => write!(
                 formatter,
                 "the transaction of producer {} at offset {} of {topic}-{index} cannot be told apart from the \
@@ -257,7 +264,8 @@ impl MirrorCoordinator {
 
     pub(super) fn advance_recovery_point(&mut self) {
         for mut pending in std::mem::take(&mut self.pending) {
-            if !self.collect_fragments(&mut pending) {
+            if let Err(reason) = self.collect_fragments(&mut pending) {
+                self.undecided = Some(reason);
                 continue;
             }
             if pending.lagging_partition().is_some() {
@@ -272,36 +280,35 @@ impl MirrorCoordinator {
         }
     }
 
-    /// Takes the fragments of the partitions that have reached a sample. Returns false if some are no longer known.
-    fn collect_fragments(&self, pending: &mut PendingSample) -> bool {
+    /// Takes the fragments of the partitions that have reached a sample. Fails if some are no longer known.
+    fn collect_fragments(&self, pending: &mut PendingSample) -> Result<(), NoCut> {
         for (name, sampled) in &pending.sample.partitions {
             let (Some(first), Some(last)) = (sampled.ends.first().copied(), sampled.end()) else {
-                return false;
+                return Err(NoCut::UnknownTransactions(name.clone()));
             };
-            let has_reached = self
-                .leaders
-                .get(name)
-                .filter(|one| one.is_verified && one.mirrored_end_offset >= last);
-            let Some(leader) = has_reached.filter(|_| !pending.fragments.contains_key(name)) else {
+            let Some(leader) = self.leaders.get(name) else {
                 continue;
             };
-            if leader.has_transactions && leader.transactions_from > first {
-                return false;
+
+            let has_reached = leader.is_verified && leader.mirrored_end_offset >= last;
+            if !has_reached || pending.fragments.contains_key(name) {
+                continue;
             }
+            if leader.has_transactions && leader.transactions_from > first {
+                return Err(NoCut::UnknownTransactions(name.clone()));
+            }
+
             let overlaps = |one: &&TransactionFragment| {
-                one.first_offset < last && !(0..first).contains(&one.marker_offset)
+                let had_ended = (0..first).contains(&one.marker_offset);
+                one.first_offset < last && !had_ended
             };
-            pending.fragments.insert(
-                name.clone(),
-                leader
-                    .transactions
-                    .iter()
-                    .filter(overlaps)
-                    .cloned()
-                    .collect(),
-            );
+            let fragments = leader.transactions.iter().filter(overlaps);
+            pending
+                .fragments
+                .insert(name.clone(), fragments.cloned().collect());
         }
-        true
+
+        Ok(())
     }
 
     /// Returns whether to keep the recovery point, because its group offsets are exact and those of `cut` are not.
