@@ -5,7 +5,7 @@ mod rounds;
 mod transactions;
 
 use super::MirrorTask;
-use crate::cluster::{Cluster, MirrorError, OffsetKind, check_code};
+use crate::cluster::{Cluster, LocalIdentity, MirrorError, OffsetKind, check_code};
 use futures_util::future::{join, join_all, join4};
 use mirror_coordinator::{PartitionName, SampledPartition, SourceSample};
 use protocol::messages::metadata_request::MetadataRequest;
@@ -159,18 +159,35 @@ impl MirrorTask {
         (sample, transactional)
     }
 
+    async fn connect_lane(&self, index: usize) -> Result<Cluster, MirrorError> {
+        let mut options = self.manager.source_options(&self.config)?;
+
+        // The clients of one in-memory transport share its connections.
+        if let Some(transport) = &options.peer_transport
+            && let Some(pool) = transport.new_connection_pool(index + 1)
+        {
+            options.peer_transport = Some(pool);
+        }
+
+        let cluster_id = Some(&*self.mirror.source_cluster_id);
+        let lane = Cluster::connect(&self.config.bootstrap_servers, options, cluster_id).await?;
+
+        lane.apart_from(LocalIdentity::of(&self.manager.replicas.context))
+    }
+
     /// Connects the lanes unless they are connected. Returns false if the source refuses that.
     async fn open_lanes(&mut self) -> bool {
         if !self.sampler.lanes.is_empty() {
             return true;
         }
 
-        let connect = || {
-            self.manager
-                .connect_to_source(&self.config, Some(&self.mirror.source_cluster_id))
-        };
-        let connect_lane = async |_| {
-            let (offsets, transactions) = join(connect(), connect()).await;
+        let connect_lane = async |index: usize| {
+            let (offsets, transactions) = join(
+                self.connect_lane(2 * index),
+                self.connect_lane(2 * index + 1),
+            )
+            .await;
+
             Ok::<_, MirrorError>(Lane {
                 offsets: offsets?,
                 transactions: transactions?,
