@@ -3,7 +3,7 @@
 //! A backup is checked by restoring one of its topics into the other cluster, and comparing the two.
 
 use super::Cluster;
-use super::operator::MIRROR_NAME;
+use super::operator::{MIRROR_NAME, await_recovery_point};
 use super::workload::{INPUT, ORDERS, OUTPUT, UNCLEAN, allow};
 use crate::application::retry_until_ok;
 use crate::machine::key_prefix;
@@ -101,6 +101,17 @@ impl Simulation {
         };
         self.call(destination, "resuming the mirror", resume)
             .await?;
+
+        // A mirror uploads nothing beyond its recovery point, which a partition that needs the operator holds back.
+        let counts = &self.model.event_counts;
+        let is_failback = counts.promotions + counts.failovers > 0;
+        let catch_up = async move |admin: &Admin| {
+            let result = await_recovery_point(admin, is_failback).await;
+            result.map_err(Error::Invalid)
+        };
+        self.call(destination, "the wait for a recovery point", catch_up)
+            .await?;
+
         self.check_backup(destination).await
     }
 

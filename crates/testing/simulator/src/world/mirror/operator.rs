@@ -100,6 +100,19 @@ async fn write(admin: &Admin, topic: &str, partition: i32) -> Result<(), Error> 
     producer.send(topic, &record).await?.wait().await.map(drop)
 }
 
+/// Waits for a recovery point that is later than this call.
+pub(super) async fn await_recovery_point(admin: &Admin, is_failback: bool) -> Result<(), String> {
+    let last_seen = RefCell::default();
+    let start = next_progress(admin, is_failback, &last_seen).await?.time;
+
+    while next_progress(admin, is_failback, &last_seen)
+        .await?
+        .recovery_point_time
+        < start
+    {}
+    Ok(())
+}
+
 /// Requests a cutover of some topics, and waits until they have left the mirror or it is clear that they cannot.
 ///
 /// A promotion takes the topic at index `choice`, and those linked to it. A failover takes all topics, because the
