@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The results of these steps, each of which starts after the previous one has completed on all brokers:
 ///
 /// ```text
-/// log start offsets, first round, group offsets, inner rounds and ongoing transactions, last round, producers
+/// first round and log start offsets, group offsets, inner rounds and ongoing transactions, last round, producers
 /// ```
 ///
 /// A *round* lists high watermarks. The inner rounds may overlap each other.

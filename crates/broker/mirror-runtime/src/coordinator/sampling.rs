@@ -58,35 +58,35 @@ impl MirrorTask {
         let mut leaders = source.by_leader(&names);
         let recorder = Recorder::default();
 
-        let (starts, groups) = join(
-            source.list_offsets(&mut leaders, OffsetKind::LogStart),
+        let needs_inner_rounds =
+            !transactional.is_empty() && self.mirror.state != MirrorState::Paused;
+        let mut producers = BTreeSet::new();
+        if needs_inner_rounds {
+            producers = self.core.recent_producers();
+        }
+
+        // These need no order among themselves, and each round trip adds to what a failover loses.
+        let mut start_leaders = leaders.clone();
+        let (first_round, starts, groups, ids) = join4(
+            recorder.round(source, &mut leaders),
+            source.list_offsets(&mut start_leaders, OffsetKind::LogStart),
             self.list_source_groups(source),
+            TransactionalIds::find(source, &producers),
         )
         .await;
+
         for (name, start) in starts {
             if let Some(partition) = sample.partitions.get_mut(&name) {
                 partition.start = Some(start);
             }
         }
 
-        let first_round_at = Instant::now();
-        let first_round = recorder.round(source, &mut leaders).await;
-        let round_trip = self.sampler.add_round_trip(first_round_at.elapsed());
+        let round_trip = self.sampler.add_round_trip(first_round.duration);
         let mut is_complete = first_round.add_to(&mut sample) == names.len();
-
-        let has_inner_rounds =
-            is_complete && !transactional.is_empty() && self.mirror.state != MirrorState::Paused;
-        let mut producers = BTreeSet::new();
-        if has_inner_rounds {
-            producers = self.core.recent_producers();
-        }
+        let has_inner_rounds = is_complete && needs_inner_rounds;
 
         let coordinators = groups.coordinators();
-        let (problems, ids) = join(
-            self.read_source_groups(source, groups, &mut sample),
-            TransactionalIds::find(source, &producers),
-        )
-        .await;
+        let problems = self.read_source_groups(source, groups, &mut sample).await;
         self.messages.problems.extend(problems);
 
         let is_distant =

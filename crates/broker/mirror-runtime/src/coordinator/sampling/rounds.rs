@@ -6,7 +6,7 @@ use futures_util::future::{join, join_all};
 use mirror_coordinator::{OngoingTransaction, PartitionName, RequestSpan, SourceSample, Tick};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use tokio::time::{Duration, sleep};
+use tokio::time::{Duration, Instant, sleep};
 
 /// The number of inner rounds, or of those in each lane.
 const INNER_ROUNDS: usize = 6;
@@ -27,6 +27,7 @@ pub(super) struct Lane {
 /// The high watermarks of the partitions that responded in one round.
 pub(super) struct Round {
     span: RequestSpan,
+    pub(super) duration: Duration,
     ends: BTreeMap<PartitionName, i64>,
 }
 
@@ -73,6 +74,7 @@ impl Recorder {
     }
 
     pub(super) async fn round(&self, source: &Cluster, leaders: &mut Leaders<'_>) -> Round {
+        let started_at = Instant::now();
         let sent = self.tick();
         let ends = source
             .list_offsets(leaders, OffsetKind::HighWatermark)
@@ -81,6 +83,7 @@ impl Recorder {
 
         Round {
             span: RequestSpan { sent, received },
+            duration: started_at.elapsed(),
             ends,
         }
     }
