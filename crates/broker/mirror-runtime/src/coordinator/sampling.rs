@@ -125,6 +125,16 @@ impl MirrorTask {
         let do_brokers_agree = check.run(source, &mut sample).await;
         sample.is_consistent = is_complete && do_brokers_agree;
 
+        tracing::debug!(
+            mirror = self.mirror.name,
+            duration = ?started_at.elapsed(),
+            ?round_trip,
+            is_distant,
+            is_complete,
+            do_brokers_agree,
+            "sampled the source"
+        );
+
         if !is_complete {
             // The lanes may not know a new broker.
             self.sampler.disconnect();

@@ -243,8 +243,8 @@ impl Simulation {
 
                     let progress = world.mirror.progress.borrow();
                     Some(format!(
-                        "the mirror has no recovery point, and reports {:?} and {:?}",
-                        progress.problems, progress.notes
+                        "the mirror has no recovery point, and reports {:?} and {:?}, with {:?}",
+                        progress.problems, progress.notes, progress.lag()
                     ))
                 };
 
