@@ -201,6 +201,17 @@ impl MirrorCoordinator {
             .or_else(|| self.stored.departed.get(name))
     }
 
+    /// Returns whether the leaders have last reported a marker that did not bump its producer's epoch (KIP-890).
+    #[must_use]
+    pub fn has_old_producers(&self) -> bool {
+        let mut fragments = self
+            .leaders
+            .values()
+            .flat_map(|leader| &leader.transactions);
+
+        fragments.any(|one| one.marker_offset >= 0 && one.marker_epoch <= one.producer_epoch)
+    }
+
     /// Returns the producers whose transactions the leaders have reported last.
     #[must_use]
     pub fn recent_producers(&self) -> BTreeSet<i64> {

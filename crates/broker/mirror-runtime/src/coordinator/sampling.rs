@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tokio::time::{Duration, Instant};
 use transactions::TransactionalIds;
 
-/// The shortest round trip at which the inner rounds overlap. Below it, consecutive rounds are close enough.
+/// The shortest round trip at which the inner rounds may overlap. Below it, consecutive rounds are close enough.
 const MIN_DISTANT_ROUND_TRIP: Duration = Duration::from_millis(15);
 /// The number of samples over which the shortest round trip is taken, so that a busy moment does not count as distance.
 const ROUND_TRIP_HISTORY: usize = 4;
@@ -28,7 +28,7 @@ pub(super) struct Sampler {
     round_trips: VecDeque<Duration>,
     /// The additional connections to a distant source.
     lanes: Vec<Lane>,
-    /// How long the last sample took, if its rounds overlapped. It has then spent that time waiting.
+    /// How long the last sample took, if the source is distant. It has then spent that time waiting.
     pub(super) distant_duration: Option<Duration>,
 }
 
@@ -81,7 +81,11 @@ impl MirrorTask {
             }
         }
 
-        let round_trip = self.sampler.add_round_trip(first_round.duration);
+        let mut round_trip = Duration::ZERO;
+        if !names.is_empty() {
+            round_trip = self.sampler.add_round_trip(first_round.duration);
+        }
+
         let mut is_complete = first_round.add_to(&mut sample) == names.len();
         let has_inner_rounds = is_complete && needs_inner_rounds;
 
@@ -89,14 +93,18 @@ impl MirrorTask {
         let problems = self.read_source_groups(source, groups, &mut sample).await;
         self.messages.problems.extend(problems);
 
-        let is_distant =
-            has_inner_rounds && round_trip >= MIN_DISTANT_ROUND_TRIP && self.open_lanes().await;
+        let is_distant = has_inner_rounds && round_trip >= MIN_DISTANT_ROUND_TRIP;
+        // Overlapping rounds load the source, and only producers without KIP-890 need them.
+        let uses_lanes = is_distant && self.core.has_old_producers() && self.open_lanes().await;
+
         if has_inner_rounds {
             let inner_leaders = source.by_leader(&transactional);
-            let rounds = if is_distant {
+            let rounds = if uses_lanes {
                 recorder
                     .overlapping_rounds(&self.sampler.lanes, &inner_leaders, &ids, round_trip)
                     .await
+            } else if is_distant {
+                recorder.run_lane(source, source, inner_leaders, &ids).await
             } else {
                 recorder
                     .consecutive_rounds(source, inner_leaders, &ids, self.cycles)
@@ -130,6 +138,7 @@ impl MirrorTask {
             duration = ?started_at.elapsed(),
             ?round_trip,
             is_distant,
+            uses_lanes,
             is_complete,
             do_brokers_agree,
             "sampled the source"

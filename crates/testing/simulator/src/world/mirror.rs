@@ -244,7 +244,9 @@ impl Simulation {
                     let progress = world.mirror.progress.borrow();
                     Some(format!(
                         "the mirror has no recovery point, and reports {:?} and {:?}, with {:?}",
-                        progress.problems, progress.notes, progress.lag()
+                        progress.problems,
+                        progress.notes,
+                        progress.lag()
                     ))
                 };
 

@@ -129,7 +129,8 @@ impl Recorder {
         let spacing = round_trip / lanes.len() as u32;
         let runs = lanes.iter().zip(0..).map(async |(lane, index)| {
             sleep(spacing * index).await;
-            self.run_lane(lane, leaders.clone(), ids).await
+            self.run_lane(&lane.offsets, &lane.transactions, leaders.clone(), ids)
+                .await
         });
 
         let mut rounds: Vec<Round> = join_all(runs).await.into_iter().flatten().collect();
@@ -149,9 +150,11 @@ impl Recorder {
         rounds
     }
 
-    async fn run_lane(
+    /// Takes the inner rounds one after another, and describes the ongoing transactions during each.
+    pub(super) async fn run_lane(
         &self,
-        lane: &Lane,
+        offsets: &Cluster,
+        transactions: &Cluster,
         mut leaders: Leaders<'_>,
         ids: &TransactionalIds,
     ) -> Vec<Round> {
@@ -159,8 +162,8 @@ impl Recorder {
 
         for _ in 0..INNER_ROUNDS {
             let (round, ()) = join(
-                self.round(&lane.offsets, &mut leaders),
-                self.describe_transactions(&lane.transactions, ids),
+                self.round(offsets, &mut leaders),
+                self.describe_transactions(transactions, ids),
             )
             .await;
             rounds.push(round);
