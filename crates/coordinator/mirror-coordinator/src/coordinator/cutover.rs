@@ -410,8 +410,8 @@ impl MirrorCoordinator {
         }
     }
 
-    /// Names the groups that keep offsets from after the recovery point. Their offsets were in no transaction, but their
-    /// application may still have written records that the rollback removes.
+    /// Names the groups that keep offsets from after the recovery point. Their offsets were in no transaction, but
+    /// their application may still have written records that the rollback removes.
     fn warn_of_plain_groups(&mut self, mirror: &Mirror) {
         let Some(point) = &self.stored.recovery_point else {
             return;
