@@ -191,11 +191,11 @@ impl QueryRunner {
     ) -> Result<QueryRunner, Error> {
         let clients = UserClients::new(cluster.clone(), BrokerIdentity::Server, CLIENT_ID);
         let threads = QueryThreadPool::start(1, &clients).map_err(Error::other)?;
-        let (running, held, spawner) = (BTreeMap::new(), BTreeMap::new(), threads.spawner());
+        let spawner = threads.spawner();
         let (on_failure, auto_restart, _threads) = (Arc::new(on_failure), false, Some(threads));
         Ok(QueryRunner {
-            running,
-            held,
+            running: BTreeMap::new(),
+            held: BTreeMap::new(),
             stopping: BTreeMap::new(),
             options,
             report: on_failure,
@@ -210,10 +210,9 @@ impl QueryRunner {
     pub(crate) fn for_engine(spawner: JobSpawner, options: StreamsOptions) -> QueryRunner {
         let on_failure =
             |id: &str, error: &Error| tracing::warn!(%error, "query {id} failed; will retry");
-        let (running, held) = (BTreeMap::new(), BTreeMap::new());
         QueryRunner {
-            running,
-            held,
+            running: BTreeMap::new(),
+            held: BTreeMap::new(),
             stopping: BTreeMap::new(),
             options,
             report: Arc::new(on_failure),
