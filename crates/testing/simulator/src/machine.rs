@@ -1,5 +1,6 @@
 //! A simulated machine: its disk and configuration, and how its node is started, killed, powered off and stopped.
 
+mod peer_connection;
 pub(crate) mod peers;
 pub(crate) mod slow_link;
 

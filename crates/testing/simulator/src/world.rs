@@ -375,8 +375,7 @@ impl Simulation {
     async fn step(&mut self, possible: &mut PossibleActions) -> Activity {
         self.trace.start_step();
         if self.options.mirror {
-            self.step_with_mirror(possible).await;
-            return Activity::Active;
+            return self.step_with_mirror(possible).await;
         }
         if self.options.real_clients {
             self.step_with_real_clients(possible).await;

@@ -4,12 +4,13 @@
 
 use crate::connection::SimConnection;
 use crate::machine::Machine;
+use crate::machine::peer_connection::{InFlightPeerRequest, OpenDirections, SimPeerConnection};
 use crate::machine::slow_link::{SlowLink, Transfer};
 use crate::negative_controls::InjectedBug;
 use crate::trace::Trace;
 use network::{
     ExitWatchGuard, PeerAddress, PeerError, PeerExitCallback, PeerRequest, PeerTransport,
-    PeerWatchEvent, ProgressCallback, ResponseCallback,
+    PeerWatchEvent, ResponseCallback,
 };
 use protocol::messages::alter_partition_response::AlterPartitionResponse;
 use protocol::wire::{Decode, Reader, Response};
@@ -18,7 +19,6 @@ use server::PeerConnections;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::Duration;
 use types::MonotonicTime;
 
 /// Maximum number of closed connections on which the simulator still delivers frames that were sent before the close. A
@@ -190,95 +190,6 @@ impl PeerTransport for SimPeerChannel {
 /// Identifies a connection by source machine, channel and destination port.
 type PeerConnectionKey = (usize, usize, u16);
 
-/// An in-flight request.
-struct InFlightPeerRequest {
-    key: ApiKey,
-    version: i16,
-    /// How long the connection may make no progress.
-    timeout: Duration,
-    deadline: MonotonicTime,
-    on_progress: Option<ProgressCallback>,
-    on_response: ResponseCallback,
-}
-
-struct SimPeerConnection {
-    to_machine: usize,
-    /// The connection to the destination node. `None` if the destination is powered off and therefore never responds.
-    connection: Option<SimConnection>,
-    in_flight: VecDeque<InFlightPeerRequest>,
-    correlation: i32,
-    /// The transfers of the next request and the next response, while the link is slow.
-    request_transfer: Option<Transfer>,
-    response_transfer: Option<Transfer>,
-}
-
-impl SimPeerConnection {
-    /// Starts to transfer the next frames over a slow link, unless they are already on their way. `is_open` says
-    /// whether requests and responses get through; a network partition interrupts a transfer.
-    fn start_transfers(
-        &mut self,
-        now: MonotonicTime,
-        link: &SlowLink,
-        is_open: (bool, bool),
-        has_records: bool,
-    ) {
-        let (request, response) = self
-            .connection
-            .as_ref()
-            .map_or((None, None), SimConnection::next_frame_sizes);
-        let transfer = |current: Option<Transfer>, bytes, has_records| {
-            current.unwrap_or_else(|| link.start_transfer(now, bytes, has_records))
-        };
-        self.request_transfer = request
-            .filter(|_| is_open.0)
-            .map(|bytes| transfer(self.request_transfer, bytes, false));
-        self.response_transfer = response
-            .filter(|_| is_open.1)
-            .map(|bytes| transfer(self.response_transfer, bytes, has_records));
-    }
-
-    /// Restarts the timeouts of the in-flight requests if bytes of a response or of the oldest request have arrived, as
-    /// the real transport does.
-    fn apply_progress(&mut self, now: MonotonicTime) {
-        let is_oldest = self
-            .connection
-            .as_ref()
-            .is_some_and(|link| link.undelivered_requests() == self.in_flight.len());
-        let transfers = self
-            .request_transfer
-            .filter(|_| is_oldest)
-            .into_iter()
-            .chain(self.response_transfer);
-        let Some(progressed_at) = transfers
-            .filter_map(|transfer| transfer.last_progress(now))
-            .max()
-        else {
-            return;
-        };
-        let must_report = self
-            .response_transfer
-            .as_mut()
-            .is_some_and(|transfer| transfer.take_due_report(now));
-        for request in &mut self.in_flight {
-            request.deadline = request.deadline.max(progressed_at.plus(request.timeout));
-            request
-                .on_progress
-                .iter()
-                .filter(|_| must_report)
-                .for_each(ProgressCallback::report);
-        }
-    }
-
-    fn close_with_error(self, error: &PeerError) -> Option<(usize, SimConnection)> {
-        self.in_flight
-            .into_iter()
-            .for_each(|request| (request.on_response)(Err(error.clone())));
-        self.connection
-            .filter(SimConnection::has_frame)
-            .map(|link| (self.to_machine, link))
-    }
-}
-
 /// An event that the scheduler can run next on one of the simulated connections.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum NetworkStep {
@@ -332,13 +243,15 @@ struct DelayedFetchResponses {
 #[derive(Default)]
 pub(crate) struct SimNetwork {
     mailbox: Mailbox,
+    /// The connections on which something can happen. Every step scans them.
     connections: BTreeMap<PeerConnectionKey, SimPeerConnection>,
+    /// The connections that wait for their next request, which are most of them.
+    idle_connections: BTreeMap<PeerConnectionKey, SimPeerConnection>,
     lingering_connections: Vec<(usize, SimConnection)>,
     /// The partitioned directions, as (source, destination) machine pairs.
     blocked_links: BTreeSet<(usize, usize)>,
     slow_link: Option<SlowLink>,
-    /// The time of the last poll, while a link is slow.
-    now: Option<MonotonicTime>,
+    polled_at: Option<MonotonicTime>,
     delayed_fetches: Option<DelayedFetchResponses>,
     control: Option<InjectedBug>,
     /// The number of AlterPartition requests from other nodes that the controller rejected.
@@ -394,39 +307,50 @@ impl SimNetwork {
         }
     }
 
-    /// Returns the network events that the scheduler can run next.
-    pub(crate) fn possible_steps(&self) -> impl Iterator<Item = NetworkStep> {
-        let of_line = |(key, line): (&PeerConnectionKey, &SimPeerConnection)| {
-            let (key, from, to) = (*key, key.0, line.to_machine);
-            let arrives = |from, to| !self.blocked_links.contains(&(from, to));
-            let link = line.connection.as_ref();
-            let has_arrived = |transfer: Option<Transfer>| {
-                transfer.is_none_or(|one| Some(one.last_byte_at) <= self.now)
+    /// Calls `add` with each network event that the scheduler can run next.
+    pub(crate) fn for_each_possible_step(&self, mut add: impl FnMut(NetworkStep)) {
+        for (&key, peer) in &self.connections {
+            let Some(connection) = &peer.connection else {
+                continue;
             };
-            let deliver = link.is_some_and(|link| link.has_frame() && arrives(from, to))
-                && has_arrived(line.request_transfer);
-            let can_advance = link.is_some_and(SimConnection::can_advance);
-            let is_delayed = key.1 == FIRST_APP_CHANNEL_ID + ApiKey::Fetch as usize
-                && self
-                    .delayed_fetches
-                    .is_some_and(|delayed| delayed.machine == to);
-            let receive = !is_delayed
-                && has_arrived(line.response_transfer)
-                && link.is_some_and(|link| {
-                    (link.has_reply() || link.is_finished()) && arrives(to, from)
-                });
-            let hops = [
-                (deliver, NetworkStep::DeliverRequest(key)),
-                (can_advance, NetworkStep::AdvanceResponse(key)),
-                (receive, NetworkStep::ReceiveResponse(key)),
-            ];
-            hops.into_iter()
-                .filter_map(|(is_possible, hop)| is_possible.then_some(hop))
-        };
-        self.connections
-            .iter()
-            .flat_map(of_line)
-            .chain((0..self.lingering_connections.len()).map(NetworkStep::DeliverLateFrame))
+
+            if connection.has_frame()
+                && self.has_arrived(peer.request_transfer)
+                && !self.blocked_links.contains(&(key.0, peer.to_machine))
+            {
+                add(NetworkStep::DeliverRequest(key));
+            }
+
+            if connection.can_advance() {
+                add(NetworkStep::AdvanceResponse(key));
+            }
+
+            if (connection.has_reply() || connection.is_finished())
+                && self.has_arrived(peer.response_transfer)
+                && !self.blocked_links.contains(&(peer.to_machine, key.0))
+                && !self.delays_responses(key, peer.to_machine)
+            {
+                add(NetworkStep::ReceiveResponse(key));
+            }
+        }
+
+        for index in 0..self.lingering_connections.len() {
+            add(NetworkStep::DeliverLateFrame(index));
+        }
+    }
+
+    /// Returns whether a frame has crossed the slow link, or does not need to.
+    fn has_arrived(&self, transfer: Option<Transfer>) -> bool {
+        transfer.is_none_or(|transfer| Some(transfer.last_byte_at) <= self.polled_at)
+    }
+
+    fn delays_responses(&self, (_, channel, _): PeerConnectionKey, to_machine: usize) -> bool {
+        let is_application_fetch = channel == FIRST_APP_CHANNEL_ID + ApiKey::Fetch as usize;
+
+        is_application_fetch
+            && self
+                .delayed_fetches
+                .is_some_and(|delayed| delayed.machine == to_machine)
     }
 
     pub(crate) fn execute_step(&mut self, hop: NetworkStep, trace: &mut Trace) {
@@ -483,6 +407,12 @@ impl SimNetwork {
             .in_flight
             .pop_front()
             .expect("a response should have a matching request");
+
+        if line.is_idle() {
+            let idle = self.connections.remove_entry(&conn_key);
+            self.idle_connections.extend(idle);
+        }
+
         let mut reader = Reader::new(&frame);
         let header = frame::decode_response_header(&mut reader, key, version);
         let body = frame[frame.len() - reader.remaining()..].to_vec();
@@ -531,18 +461,12 @@ impl SimNetwork {
     /// Times out expired requests, notifies nodes about the exit of nodes that they monitor, and sends newly submitted
     /// requests.
     pub(crate) fn poll(&mut self, now: MonotonicTime, machines: &mut [Machine]) {
-        self.advance_transfers(now);
-        let is_over =
-            |line: &SimPeerConnection| line.in_flight.iter().any(|request| request.deadline <= now);
-        let expired: Vec<PeerConnectionKey> = self
-            .connections
-            .iter()
-            .filter(|(_, line)| is_over(line))
-            .map(|(key, _)| *key)
-            .collect();
-        expired
-            .into_iter()
-            .for_each(|key| self.close_connection(key, &PeerError::TimedOut));
+        // Without a change of the time, the previous poll has left nothing to move and nothing to expire.
+        if self.polled_at.replace(now) != Some(now) {
+            self.advance_transfers(now);
+            self.close_expired_connections(now);
+        }
+
         self.notify_watchers(now, machines);
         self.delayed_fetches
             .take_if(|delayed| delayed.released_at <= now);
@@ -566,20 +490,32 @@ impl SimNetwork {
         }
     }
 
+    fn close_expired_connections(&mut self, now: MonotonicTime) {
+        let mut expired = Vec::new();
+        for (key, peer) in &self.connections {
+            if peer.in_flight.iter().any(|request| request.deadline <= now) {
+                expired.push(*key);
+            }
+        }
+
+        for key in expired {
+            self.close_connection(key, &PeerError::TimedOut);
+        }
+    }
+
     /// Moves the frames on the slow link, if there is one.
     fn advance_transfers(&mut self, now: MonotonicTime) {
         let Some(link) = &self.slow_link else { return };
-        self.now = Some(now);
         for ((from, channel, _), line) in &mut self.connections {
             let (from, to) = (*from, line.to_machine);
             if link.machines.contains(&from) != link.machines.contains(&to) {
-                let is_open = (
-                    !self.blocked_links.contains(&(from, to)),
-                    !self.blocked_links.contains(&(to, from)),
-                );
+                let open = OpenDirections {
+                    requests: !self.blocked_links.contains(&(from, to)),
+                    responses: !self.blocked_links.contains(&(to, from)),
+                };
                 let has_records =
                     is_replication_channel(*channel) || *channel == MIRROR_CHANNEL + 1;
-                line.start_transfers(now, link, is_open, has_records);
+                line.start_transfers(now, link, open, has_records);
                 if self.control != Some(InjectedBug::ProgressIgnored) {
                     line.apply_progress(now);
                 }
@@ -604,7 +540,7 @@ impl SimNetwork {
             .filter(|(key, _)| is_replication_channel(key.1));
         fetches.find_map(|(key, line)| {
             let is_long = line.response_transfer?.last_byte_at
-                > self.now?.plus(line.in_flight.front()?.timeout);
+                > self.polled_at?.plus(line.in_flight.front()?.timeout);
             is_long.then_some((key.0, line.to_machine))
         })
     }
@@ -631,6 +567,9 @@ impl SimNetwork {
         let to_machine = Machine::index_for_port(port);
         let machine = &mut machines[to_machine];
         let key = (from_machine, channel, port);
+        self.connections
+            .extend(self.idle_connections.remove_entry(&key));
+
         let line = match self.connections.entry(key) {
             Entry::Occupied(open) => open.into_mut(),
             Entry::Vacant(none) => {
@@ -727,6 +666,8 @@ impl SimNetwork {
     /// powered off.
     pub(crate) fn on_process_exit(&mut self, at: usize, is_dark: bool) {
         self.lingering_connections.retain(|(to, _)| *to != at);
+        self.idle_connections
+            .retain(|(from, ..), peer| *from != at && peer.to_machine != at);
         lock_mailbox(&self.mailbox)
             .requests
             .retain(|question| question.from_machine != at);

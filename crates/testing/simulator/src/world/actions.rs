@@ -191,8 +191,7 @@ impl Simulation {
             }
         }
         self.peer_network
-            .possible_steps()
-            .for_each(|hop| actions.push((6, Action::Network(hop))));
+            .for_each_possible_step(|hop| actions.push((6, Action::Network(hop))));
     }
 
     /// Adds the actions for the clients and their messages to and from the nodes.

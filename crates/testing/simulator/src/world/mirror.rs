@@ -16,7 +16,7 @@ mod operator;
 mod share_group;
 mod workload;
 
-use super::actions::{Action, NodeTask, PossibleActions};
+use super::actions::{Action, Activity, NodeTask, PossibleActions};
 use super::{AffectedNodes, Simulation};
 use crate::application::{SimProcess, retry_until_ok};
 use crate::machine::Machine;
@@ -191,28 +191,40 @@ impl Simulation {
     }
 
     /// Executes one action or fault.
-    pub(super) async fn step_with_mirror(&mut self, possible: &mut PossibleActions) {
+    pub(super) async fn step_with_mirror(&mut self, possible: &mut PossibleActions) -> Activity {
+        // Faults expire only when the time advances, after which `possible` is computed again.
         let is_fault = self.may_inject_faults() && self.step_mirror_faults().await;
-        if !is_fault {
+        let activity = if is_fault {
+            Activity::Active
+        } else {
             let action = self.choose_action(possible);
-            if let Action::NodeTask {
-                node_index,
-                task: NodeTask::Cleaner(_) | NodeTask::Housekeeping,
-            } = action
-            {
-                self.record_history(node_index, false);
-            }
-            self.execute_action(action).await;
+            self.execute_with_history(action).await
+        };
+
+        if activity == Activity::Active {
+            self.apply_power_losses();
+            self.poll_peer_network();
         }
-        self.apply_power_losses();
-        self.poll_peer_network();
-        if self
-            .trace
-            .step_count()
-            .is_multiple_of(STEPS_PER_OBSERVATION)
-        {
+
+        let step = self.trace.step_count();
+        if step.is_multiple_of(STEPS_PER_OBSERVATION) {
             self.check_invariants(AffectedNodes::All);
         }
+
+        activity
+    }
+
+    /// Executes `action`, after it has recorded the batches that the action may remove.
+    async fn execute_with_history(&mut self, action: Action) -> Activity {
+        if let Action::NodeTask {
+            node_index,
+            task: NodeTask::Cleaner(_) | NodeTask::Housekeeping,
+        } = action
+        {
+            self.record_history(node_index, false);
+        }
+
+        self.execute_action(action).await
     }
 
     /// Creates the mirror on `destination`, and runs it for up to `steps`.
@@ -475,11 +487,10 @@ impl Simulation {
     async fn run_with_faults(&mut self, steps: Range<u64>) {
         self.episodes.is_isolated = false;
         self.start_store_faults();
-        let until = self.trace.step_count()
-            + steps.start
-            + self.mirror.rng.below(steps.end - steps.start + 1);
-        while self.trace.step_count() < until && !self.is_finished() {
-            self.run_steps(1).await;
+
+        let count = steps.start + self.mirror.rng.below(steps.end - steps.start + 1);
+        if !self.is_finished() {
+            self.run_steps(count).await;
         }
     }
 

@@ -202,7 +202,11 @@ impl Simulation {
             }
         }
         self.poll_peer_network();
-        for hop in self.peer_network.possible_steps().collect::<Vec<_>>() {
+        let mut hops = Vec::new();
+        self.peer_network
+            .for_each_possible_step(|hop| hops.push(hop));
+
+        for hop in hops {
             self.peer_network.execute_step(hop, &mut self.trace);
         }
         self.advance_by(1).await;
