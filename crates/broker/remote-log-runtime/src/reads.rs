@@ -6,7 +6,7 @@ use node_context::DynamicConfig;
 use partition::ReplicaManager;
 use partition::partition::{FoundOffset, Isolation, Partition};
 use partition_log::TxnEntry;
-use remote_log::{RemoteLog, RemoteSegment};
+use remote_log::{LeaderEpochHistory, RemoteLog, SegmentPrefix};
 use remote_storage::{RemoteRecords, RemoteSegmentRef};
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -84,6 +84,12 @@ pub fn to_file_range(records: RemoteRecords, from: usize, len: usize) -> FileRan
         position: from as u64,
         len,
     }
+}
+
+/// A [`SegmentPrefix`] that can be read without a lock on the metadata.
+struct ReadableSegment {
+    source: RemoteSegmentRef,
+    end: Offset,
 }
 
 type RemoteReadHandle<T> = JoinHandle<Result<T, ApiError>>;
@@ -216,38 +222,28 @@ impl RemoteLogManager {
             .map_err(|_| busy_error("the partition's remote log metadata has not been loaded yet"))
     }
 
-    fn find_segment(
-        &self,
-        key: PartitionKey,
-        find: impl FnOnce(&RemoteLog) -> Option<&RemoteSegment>,
-    ) -> Option<RemoteSegmentRef> {
-        let known = self.metadata_cache.lock();
-        let (tp, log) = known.logs.get(&key)?;
-        Some(RemoteSegmentRef {
-            topic_partition: Arc::clone(tp),
-            segment: Arc::new(find(log)?.clone()),
-        })
-    }
-
-    /// Returns the remote segment that contains `offset`, followed by all later remote segments.
-    fn segments_from(
+    /// Returns the segments that `find` selects from a partition's remote log.
+    fn find_segments(
         &self,
         key: PartitionKey,
         partition: &Partition,
-        offset: Offset,
-    ) -> Vec<RemoteSegmentRef> {
+        find: impl for<'a> FnOnce(&'a RemoteLog, &'a LeaderEpochHistory) -> Vec<SegmentPrefix<'a>>,
+    ) -> Vec<ReadableSegment> {
         let (epochs, _) = partition.epoch_history();
+
         let known = self.metadata_cache.lock();
-        let Some((tp, log)) = known.logs.get(&key) else {
+        let Some((topic_partition, log)) = known.logs.get(&key) else {
             return Vec::new();
         };
-        let cover = log.covering_segments(offset, &epochs).into_iter();
-        cover
-            .map(|segment| RemoteSegmentRef {
-                topic_partition: Arc::clone(tp),
-                segment: Arc::new(segment.clone()),
-            })
-            .collect()
+
+        let to_owned = |prefix: SegmentPrefix<'_>| ReadableSegment {
+            source: RemoteSegmentRef {
+                topic_partition: Arc::clone(topic_partition),
+                segment: Arc::new(prefix.segment.clone()),
+            },
+            end: prefix.end,
+        };
+        find(log, &epochs).into_iter().map(to_owned).collect()
     }
 
     async fn read_records(
@@ -264,28 +260,29 @@ impl RemoteLogManager {
             isolation,
         } = request;
         self.wait_for_metadata(key).await?;
-        let (epochs, _) = partition.epoch_history();
-        let source = self.find_segment(key, |log| log.find_segment_for_offset(offset, &epochs));
-        let source = source.ok_or_else(|| missing_segment_error(offset))?;
+
+        let mut found = self.find_segments(key, &partition, |log, epochs| {
+            Vec::from_iter(log.find_segment_for_offset(offset, epochs))
+        });
+        let Some(ReadableSegment { source, end }) = found.pop() else {
+            return Err(missing_segment_error(offset));
+        };
+
         let records = self
             .reader
             .read(&source, offset, bytes_max, min_one_batch)
             .await;
         let mut records = self.observe_read(&source, records)?;
 
-        if visible_end < source.segment.end_offset() {
-            records.truncate_to_offset(visible_end);
+        let end = end.min(visible_end);
+        if end < source.segment.end_offset() {
+            records.truncate_to_offset(end);
         }
 
         let aborted = match isolation {
             Isolation::ReadCommitted => Some(
-                self.read_aborted_transactions(
-                    key,
-                    &partition,
-                    offset,
-                    source.segment.end_offset(),
-                )
-                .await?,
+                self.read_aborted_transactions(key, &partition, offset, end)
+                    .await?,
             ),
             Isolation::ReadUncommitted | Isolation::LogEnd => None,
         };
@@ -303,20 +300,34 @@ impl RemoteLogManager {
         offset: Offset,
         upper: Offset,
     ) -> Result<Vec<TxnEntry>, ApiError> {
-        let (epochs, _) = partition.epoch_history();
-        let (mut found, mut searched_to) = (Vec::new(), offset);
-        while let Some(next) = self.find_segment(key, |log| {
-            log.next_segment_with_aborts(searched_to, &epochs)
-        }) {
-            let is_complete = self
+        let mut found = Vec::new();
+        let mut searched_to = offset;
+
+        loop {
+            let mut next = self.find_segments(key, partition, |log, epochs| {
+                Vec::from_iter(log.next_segment_with_aborts(searched_to, epochs))
+            });
+            let Some(ReadableSegment { source, end }) = next.pop() else {
+                break;
+            };
+
+            let mut entries = Vec::new();
+            let result = self
                 .reader
-                .collect_aborted_transactions(&next, offset, upper, &mut found)
+                .collect_aborted_transactions(&source, offset, upper, &mut entries)
                 .await;
-            if self.observe_read(&next, is_complete)? {
+            let has_found_all = self.observe_read(&source, result)?;
+
+            // The markers after `end` were truncated, so their transactions may have committed instead.
+            entries.retain(|entry| entry.last_offset < end);
+            found.extend(entries);
+
+            if has_found_all && end == source.segment.end_offset() {
                 return Ok(found);
             }
-            searched_to = next.segment.end_offset();
+            searched_to = end;
         }
+
         found.extend(partition.local_aborted(offset, upper)?);
         Ok(found)
     }
@@ -331,31 +342,35 @@ impl RemoteLogManager {
         let start = partition.log_start_offset();
         let (_, local_start) = partition.epoch_history();
         let record_bytes_max = partition.max_decompressed_bytes();
-        let copies = self.segments_from(key, partition, start);
-        let covered_to = copies
-            .last()
-            .map_or(start, |last| last.segment.end_offset());
-        for copied in copies {
-            if copied.segment.first_offset >= local_start {
+
+        let segments = self.find_segments(key, partition, |log, epochs| {
+            log.readable_prefixes(start, epochs)
+        });
+        let covered_to = segments.last().map_or(start, |last| last.end);
+
+        for ReadableSegment { source, end } in segments {
+            if source.segment.first_offset >= local_start {
                 break;
             }
-            if copied.segment.max_timestamp < time {
+            if source.segment.max_timestamp < time {
                 continue;
             }
-            let found = self
+
+            let result = self
                 .reader
-                .find_time(&copied, time, start, record_bytes_max)
+                .find_time(&source, time, start, record_bytes_max)
                 .await;
-            if let Some(found) = self.observe_read(&copied, found)? {
-                let (timestamp, offset, epoch) =
-                    (found.timestamp, found.offset.0, Some(found.epoch));
+            if let Some(found) = self.observe_read(&source, result)?
+                && found.offset < end
+            {
                 return Ok(Some(FoundOffset {
-                    timestamp,
-                    offset,
-                    epoch,
+                    timestamp: found.timestamp,
+                    offset: found.offset.0,
+                    epoch: Some(found.epoch),
                 }));
             }
         }
+
         if covered_to < local_start {
             Err(missing_segment_error(covered_to))
         } else {

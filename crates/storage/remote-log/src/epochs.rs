@@ -84,4 +84,28 @@ impl LeaderEpochHistory {
             LeaderEpochHistory(segment.epochs.clone()).epochs_between(from, segment.last_offset);
         of_segment == self.epochs_between(from, segment.last_offset)
     }
+
+    /// Returns the offset up to which a remote segment has the records of this log, or `None` if it has none of them.
+    /// Records older than the first entry of the history are not compared.
+    #[must_use]
+    pub fn matching_end(&self, segment: &RemoteSegment) -> Option<Offset> {
+        let (_, known_from) = self.0.first()?;
+        let from = segment.first_offset.max(*known_from);
+
+        // Two histories can only begin to differ where one of them starts an epoch.
+        let of_segment = LeaderEpochHistory(segment.epochs.clone());
+        let epoch_starts = self
+            .0
+            .iter()
+            .chain(&segment.epochs)
+            .map(|(_, start)| *start);
+        let divergence = epoch_starts
+            .chain([from])
+            .filter(|offset| (from..=segment.last_offset).contains(offset))
+            .filter(|offset| self.epoch_for_offset(*offset) != of_segment.epoch_for_offset(*offset))
+            .min();
+
+        let end = divergence.unwrap_or(segment.end_offset());
+        (end > from).then_some(end)
+    }
 }

@@ -26,7 +26,7 @@ pub use records::{
     DeletionState, RemoteLogMetadataEvent, RemoteMetadataError, TopicIdPartition, decode, encode,
     metadata_partition,
 };
-pub use remote_log::{RemoteCoverage, RemoteLog};
+pub use remote_log::{RemoteCoverage, RemoteLog, SegmentPrefix};
 pub use segment::{RemoteSegment, SegmentState};
 pub use topic_definition::TopicDefinition;
 

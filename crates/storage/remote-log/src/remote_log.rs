@@ -24,6 +24,35 @@ pub struct RemoteCoverage {
     pub next_end: Option<Offset>,
 }
 
+/// The beginning of a remote segment, up to where it diverges from the log. That is normally the whole segment.
+///
+/// A mirror can truncate committed records. The segment that contained the truncation offset is then uploaded again,
+/// unless a replica without its beginning becomes the leader first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SegmentPrefix<'a> {
+    /// A fully uploaded segment.
+    pub segment: &'a RemoteSegment,
+    /// The offset after the segment's last record that belongs to the log.
+    pub end: Offset,
+}
+
+impl<'a> SegmentPrefix<'a> {
+    fn of(segment: &'a RemoteSegment, epoch_history: &LeaderEpochHistory) -> Option<Self> {
+        if segment.state != SegmentState::CopyFinished {
+            return None;
+        }
+
+        let end = epoch_history.matching_end(segment)?;
+        Some(SegmentPrefix { segment, end })
+    }
+
+    /// Returns whether all of the segment belongs to the log.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        self.end == self.segment.end_offset()
+    }
+}
+
 impl RemoteLog {
     /// Applies an event. Invalid transitions are ignored, because a slow node may report on a segment that others have
     /// already deleted.
@@ -163,39 +192,83 @@ impl RemoteLog {
         })
     }
 
-    /// Returns the remote segment from which to read `offset`. If several qualify, returns the one with the highest
-    /// last offset.
+    /// Returns the remote segment from which to read `offset`. If several qualify, returns the one that has the most
+    /// later records.
     #[must_use]
     pub fn find_segment_for_offset(
         &self,
         offset: Offset,
         epoch_history: &LeaderEpochHistory,
-    ) -> Option<&RemoteSegment> {
-        let before = self
-            .by_first_offset
-            .range(..=(offset, Uuid(u128::MAX)))
-            .map(|(_, segment)| segment);
-        let holding = before.filter(|segment| {
-            segment.contains(offset)
-                && segment.state == SegmentState::CopyFinished
-                && epoch_history.matches_segment(segment)
-        });
-        holding.max_by_key(|segment| segment.last_offset)
+    ) -> Option<SegmentPrefix<'_>> {
+        let earlier = self.by_first_offset.range(..=(offset, Uuid(u128::MAX)));
+        let containing = earlier
+            .map(|(_, segment)| segment)
+            .filter(|segment| segment.contains(offset));
+
+        // A divergent segment is deleted once others cover its records, so prefer a complete one.
+        containing
+            .filter_map(|segment| SegmentPrefix::of(segment, epoch_history))
+            .filter(|prefix| prefix.end > offset)
+            .max_by_key(|prefix| (prefix.is_complete(), prefix.end))
     }
 
-    /// Returns the first readable segment that ends after `offset` and has aborted transactions.
+    /// Returns the first segment that has aborted transactions, and records of the log at or after `offset`.
     #[must_use]
     pub fn next_segment_with_aborts(
         &self,
         offset: Offset,
         epoch_history: &LeaderEpochHistory,
-    ) -> Option<&RemoteSegment> {
-        let mut later = self
+    ) -> Option<SegmentPrefix<'_>> {
+        let later = self
             .segments()
             .filter(|segment| segment.has_aborted && segment.last_offset >= offset);
-        later.find(|segment| {
-            segment.state == SegmentState::CopyFinished && epoch_history.matches_segment(segment)
-        })
+
+        later
+            .filter_map(|segment| SegmentPrefix::of(segment, epoch_history))
+            .find(|prefix| prefix.end > offset)
+    }
+
+    /// Returns the segments from which consumers can read the log without gaps, starting at `from`.
+    #[must_use]
+    pub fn readable_prefixes<'a>(
+        &'a self,
+        from: Offset,
+        epoch_history: &'a LeaderEpochHistory,
+    ) -> Vec<SegmentPrefix<'a>> {
+        let mut prefixes = Vec::new();
+        let mut end = from;
+
+        loop {
+            for segment in self.covering_segments(end, epoch_history) {
+                end = segment.end_offset();
+                prefixes.push(SegmentPrefix { segment, end });
+            }
+
+            let Some(divergent) = self.find_segment_for_offset(end, epoch_history) else {
+                return prefixes;
+            };
+            end = divergent.end;
+            prefixes.push(divergent);
+        }
+    }
+
+    /// Works like [`RemoteLog::contiguous_start_offset`], but also counts the beginnings of divergent segments.
+    #[must_use]
+    pub fn readable_start_offset(
+        &self,
+        from: Offset,
+        to: Offset,
+        epoch_history: &LeaderEpochHistory,
+    ) -> Offset {
+        let mut start = self.contiguous_start_offset(from, to, epoch_history);
+
+        while start > from
+            && let Some(divergent) = self.find_segment_for_offset(start.plus(-1), epoch_history)
+        {
+            let first = divergent.segment.first_offset.max(from);
+            start = self.contiguous_start_offset(from, first, epoch_history);
+        }
+        start
     }
 
     /// Returns a sequence of remote segments that covers the log without gaps, starting at `from`. Where segments

@@ -47,8 +47,8 @@ impl LockedPartitionState {
         LeaderEpochHistory::new(entries)
     }
 
-    /// Returns the lowest offset to which the log can be truncated without losing earlier records, or `None` if that is
-    /// not known yet. A remote segment is unreadable as a whole once the log differs from any part of it, and it can
+    /// Returns the lowest offset to which the log can be truncated and stay tiered without a gap, or `None` if that is
+    /// not known yet. A remote segment must be uploaded again once the log differs from any part of it, and it can
     /// begin before the local log if another replica uploaded it.
     pub(super) fn truncation_limit(&self) -> Option<Offset> {
         let local_start = self.log.local_start();
@@ -170,7 +170,7 @@ impl Partition {
             state.log.local_start(),
             state.epoch_history(),
         );
-        let readable = remote.contiguous_start_offset(start, local, &epochs);
+        let readable = remote.readable_start_offset(start, local, &epochs);
         let from = readable.min(deleted_end).max(start);
         // Report missing remote metadata only on the leader. On a follower, the apparent gap may just mean that it has
         // not learned the leader's log start offset yet.

@@ -1,4 +1,4 @@
-use super::RemoteLog;
+use super::{RemoteLog, SegmentPrefix};
 use crate::{LeaderEpochHistory, RemoteLogMetadataEvent, RemoteSegment, SegmentState};
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
@@ -57,7 +57,7 @@ fn remote_segment_is_readable_only_in_copy_finished_state() {
     let (mut log, history) = (RemoteLog::default(), epoch_history(&[(0, 0)]));
     let found = |log: &RemoteLog| {
         log.find_segment_for_offset(Offset(5), &history)
-            .map(|segment| segment.id.0)
+            .map(|found| found.segment.id.0)
     };
     log.apply(RemoteLogMetadataEvent::SegmentAdded(segment(
         7,
@@ -87,7 +87,7 @@ fn segments_with_divergent_epochs_are_not_read() {
     let now = epoch_history(&[(0, 0), (2, 50)]);
     assert_eq!(
         log.find_segment_for_offset(Offset(60), &now)
-            .map(|segment| segment.id.0),
+            .map(|found| found.segment.id.0),
         Some(2)
     );
     assert_eq!(log.contiguous_end_offset(Offset(0), &now), Offset(80));
@@ -175,7 +175,45 @@ fn search_for_aborts_skips_divergent_segments_and_those_without_any() {
     let history = epoch_history(&[(0, 0), (1, 10)]);
     let next = |offset| {
         log.next_segment_with_aborts(Offset(offset), &history)
-            .map(|segment| segment.id.0)
+            .map(|found| found.segment.id.0)
     };
     assert_eq!([9, 10, 30].map(next), [Some(1), Some(4), None]);
+}
+
+/// A mirror has truncated the log to offset 15, and its new leader has only the records from offset 13.
+#[test]
+fn beginning_of_a_divergent_segment_stays_readable() {
+    let divergent = RemoteSegment {
+        has_aborted: true,
+        ..segment(2, (10, 19), &[(0, 10)])
+    };
+    let log = uploaded_log([
+        segment(1, (0, 9), &[(0, 0)]),
+        divergent,
+        segment(3, (13, 29), &[(0, 13), (7, 15)]),
+    ]);
+    let history = epoch_history(&[(0, 0), (7, 15)]);
+    let summary = |prefix: SegmentPrefix<'_>| (prefix.segment.id.0, prefix.end.0);
+
+    let read = |offset| {
+        log.find_segment_for_offset(Offset(offset), &history)
+            .map(summary)
+    };
+    assert_eq!(
+        [12, 13, 15].map(read),
+        [Some((2, 15)), Some((3, 30)), Some((3, 30))]
+    );
+
+    let aborts = |offset| {
+        log.next_segment_with_aborts(Offset(offset), &history)
+            .map(summary)
+    };
+    assert_eq!([0, 15].map(aborts), [Some((2, 15)), None]);
+
+    let prefixes = log.readable_prefixes(Offset(0), &history);
+    let prefixes: Vec<_> = prefixes.into_iter().map(summary).collect();
+    assert_eq!(prefixes, [(1, 10), (2, 15), (3, 30)]);
+
+    let start = log.readable_start_offset(Offset(0), Offset(30), &history);
+    assert_eq!(start, Offset(0));
 }
