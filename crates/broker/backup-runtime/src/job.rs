@@ -79,7 +79,7 @@ impl PartitionTask<'_> {
             Stage::Schemas
         } else if self.coverage != Coverage::Copied {
             Stage::Remaining
-        } else if backup::is_repartition_topic(self.topic) {
+        } else if config::is_repartition_topic(self.topic) {
             Stage::Repartition
         } else {
             Stage::Copied

@@ -4,32 +4,13 @@
 //! offset but without that topic would lose the record, so backups copy these topics although they are not compacted.
 
 use crate::format::{Backup, Coverage};
+use config::is_repartition_topic;
 use std::collections::BTreeSet;
 
-/// The name suffixes of the topics that hold records between two stages of an application, in Kafka Streams and in
-/// Thalweg's streams library. The application deletes these records soon after it has processed them.
-const REPARTITION_SUFFIXES: [&str; 3] = [
-    "-repartition",
-    "-subscription-registration-topic",
-    "-subscription-response-topic",
-];
 /// The name suffix of the topics that hold an application's state. Those of stream joins are not compacted.
 const CHANGELOG_SUFFIX: &str = "-changelog";
 /// The number of groups that the warning about running applications names.
 const MAX_NAMED_GROUPS: usize = 10;
-
-/// Returns whether `topic` has the name of a repartition topic.
-#[must_use]
-pub fn is_repartition_topic(topic: &str) -> bool {
-    // Kafka Streams numbers the topics of a foreign-key join that has no name.
-    let is_of_unnamed_join =
-        topic.contains("-KTABLE-FK-JOIN-SUBSCRIPTION-") && topic.ends_with("-topic");
-
-    is_of_unnamed_join
-        || REPARTITION_SUFFIXES
-            .iter()
-            .any(|suffix| topic.ends_with(suffix))
-}
 
 /// Returns the application IDs that could own `topic`, or none if it is not named like an internal topic.
 fn possible_owners(topic: &str) -> Vec<&str> {

@@ -12,7 +12,6 @@ mod recovery;
 mod retention;
 mod selection;
 
-pub use applications::is_repartition_topic;
 pub use bucket::{StoredTopic, stored_topics};
 pub use capture::{
     SCHEMAS_TOPIC, backups_being_restored, is_backed_up, is_restore_in_progress, truncated_segments,

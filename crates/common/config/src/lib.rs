@@ -22,6 +22,7 @@ mod node_config;
 mod not_applicable;
 mod properties;
 mod providers;
+mod repartition_topics;
 mod row;
 mod synonyms;
 mod tiered_storage;
@@ -51,6 +52,7 @@ pub use mirror::{
 pub use node_config::{ConfigWarning, NodeConfig, ParsedConfig, QuorumVoter, broker_rows};
 pub use properties::Properties;
 pub use providers::{EnvAndFileAccess, ProviderError, check_resolved, resolve_placeholders};
+pub use repartition_topics::is_repartition_topic;
 pub use row::{ConfigDef, ConfigSupport, ConfigType, DynamicUpdateMode};
 pub use synonyms::{TOPIC_SYNONYMS, node_synonyms};
 pub use tiered_storage::{

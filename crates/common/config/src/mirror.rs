@@ -1,5 +1,6 @@
 //! The settings of a mirror. Their names follow KIP-1279 where it has one.
 
+use crate::repartition_topics::REPARTITION_TOPIC_PATTERNS;
 use crate::{AclFence, list_items};
 use regex::{Regex, RegexSet};
 use std::collections::BTreeMap;
@@ -27,7 +28,7 @@ pub const MIRROR_SETTINGS: [(&str, &str); 24] = [
     (SET_ASIDE_SETTING, "true"),
     ("standby.retention.ms", "0"),
     ("standby.retention.include", ".*"),
-    ("standby.retention.exclude", ".*-repartition"),
+    ("standby.retention.exclude", REPARTITION_TOPIC_PATTERNS),
     ("mirror.replication.throttled.rate", "-1"),
     ("mirror.num.replica.fetchers", "1"),
     ("sync.interval.ms", "1000"),
@@ -464,7 +465,14 @@ mod tests {
 
         let standby = parse("standby.retention.ms", "-1").unwrap();
         assert_eq!(standby.standby_retention_ms("orders"), Some(-1));
-        assert_eq!(standby.standby_retention_ms("app-1-repartition"), None);
+        for topic in [
+            "app-1-repartition",
+            "app-join-subscription-response-topic",
+            "app-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-0000000006-topic",
+        ] {
+            assert!(crate::is_repartition_topic(topic), "{topic}");
+            assert_eq!(standby.standby_retention_ms(topic), None, "{topic}");
+        }
     }
 
     #[test]

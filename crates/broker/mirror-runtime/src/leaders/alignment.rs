@@ -297,7 +297,7 @@ impl Alignment<'_> {
         let partition = &self.assignment.leader.partition;
 
         // Kafka Streams deletes these records as soon as it has processed them.
-        if partition.tp.topic.ends_with("-repartition") {
+        if config::is_repartition_topic(&partition.tp.topic) {
             return false;
         }
 

@@ -157,13 +157,5 @@ fn link(topics: &BTreeSet<String>, reason: String) -> TopicLink<'static> {
 
 /// Returns whether Kafka Streams names an internal topic so that the application with this ID both writes and reads.
 fn is_streams_topic(topic: &str, application_id: &str) -> bool {
-    let suffixes = [
-        "-repartition",
-        "-subscription-registration-topic",
-        "-subscription-response-topic",
-    ];
-    let is_join_topic = topic.contains("-FK-JOIN-SUBSCRIPTION-") && topic.ends_with("-topic");
-
-    let has_prefix = topic.starts_with(&format!("{application_id}-"));
-    has_prefix && (is_join_topic || suffixes.iter().any(|suffix| topic.ends_with(suffix)))
+    topic.starts_with(&format!("{application_id}-")) && config::is_repartition_topic(topic)
 }
