@@ -538,28 +538,6 @@ impl MirrorTask {
         self.messages.problems.push(problem);
     }
 
-    /// Makes each stopping topic writable whose partitions are ready, and returns what the others are waiting for.
-    async fn release_topics(&self, image: &MetadataImage) -> Result<Vec<String>, MirrorError> {
-        let mut releases = Vec::new();
-        let mut waiting_for = Vec::new();
-
-        for (topic, _) in image.mirrored_topics(&self.mirror.name) {
-            if self.mirror.state_of(topic.name()) != MirrorState::Stopping {
-                continue;
-            }
-
-            match self.core.release(topic) {
-                Ok(change) => releases.push(change),
-                Err(reason) => waiting_for.push(reason),
-            }
-        }
-
-        for (topic, reason) in self.change_topics(releases).await? {
-            waiting_for.push(format!("topic {topic}: {reason}"));
-        }
-        Ok(waiting_for)
-    }
-
     /// Sends changes to the controller, and returns the reason for each topic that it rejects.
     async fn change_topics(
         &self,

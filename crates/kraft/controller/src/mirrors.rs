@@ -427,7 +427,7 @@ impl Controller {
                     .partitions_from(0)
                     .all(|(index, _)| listed.get(&index).copied() == epoch_of(index)) =>
             {
-                self.relink(&topic, &link.released(), LeaderEpoch(0))
+                self.release_topic(change, &topic, &link)
             }
             _ => Err(invalid("the topic or one of its leaders has just changed")),
         }
@@ -533,6 +533,30 @@ impl Controller {
         link.has_unknown_configs = change.has_unknown_configs;
         let mut records = self.config_records(TOPIC_RESOURCE_TYPE, topic.name(), &configs);
         records.extend(self.link_records(topic.id(), &link));
+        Ok(records)
+    }
+
+    /// Makes a topic writable, and sets the configs in `change` in the same batch. No topic policy applies to them,
+    /// because a policy must neither block a failover nor make it delete records.
+    fn release_topic(
+        &self,
+        change: &MirrorTopicChange<'_>,
+        topic: &TopicImage,
+        link: &MirrorLink,
+    ) -> Result<Vec<VersionedRecord>, ApiError> {
+        let mut records = Vec::new();
+
+        if !change.configs.is_empty() {
+            let mut configs = self.current_configs(TOPIC_RESOURCE_TYPE, topic.name());
+            for config in &change.configs {
+                configs.insert(config.name.to_string(), config.value.to_string());
+            }
+
+            self.check_values(TOPIC_RESOURCE_TYPE, topic.name(), &configs)?;
+            records = self.config_records(TOPIC_RESOURCE_TYPE, topic.name(), &configs);
+        }
+
+        records.extend(self.relink(topic, &link.released(), LeaderEpoch(0))?);
         Ok(records)
     }
 

@@ -8,7 +8,8 @@ use metadata::{MetadataImage, TopicImage};
 use mirror_coordinator::{
     ConfigsError, SourceSample, SourceTopic, TopicPlan, TopicPlanner, TopicProblem,
 };
-use protocol::mirror::{MirrorTopicAction, SCHEMAS_TOPIC};
+use protocol::messages::alter_mirror_topics_request::MirrorTopicChange;
+use protocol::mirror::{MirrorState, MirrorTopicAction, SCHEMAS_TOPIC};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use types::ErrorCode;
@@ -233,17 +234,8 @@ impl MirrorTask {
             }),
             false => self.core.is_empty(topic),
         };
-        let context = &self.manager.replicas.context;
-        let planner = TopicPlanner {
-            mirror: &self.mirror,
-            config: &self.config,
-            image,
-            defaults: &local_topic_defaults(context, image),
-            has_tiered_storage: context.config.tiered_storage.is_some(),
-            has_authorizer: context.config.has_authorizer,
-            may_fail_back: self.config.is_failback && !self.core.stored.has_attached_topics,
-            is_empty: &is_empty,
-        };
+        let defaults = local_topic_defaults(&self.manager.replicas.context, image);
+        let planner = self.topic_planner(image, &defaults, &is_empty);
 
         let mut sources = Cow::Borrowed(&self.topics.sources);
         if schemas.hides_schemas_topic {
@@ -253,5 +245,57 @@ impl MirrorTask {
         let mut plan = planner.plan(&sources);
         plan.changes.retain(|change| schemas.allows(change));
         plan
+    }
+
+    fn topic_planner<'a>(
+        &'a self,
+        image: &'a MetadataImage,
+        defaults: &'a BTreeMap<String, String>,
+        is_empty: &'a dyn Fn(&TopicImage) -> Option<bool>,
+    ) -> TopicPlanner<'a> {
+        let node_config = &self.manager.replicas.context.config;
+
+        TopicPlanner {
+            mirror: &self.mirror,
+            config: &self.config,
+            image,
+            defaults,
+            has_tiered_storage: node_config.tiered_storage.is_some(),
+            has_authorizer: node_config.has_authorizer,
+            may_fail_back: self.config.is_failback && !self.core.stored.has_attached_topics,
+            is_empty,
+        }
+    }
+
+    /// Makes each stopping topic writable whose partitions are ready, and returns what the others are waiting for.
+    pub(super) async fn release_topics(
+        &self,
+        image: &MetadataImage,
+    ) -> Result<Vec<String>, MirrorError> {
+        let defaults = local_topic_defaults(&self.manager.replicas.context, image);
+        let planner = self.topic_planner(image, &defaults, &|_| None);
+
+        let mut releases = Vec::new();
+        let mut waiting_for = Vec::new();
+        for (topic, link) in image.mirrored_topics(&self.mirror.name) {
+            if self.mirror.state_of(topic.name()) != MirrorState::Stopping {
+                continue;
+            }
+
+            match self.core.release(topic) {
+                // The operator has chosen the retention of a topic whose configs the source does not reveal.
+                Ok(change) if link.has_unknown_configs => releases.push(change),
+                Ok(change) => releases.push(MirrorTopicChange {
+                    configs: planner.release_configs(topic.name()),
+                    ..change
+                }),
+                Err(reason) => waiting_for.push(reason),
+            }
+        }
+
+        for (topic, reason) in self.change_topics(releases).await? {
+            waiting_for.push(format!("topic {topic}: {reason}"));
+        }
+        Ok(waiting_for)
     }
 }

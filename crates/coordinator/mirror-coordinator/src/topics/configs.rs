@@ -1,6 +1,6 @@
 //! Compares the configs of a topic with the source's, and stands in for those that the source does not reveal.
 
-use super::{SourceTopic, TOPIC_RESOURCE_TYPE, TopicPlanner};
+use super::{SourceConfig, SourceTopic, TOPIC_RESOURCE_TYPE, TopicPlanner, with_standby_retention};
 use crate::verification::{Report, Severity};
 use config::SQL_CATALOG_TOPIC;
 use metadata::MirrorLink;
@@ -133,6 +133,42 @@ impl TopicPlanner<'_> {
             ..MirrorTopicConfig::default()
         });
         configs.collect()
+    }
+
+    /// Returns the configs to set when a topic becomes writable, and starts to apply its retention. The mirror may not
+    /// have reached the source since `standby.retention.ms` was set, and has then not changed the topic's configs.
+    #[must_use]
+    pub fn release_configs(&self, topic: &str) -> Vec<MirrorTopicConfig<'static>> {
+        let Some(least_ms) = self.config.standby_retention_ms(topic) else {
+            return Vec::new();
+        };
+
+        let mut overrides = self.image.configs(TOPIC_RESOURCE_TYPE, topic);
+        let retention_ms = match overrides.find(|(name, _)| *name == "retention.ms") {
+            Some((_, value)) => Some(value),
+            None => self.defaults.get("retention.ms").map(String::as_str),
+        };
+
+        let mut current = BTreeMap::new();
+        if let Some(value) = retention_ms {
+            let config = SourceConfig {
+                value: value.to_owned(),
+                is_override: true,
+            };
+            current.insert("retention.ms".to_owned(), config);
+        }
+
+        let mut configs = Vec::new();
+        for (name, config) in with_standby_retention(&current, least_ms) {
+            if self.config.topic_configs.matches(&name) {
+                configs.push(MirrorTopicConfig {
+                    name: name.into(),
+                    value: config.value.into(),
+                    ..MirrorTopicConfig::default()
+                });
+            }
+        }
+        configs
     }
 
     /// Describes what a denial of DescribeConfigs means for the records of a topic.

@@ -142,3 +142,25 @@ async fn standby_retention_keeps_the_records_that_the_source_deletes() {
     standby.set("standby.retention.exclude", ".*").await;
     standby.wait_for_offset("t", 30).await;
 }
+
+#[tokio::test]
+async fn failover_applies_a_standby_retention_that_was_set_without_the_source() {
+    let (mut source, standby) = mirrored_pair("mirror-late-retention", 1).await;
+    let limit = [("retention.ms".to_owned(), Some("8000000000000".to_owned()))];
+    let topic = client::ConfigResource::Topic("t".to_owned());
+    source
+        .admin
+        .alter_configs(&topic, &limit.into())
+        .await
+        .unwrap();
+    wait_until("the limit is copied", async || {
+        standby.topic_config("retention.ms").await == "8000000000000"
+    })
+    .await;
+    source.cluster.stop(1).await;
+
+    standby.set("standby.retention.ms", "9000000000000").await;
+    standby.cut_over(CutoverKind::KeepAll).await;
+
+    assert_eq!(standby.topic_config("retention.ms").await, "9000000000000");
+}
