@@ -32,6 +32,9 @@ pub struct CopiedState {
     pub(crate) revocations: Vec<Revocation>,
     #[serde(default, with = "as_pairs")]
     pub(crate) settings: BTreeMap<SettingKey, CopiedSetting>,
+    /// Whether the mirror has cut topics over. Their applications then rely on `settings`, which the source may drop.
+    #[serde(default)]
+    pub(crate) has_cut_over: bool,
 }
 
 /// An ACL that allowed access and was deleted, or one that denies access and was created.

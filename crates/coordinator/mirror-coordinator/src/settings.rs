@@ -98,8 +98,12 @@ impl SettingsPlanner<'_> {
         record: Option<&CopiedSetting>,
     ) -> bool {
         let is_recorded = record.is_some_and(|record| record.values.contains(local));
+
+        // After a cutover, the values belong to the applications that have moved, until a failback takes them back.
         let mut ended = self.others.ended.iter();
-        let is_left_over = ended.any(|one| one.has_setting(key, local));
+        let is_left_over =
+            ended.any(|one| (self.is_failback || !one.has_cut_over) && one.has_setting(key, local));
+
         let is_on_both = wanted == Some(local);
 
         is_recorded || is_left_over || (self.is_failback && is_on_both)
@@ -181,6 +185,20 @@ mod tests {
         let ended = std::mem::take(&mut destination.copied);
         destination.others.ended.push(ended);
         destination.check(Some("3"), Some("3"));
+    }
+
+    #[test]
+    fn later_mirror_leaves_the_values_of_a_promoted_one() {
+        let mut destination = Destination::default();
+        destination.check(Some("1"), Some("1"));
+
+        let mut promoted = std::mem::take(&mut destination.copied);
+        promoted.has_cut_over = true;
+        destination.others.ended.push(promoted);
+
+        for at_source in [Some("1"), Some("2"), None] {
+            destination.check(at_source, Some("1"));
+        }
     }
 
     #[test]

@@ -398,6 +398,8 @@ impl MirrorCoordinator {
             partition.cutover = Some(cutover);
         }
 
+        self.stored.copied.has_cut_over = true;
+
         if !self.has_departing_topics() {
             self.stored.cutover_notes.clear();
         }
