@@ -25,7 +25,7 @@ use types::{Clock, NodeId, SeededRng};
 
 /// The time within which a cluster without faults must react to a fault or recover from it, in milliseconds. It spans
 /// many elections, because the scheduler's jumps in time cause failovers too.
-const LIVENESS_LIMIT_MS: i64 = 20_000;
+pub(super) const LIVENESS_LIMIT_MS: i64 = 20_000;
 /// The number of steps between two evaluations of the condition that an episode waits for.
 const STEPS_PER_POLL: u64 = 16;
 /// The maximum number of steps between two episodes.

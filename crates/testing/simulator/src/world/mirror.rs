@@ -43,6 +43,9 @@ const STEPS_PER_OBSERVATION: u64 = 128;
 const PAUSES_MS: [u64; 7] = [5, 300, 20, 150, 50, 300, 100];
 /// How long a run waits for its first recovery point if short transactions from before KIP-890 may prevent one.
 const FIRST_RECOVERY_POINT_MS: i64 = 5_000;
+/// The additional time that a distant standby gets for its first recovery point. The scheduler delays each message, so
+/// one of its cycles takes about 4 s, and each partition that the workload adds spoils the samples of two cycles.
+const DISTANT_RECOVERY_POINT_MS: i64 = 20_000;
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One of the two clusters.
@@ -240,33 +243,7 @@ impl Simulation {
         });
         self.start_tiering_of_mirror(destination);
         if !is_failback && self.mirror.rng.below(4) > 0 {
-            self.pause_faults();
-            let has_recovery_point =
-                |world: &mut Simulation| world.mirror.progress.borrow().recovery_point_time >= 0;
-            if !self
-                .run_until(FIRST_RECOVERY_POINT_MS, has_recovery_point)
-                .await
-                && !self.mirror.has_old_transactions
-            {
-                let problem = |world: &mut Simulation| {
-                    if has_recovery_point(world) {
-                        return None;
-                    }
-
-                    let progress = world.mirror.progress.borrow();
-                    Some(format!(
-                        "the mirror has no recovery point, and reports {:?} and {:?}, with {:?}",
-                        progress.problems,
-                        progress.notes,
-                        progress.lag()
-                    ))
-                };
-
-                // A paused mirror takes no recovery points, and the source deletes records in the meantime.
-                self.mirror.journal.borrow_mut().forbids_pauses = true;
-                self.expect(problem, "without faults").await;
-                self.mirror.journal.borrow_mut().forbids_pauses = false;
-            }
+            self.await_first_recovery_point().await;
         }
         self.run_with_faults(steps / 8..steps).await;
         let problem = |world: &mut Simulation| {
@@ -283,6 +260,45 @@ impl Simulation {
             self.expect(problem, "without faults").await;
         }
         self.kill_process(operator);
+    }
+
+    /// Pauses the faults until the mirror has a recovery point. With KIP-890, it is a violation if it gets none.
+    async fn await_first_recovery_point(&mut self) {
+        self.pause_faults();
+
+        let has_recovery_point =
+            |world: &mut Simulation| world.mirror.progress.borrow().recovery_point_time >= 0;
+        let has_found_one = self
+            .run_until(FIRST_RECOVERY_POINT_MS, has_recovery_point)
+            .await;
+        if has_found_one || self.mirror.has_old_transactions {
+            return;
+        }
+
+        // A paused mirror takes no recovery points, and the source deletes records in the meantime.
+        self.mirror.journal.borrow_mut().forbids_pauses = true;
+
+        if self.distant_link().is_some() {
+            self.run_until(DISTANT_RECOVERY_POINT_MS, has_recovery_point)
+                .await;
+        }
+
+        let problem = |world: &mut Simulation| {
+            if has_recovery_point(world) {
+                return None;
+            }
+
+            let progress = world.mirror.progress.borrow();
+            Some(format!(
+                "the mirror has no recovery point, and reports {:?} and {:?}, with {:?}",
+                progress.problems,
+                progress.notes,
+                progress.lag()
+            ))
+        };
+        self.expect(problem, "without faults").await;
+
+        self.mirror.journal.borrow_mut().forbids_pauses = false;
     }
 
     async fn promote(&mut self, destination: Cluster) -> Result<Cutover, String> {

@@ -9,9 +9,11 @@ use super::{Cluster, Cutover};
 use crate::clients::{committed_fetch, committed_records};
 use crate::topics::is_compacted;
 use crate::world::Simulation;
+use crate::world::degradations::LIVENESS_LIMIT_MS;
 use client::TopicPartition;
 use server::PartitionView;
 use std::collections::BTreeMap;
+use types::Clock;
 
 /// The records that a `read_committed` consumer would get without compaction and deletions.
 type VisibleRecords = BTreeMap<TopicPartition, BTreeMap<i64, Record>>;
@@ -168,6 +170,8 @@ impl Simulation {
         let key = (view.topic_id, view.partition.partition.0);
         let (mut start, mut position, mut received) =
             (view.log_start.0, view.log_start.0, Vec::new());
+        let deadline = self.clock.monotonic().plus_millis(LIVENESS_LIMIT_MS);
+
         while position < view.log_end.0 {
             let request = committed_fetch(key, -1, position);
             let fetch = self.send_to_and_wait(Some(at), 16, &request, |response| {
@@ -184,7 +188,10 @@ impl Simulation {
             start = views
                 .filter(|now| now.partition == view.partition)
                 .fold(start, |_, now| now.log_start.0);
-            if next.max(start) == position {
+
+            // A read from tiered storage may outlast a fetch, which then returns no records and no error.
+            let may_retry = code == 0 && self.store.is_some() && self.clock.monotonic() < deadline;
+            if next.max(start) == position && !may_retry {
                 return Err(format!(
                     "a fetch at offset {position} returns nothing, with error code {code}"
                 ));

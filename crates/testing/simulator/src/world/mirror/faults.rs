@@ -151,7 +151,7 @@ impl Simulation {
     }
 
     /// Returns the link of a standby that is far away for the whole run, as in half of the runs with slow links.
-    fn distant_link(&self) -> Option<SlowLink> {
+    pub(super) fn distant_link(&self) -> Option<SlowLink> {
         if !self.options.has_factor(Factor::SlowLinks) || self.options.seed % 16 < 8 {
             return None;
         }
