@@ -50,6 +50,8 @@ pub struct MirrorCoordinator {
     has_new_transactional_records: bool,
     /// The reason why the last sample that was evaluated did not become the recovery point.
     undecided: Option<NoCut>,
+    /// When a partition was last found to have its first transaction.
+    first_transaction_time: Option<i64>,
 }
 
 impl MirrorCoordinator {
@@ -441,6 +443,10 @@ impl MirrorCoordinator {
 
             let has_grown = leader.mirrored_end_offset > partition.mirrored_end;
             self.has_new_transactional_records |= has_grown && partition.can_roll_back(name);
+
+            if leader.has_transactions && !partition.has_transactions {
+                self.first_transaction_time = self.stored.source_contact_time;
+            }
 
             let mut lowest_end = leader.log_end_offset.max(leader.mirrored_end_offset);
             if let Some(offset) = apply_report(partition, &leader) {

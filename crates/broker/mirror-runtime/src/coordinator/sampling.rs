@@ -153,7 +153,7 @@ impl MirrorTask {
         sample
     }
 
-    /// Returns a sample without offsets, and those of its partitions that have transactions.
+    /// Returns a sample without offsets, and those of its partitions that have or may soon have transactions.
     fn empty_sample(&self) -> (SourceSample, Vec<PartitionName>) {
         let mut sample = SourceSample {
             time: self.manager.now(),
@@ -161,6 +161,8 @@ impl MirrorTask {
             ..SourceSample::default()
         };
         let mut transactional = Vec::new();
+        let includes_all =
+            self.core.has_transactions() && self.core.expects_first_transactions(sample.time);
 
         for (name, has_transactions) in self.core.partitions() {
             if self.topics.orphans.contains(&name.0) {
@@ -170,7 +172,7 @@ impl MirrorTask {
             sample
                 .partitions
                 .insert(name.clone(), SampledPartition::default());
-            if has_transactions {
+            if has_transactions || includes_all {
                 transactional.push(name.clone());
             }
         }

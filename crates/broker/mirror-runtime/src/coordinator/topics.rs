@@ -116,6 +116,14 @@ impl MirrorTask {
             self.sync_acls(source, &mut changes).await;
         }
         let count = changes.len();
+        let mut added_topics = Vec::new();
+        for change in &changes {
+            // An update changes configs, or adds the partitions that `lacks_partitions` has found.
+            if change.action != MirrorTopicAction::Update.name() {
+                added_topics.push(change.name.to_string());
+            }
+        }
+
         let failures = match self.change_topics(changes).await {
             Ok(failures) => failures,
             Err(error) => {
@@ -132,7 +140,10 @@ impl MirrorTask {
             .filter(|(topic, _)| self.topics.failures.contains_key(*topic))
             .collect();
         self.topics.has_changed = count > repeated.len();
-        sample.is_consistent &= !self.topics.has_changed;
+
+        let is_rejected = |topic: &String| repeated.iter().any(|(failed, _)| *failed == topic);
+        sample.is_consistent &= added_topics.iter().all(is_rejected);
+
         self.topics.awaits_schemas = schemas.holds_all_topics;
         for (topic, reason) in repeated {
             self.report_topic_problem(topic, format!("topic {topic}: {reason}"));

@@ -21,6 +21,8 @@ const MAX_SAMPLE_INTERVAL_MS: i64 = 300_000;
 /// A recovery point with exact group offsets is preferred to a later one without, for as long as it will be replaced
 /// before it reaches this age.
 const MAX_EXACT_POINT_AGE_MS: i64 = 2_000;
+/// How long after a partition's first transaction other partitions are expected to get theirs.
+const SPREADING_TRANSACTIONS_MS: i64 = 60_000;
 /// The age from which users are told why the recovery point does not advance.
 const STALE_AFTER_MS: i64 = 10_000;
 
@@ -147,6 +149,16 @@ impl MirrorCoordinator {
         let point = self.stored.recovery_point.as_ref();
 
         point.is_some_and(|point| now - point.time < EXPIRATION_MS)
+    }
+
+    /// Returns whether the inner rounds of a sample must also list the partitions that have had no transaction yet.
+    ///
+    /// A first transaction in a partition without inner rounds spoils the sample. A producer that keeps reaching new
+    /// partitions would therefore prevent every recovery point.
+    #[must_use]
+    pub fn expects_first_transactions(&self, now: i64) -> bool {
+        self.first_transaction_time
+            .is_some_and(|time| now - time < SPREADING_TRANSACTIONS_MS)
     }
 
     /// Returns whether to ask the source if a partition has transactional producers. If it has none, its lag need not

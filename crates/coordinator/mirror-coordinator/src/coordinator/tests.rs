@@ -374,3 +374,14 @@ fn default_failover_needs_a_report_from_each_partition_with_transactions() {
 
     assert!(is_refused(coordinator, CutoverKind::RecentRecoveryPoint));
 }
+
+#[test]
+fn all_partitions_get_inner_rounds_while_transactions_reach_new_ones() {
+    let coordinator = &mut new_coordinator();
+
+    cycle(coordinator, Some(sample(1, 10)), leaders([10, 10]));
+    assert!(coordinator.expects_first_transactions(2));
+
+    cycle(coordinator, Some(sample(HOUR_MS, 20)), leaders([20, 20]));
+    assert!(!coordinator.expects_first_transactions(HOUR_MS));
+}
