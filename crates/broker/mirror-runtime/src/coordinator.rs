@@ -230,7 +230,13 @@ impl MirrorTask {
                 self.messages.problems.push(error.to_string());
             }
             let pause = self.pause_after(started_at.elapsed());
-            tracing::debug!(mirror = self.mirror.name, duration = ?started_at.elapsed(), ?pause, "finished a cycle");
+            tracing::debug!(
+                mirror = self.mirror.name,
+                duration = ?started_at.elapsed(),
+                ?pause,
+                recovery_point_stall = self.core.stall_reason(),
+                "finished a cycle"
+            );
             self.publish(pause + started_at.elapsed());
             let _timed_out =
                 tokio::time::timeout(pause, changed(&self.manager, &self.mirror)).await;

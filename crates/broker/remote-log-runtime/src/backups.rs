@@ -78,7 +78,12 @@ impl RemoteLogManager {
             self.backup_status.lock(),
         );
         if coordinator == context.node_id {
-            self.backup_requested.notify_one();
+            // A caller waits until no backup runs. If its polls woke the schedule, backups that take longer than their
+            // interval would follow each other without a pause.
+            if start || status.active_since_ms.is_none() {
+                self.backup_requested.notify_one();
+            }
+
             status.active_since_ms.ok_or_else(loading)?;
             status.is_requested |= start;
         }

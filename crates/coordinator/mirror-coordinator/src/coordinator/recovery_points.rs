@@ -401,7 +401,8 @@ impl MirrorCoordinator {
     }
 
     /// Returns why the last samples have not become the recovery point, if that is known.
-    pub(super) fn stall_reason(&self) -> Option<String> {
+    #[must_use]
+    pub fn stall_reason(&self) -> Option<String> {
         if self
             .latest
             .as_ref()
