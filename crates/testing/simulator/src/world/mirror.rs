@@ -43,9 +43,9 @@ const STEPS_PER_OBSERVATION: u64 = 128;
 const PAUSES_MS: [u64; 7] = [5, 300, 20, 150, 50, 300, 100];
 /// How long a run waits for its first recovery point if short transactions from before KIP-890 may prevent one.
 const FIRST_RECOVERY_POINT_MS: i64 = 5_000;
-/// The additional time that a distant standby gets for its first recovery point. The scheduler delays each message, so
-/// one of its cycles takes about 4 s, and each partition that the workload adds spoils the samples of two cycles.
-const DISTANT_RECOVERY_POINT_MS: i64 = 20_000;
+/// The additional time that each step gets if the standby is distant. The scheduler delays every message, so one cycle
+/// of such a mirror takes up to 4 s, and a first recovery point or a promotion can need several.
+const DISTANT_LIVENESS_MS: i64 = 20_000;
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One of the two clusters.
@@ -278,11 +278,6 @@ impl Simulation {
         // A paused mirror takes no recovery points, and the source deletes records in the meantime.
         self.mirror.journal.borrow_mut().forbids_pauses = true;
 
-        if self.distant_link().is_some() {
-            self.run_until(DISTANT_RECOVERY_POINT_MS, has_recovery_point)
-                .await;
-        }
-
         let problem = |world: &mut Simulation| {
             if has_recovery_point(world) {
                 return None;
@@ -296,7 +291,7 @@ impl Simulation {
                 progress.lag()
             ))
         };
-        self.expect(problem, "without faults").await;
+        self.expect_without_faults(problem).await;
 
         self.mirror.journal.borrow_mut().forbids_pauses = false;
     }
@@ -515,10 +510,24 @@ impl Simulation {
         &mut self,
         problem: impl FnMut(&mut Simulation) -> Option<String>,
     ) -> Result<(), String> {
-        self.expect(problem, "without faults").await;
+        self.expect_without_faults(problem).await;
+
         self.model
             .first_violation()
             .map_or(Ok(()), |violation| Err(violation.to_owned()))
+    }
+
+    /// Runs until `problem` returns `None`, and records a violation if that takes too long.
+    async fn expect_without_faults(
+        &mut self,
+        mut problem: impl FnMut(&mut Simulation) -> Option<String>,
+    ) {
+        if self.distant_link().is_some() {
+            self.run_until(DISTANT_LIVENESS_MS, |world| problem(world).is_none())
+                .await;
+        }
+
+        self.expect(problem, "without faults").await;
     }
 
     /// Repeats `request` in a new client of `cluster` until it succeeds. Pauses the faults if that takes long.

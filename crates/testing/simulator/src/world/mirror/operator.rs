@@ -8,7 +8,7 @@ use protocol::messages::describe_mirrors_response::MirrorProgress;
 use protocol::mirror::{CutoverKind, MirrorPartitionState, MirrorState};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use tokio::time::{Duration, sleep};
+use tokio::time::{Duration, Instant, sleep};
 use types::{ErrorCode, SeededRng};
 
 pub(super) const MIRROR_NAME: &str = "mirror";
@@ -103,14 +103,18 @@ async fn write(admin: &Admin, topic: &str, partition: i32) -> Result<(), Error> 
 /// Waits for a recovery point that is later than this call.
 pub(super) async fn await_recovery_point(admin: &Admin, is_failback: bool) -> Result<(), String> {
     let last_seen = RefCell::default();
-    let start = next_progress(admin, is_failback, &last_seen).await?.time;
+    let started_at = Instant::now();
 
-    while next_progress(admin, is_failback, &last_seen)
-        .await?
-        .recovery_point_time
-        < start
-    {}
-    Ok(())
+    // The coordinator's wall clock may jump, so compare the point's age instead of its time.
+    loop {
+        let waited_ms = started_at.elapsed().as_millis() as i64;
+        let progress = next_progress(admin, is_failback, &last_seen).await?;
+
+        let age_ms = progress.time - progress.recovery_point_time;
+        if progress.recovery_point_time >= 0 && age_ms < waited_ms {
+            return Ok(());
+        }
+    }
 }
 
 /// Requests a cutover of some topics, and waits until they have left the mirror or it is clear that they cannot.
