@@ -3,13 +3,16 @@
 use super::{BackupJob, MAX_CONCURRENT_COPIES, PartitionTask};
 use crate::error::BackupError;
 use backup::{BackupName, Coverage, LogCopy, RecordChunk, SCHEMAS_TOPIC};
-use client::{Consumer, ConsumerOptions, Start};
+use client::{Consumer, ConsumerOptions, PartitionRecords, Start};
 use futures_util::{StreamExt, stream};
 use record::Batches;
-use tokio::time::Instant;
+use tokio::time::{Duration, Instant};
 
 /// The size at which a chunk is written. A chunk exceeds it by at most one fetch.
 const CHUNK_BYTES: usize = 2 << 20;
+/// How long a copy waits for records before it checks that the log still has them. A new leader's high watermark
+/// catches up in less time.
+const TRUNCATION_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 impl BackupJob<'_> {
     /// Updates the copies of the compacted partitions that their leaders have described.
@@ -77,17 +80,20 @@ impl BackupJob<'_> {
         task: &PartitionTask<'_>,
         from: i64,
     ) -> Result<Vec<RecordChunk>, BackupError> {
-        let (mut position, mut end) = (from, task.backup.high_watermark);
-        let (mut chunks, mut batches, mut total_bytes) = (Vec::new(), Vec::new(), 0);
+        let mut position = from;
+        let mut end = task.backup.high_watermark;
+        let mut chunks = Vec::new();
         if position >= end {
             return Ok(chunks);
         }
+
         let mut consumer = Consumer::new(self.admin.client().clone(), ConsumerOptions::default());
         consumer
             .assign(task.topic, task.index, Start::Offset(from))
             .await?;
-        let timeout = self.admin.client().options().api_timeout;
-        let mut deadline = Instant::now() + timeout;
+
+        let mut batches = Vec::new();
+        let mut total_bytes = 0;
         let mut catch_up_deadline = None;
         while position < end {
             // A producer that is faster than the copy would otherwise keep it running forever.
@@ -99,24 +105,58 @@ impl BackupJob<'_> {
                 }
             }
 
-            let stalled = |_| BackupError::Rejected(format!("timed out reading offset {position}"));
-            let polled = tokio::time::timeout_at(deadline, consumer.poll())
-                .await
-                .map_err(stalled)??;
-            for records in polled.iter().filter(|records| !records.bytes().is_empty()) {
+            for records in self.next_records(&mut consumer, task, position).await? {
+                position = records.next_offset();
                 // Follow the high watermark. Compaction may have removed a record because of one above the old value.
-                (position, end) = (records.next_offset(), end.max(records.high_watermark));
+                end = end.max(records.high_watermark);
+
                 total_bytes += records.bytes().len() as u64;
                 self.check_size(task, total_bytes)?;
+
                 batches.extend_from_slice(records.bytes());
                 if batches.len() >= CHUNK_BYTES || position >= end {
                     let key = name.chunk_key(task.topic_id, task.index, position);
                     chunks.push(self.write_chunk(key, &std::mem::take(&mut batches)).await?);
                 }
-                deadline = Instant::now() + timeout;
             }
         }
         Ok(chunks)
+    }
+
+    /// Waits for the batches from `position`, which the log has had.
+    async fn next_records(
+        &self,
+        consumer: &mut Consumer,
+        task: &PartitionTask<'_>,
+        position: i64,
+    ) -> Result<Vec<PartitionRecords>, BackupError> {
+        let started_at = Instant::now();
+        let deadline = started_at + self.admin.client().options().api_timeout;
+
+        loop {
+            let mut polled = match consumer.poll_with_timeout(TRUNCATION_CHECK_INTERVAL).await {
+                Ok(result) => result?,
+                Err(_elapsed) => Vec::new(),
+            };
+            polled.retain(|records| !records.bytes().is_empty());
+            if !polled.is_empty() {
+                return Ok(polled);
+            }
+
+            // The consumer notices only a truncation below its position.
+            let log_end = consumer.end(task.topic, task.index);
+            let has_waited = started_at.elapsed() >= TRUNCATION_CHECK_INTERVAL;
+            if has_waited && log_end.is_some_and(|end| (0..=position).contains(&end)) {
+                return Err(BackupError::Rejected(format!(
+                    "the log was truncated to offset {position} while it was being copied"
+                )));
+            }
+
+            if Instant::now() >= deadline {
+                let reason = format!("timed out reading offset {position}");
+                return Err(BackupError::Rejected(reason));
+            }
+        }
     }
 
     async fn write_chunk(&self, key: String, batches: &[u8]) -> Result<RecordChunk, BackupError> {
