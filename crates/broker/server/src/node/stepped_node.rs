@@ -528,11 +528,14 @@ impl SteppedNode {
             return;
         };
 
+        // On a shared connection, each fetch of a backup would wait behind a long poll for remote log metadata.
+        let own_pool = deps.transport.new_connection_pool(1);
         let cluster = LocalClusterAccess {
             bootstrap: client_address(&self.addresses),
             security: None,
-            transport: Some(Arc::clone(&deps.transport)),
+            transport: Some(own_pool.unwrap_or_else(|| Arc::clone(&deps.transport))),
         };
+
         let _tasks = self.tasks.set.borrow().enter();
         tiers::start_backups(Arc::clone(&self.broker.context), remote_logs, cluster);
     }

@@ -88,6 +88,13 @@ impl PeerTransport for ProcessScopedTransport {
     fn watch_for_exit(&self, address: &PeerAddress, on_exit: PeerExitCallback) -> ExitWatchGuard {
         self.inner.watch_for_exit(address, on_exit)
     }
+
+    fn new_connection_pool(&self, index: usize) -> Option<Arc<dyn PeerTransport>> {
+        Some(Arc::new(ProcessScopedTransport {
+            inner: self.inner.new_connection_pool(index)?,
+            process: Weak::clone(&self.process),
+        }))
+    }
 }
 
 /// A request submitted by a node.
@@ -143,12 +150,12 @@ impl std::fmt::Debug for SimPeerChannel {
 impl PeerTransport for SimPeerChannel {
     fn send(&self, to: &PeerAddress, request: PeerRequest, on_response: ResponseCallback) {
         // A fetch may block waiting for records, so it uses a separate connection.
-        let channel = match self.channel {
+        let channel = match self.channel % POOL_CHANNEL_STRIDE {
             REMOTE_METADATA_CHANNEL | MIRROR_CHANNEL => {
                 self.channel + usize::from(request.key == ApiKey::Fetch)
             }
-            FIRST_APP_CHANNEL_ID => FIRST_APP_CHANNEL_ID + request.key as usize,
-            channel => channel,
+            _ if self.channel == FIRST_APP_CHANNEL_ID => self.channel + request.key as usize,
+            _ => self.channel,
         };
         let question = SimPeerRequest {
             from_machine: self.source_machine,
