@@ -332,9 +332,11 @@ impl Partition {
         now: Timestamp,
     ) -> Result<(), ApiError> {
         let mut state = self.lock();
+        state.check_exists()?;
         if !state.replica.is_leader() || !state.is_awaiting_remote_state() {
             return Ok(());
         }
+
         // An abort marker is less than twice the size of its producer's entry in the snapshot.
         self.dir_context
             .load()

@@ -6,12 +6,12 @@ use crate::partition::testing::{
 use crate::partition::{Isolation, Partition};
 use config::TopicConfig;
 use log_dirs::Committer;
-use partition_log::{Disk, FaultyMemDisk};
+use partition_log::{Disk, FaultyMemDisk, ProducerStates};
 use remote_log::{RemoteLog, RemoteLogMetadataEvent, RemoteSegment, SegmentState};
 use std::path::Path;
 use std::sync::Arc;
 use test_util::ManualClock;
-use types::{LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp, Uuid};
+use types::{ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp, Uuid};
 
 const LOCAL_EPOCH: LeaderEpoch = LeaderEpoch(2 * LeaderEpoch::CLUSTER_GAP);
 
@@ -116,4 +116,25 @@ fn log_cannot_be_truncated_inside_a_remote_segment_that_has_its_earlier_records(
     let deletion = partition.run_maintenance(MonotonicTime(0), Timestamp(0));
     assert!(deletion.is_some());
     assert_eq!(limit(), Some(Offset(4)));
+}
+
+/// Regression test for a bug found by the simulator: the whole log directory went offline.
+#[test]
+fn deleted_partition_does_not_resume_from_tiered_storage() {
+    let disk = FaultyMemDisk::new(1);
+    disk.create_dir(Path::new("/d")).unwrap();
+    let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
+    let configs = [("remote.storage.enable".to_owned(), "true".to_owned())];
+    let partition = new_leader_with_configs(&disk, &committer, 0, &configs.into());
+    partition.block_until_remote_known();
+
+    let _files = partition.mark_deleted();
+    disk.rename(Path::new("/d/t-0"), Path::new("/d/t-0.x-delete"))
+        .unwrap();
+
+    let epochs = b"0\n1\n0 0\n";
+    let producers = ProducerStates::default().to_snapshot();
+    let result =
+        partition.restore_from_remote(Offset(5), Offset::ZERO, epochs, &producers, Timestamp(0));
+    assert_eq!(result.unwrap_err().code, ErrorCode::UnknownTopicOrPartition);
 }
