@@ -67,7 +67,19 @@ impl BackupJob<'_> {
         leader: NodeId,
         tasks: &mut [&mut PartitionTask<'_>],
     ) -> Result<(), BackupError> {
-        let (client, context) = (self.admin.client(), format!("broker {leader} failed"));
+        let client = self.admin.client();
+        let context = format!("broker {leader} failed");
+
+        // The leader comes from this node's metadata. It may have been down, or had another address, when the client
+        // last looked.
+        let channel = match client.channel(PoolId::SHARED, leader.0).await {
+            Ok(channel) => channel,
+            Err(_) => {
+                client.refresh_topics(&[]).await?;
+                client.channel(PoolId::SHARED, leader.0).await?
+            }
+        };
+
         for tasks in tasks.chunks_mut(MAX_PARTITIONS_PER_REQUEST) {
             let partitions = tasks.iter().map(|task| BackupPartition {
                 topic_id: task.topic_id,
@@ -79,9 +91,7 @@ impl BackupJob<'_> {
                 partitions: partitions.collect(),
                 ..PrepareBackupRequest::default()
             };
-            let frame = client
-                .send(&client.channel(PoolId::SHARED, leader.0).await?, &request)
-                .await?;
+            let frame = client.send(&channel, &request).await?;
             let response = frame.decode()?;
             check_response(
                 &context,
