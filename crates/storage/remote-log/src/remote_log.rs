@@ -279,23 +279,7 @@ impl RemoteLog {
         from: Offset,
         epoch_history: &'a LeaderEpochHistory,
     ) -> Vec<&'a RemoteSegment> {
-        let (mut cover, mut end) = (Vec::new(), from);
-        let mut next: Option<&RemoteSegment> = None;
-        for segment in self.readable_segments(epoch_history) {
-            if segment.first_offset > end {
-                let Some(reached) = next.take() else { break };
-                end = reached.end_offset();
-                cover.push(reached);
-                if segment.first_offset > end {
-                    break;
-                }
-            }
-            if segment.end_offset() > next.map_or(end, RemoteSegment::end_offset) {
-                next = Some(segment);
-            }
-        }
-        cover.extend(next);
-        cover
+        shortest_cover(from, self.readable_segments(epoch_history))
     }
 
     /// Returns the first offset at or after `from` that remote storage does not hold.
@@ -321,20 +305,15 @@ impl RemoteLog {
         limit: Offset,
         epoch_history: &LeaderEpochHistory,
     ) -> RemoteCoverage {
-        let mut end = from;
+        // A longer segment must not hide a shorter one, such as its replacement after a truncation.
+        let readable = || self.readable_segments(epoch_history);
+        let cover = shortest_cover(from, readable().filter(|one| one.end_offset() <= limit));
+        let end = cover.last().map_or(from, |last| last.end_offset());
 
-        for segment in self.covering_segments(from, epoch_history) {
-            if segment.end_offset() > limit {
-                let next_end = Some(segment.end_offset());
-                return RemoteCoverage { end, next_end };
-            }
-            end = segment.end_offset();
-        }
+        let continuations = readable().filter(|one| one.contains(end));
+        let next_end = continuations.map(RemoteSegment::end_offset).min();
 
-        RemoteCoverage {
-            end,
-            next_end: None,
-        }
+        RemoteCoverage { end, next_end }
     }
 
     /// Returns the start of the gap-free range of offsets in remote storage that ends just before `to`. The result is
@@ -362,6 +341,38 @@ impl RemoteLog {
         }
         to
     }
+}
+
+/// Returns the fewest `segments` that cover the log from `from` without gaps. They must be ordered by first offset.
+fn shortest_cover<'a>(
+    from: Offset,
+    segments: impl Iterator<Item = &'a RemoteSegment>,
+) -> Vec<&'a RemoteSegment> {
+    let mut cover = Vec::new();
+    let mut end = from;
+    // Of the segments that start at or before `end`, the one that extends furthest past it.
+    let mut candidate: Option<&RemoteSegment> = None;
+
+    for segment in segments {
+        if segment.first_offset > end
+            && let Some(chosen) = candidate.take()
+        {
+            end = chosen.end_offset();
+            cover.push(chosen);
+        }
+
+        let is_after_gap = segment.first_offset > end;
+        if is_after_gap {
+            break;
+        }
+
+        if segment.end_offset() > candidate.map_or(end, RemoteSegment::end_offset) {
+            candidate = Some(segment);
+        }
+    }
+
+    cover.extend(candidate);
+    cover
 }
 
 #[cfg(test)]

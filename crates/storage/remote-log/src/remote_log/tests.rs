@@ -217,3 +217,16 @@ fn beginning_of_a_divergent_segment_stays_readable() {
     let start = log.readable_start_offset(Offset(0), Offset(30), &history);
     assert_eq!(start, Offset(0));
 }
+
+/// Regression test for a bug found by the simulator. After a failback, no backup of the partition was complete.
+#[test]
+fn replacement_of_a_truncated_segment_counts_as_uploaded() {
+    let log = uploaded_log([
+        segment(1, (12, 23), &[(0, 12)]),
+        segment(2, (12, 17), &[(0, 12)]),
+    ]);
+
+    let coverage = log.coverage_below(Offset(12), Offset(18), &epoch_history(&[(0, 0)]));
+
+    assert_eq!(coverage.end, Offset(18));
+}
