@@ -50,8 +50,11 @@ fn use_backup(mut backup: Backup, segments: &[RemoteSegment], history: &LeaderEp
         for partition in &topic.partitions {
             let resumed = partition.copy_resume_offset(backup.time_ms, topic.delete_retention_ms);
             assert!(resumed.is_none_or(|offset| offset <= partition.high_watermark));
-            let tiered = partition
-                .recover_segments(&partition.candidate_segments(segments.to_vec()), history);
+            let tiered = partition.recover_segments(
+                &partition.candidate_segments(segments.to_vec()),
+                segments,
+                history,
+            );
             assert!(
                 tiered
                     .segments

@@ -87,10 +87,13 @@ impl PartitionBackup {
 
     /// Recovers the gap-free run of `candidates` that ends with the latest one. `history` is the epoch checkpoint
     /// that is stored with that segment. Records before a gap count as deleted, because deletions finish out of order.
+    ///
+    /// The beginning of another of the `stored` segments fills a gap if a mirror has truncated the log inside it.
     #[must_use]
     pub fn recover_segments(
         &self,
         candidates: &RemoteLog,
+        stored: &[RemoteSegment],
         history: &LeaderEpochHistory,
     ) -> RecoveredLog {
         let Some(latest) = candidates.latest_segment() else {
@@ -102,15 +105,33 @@ impl PartitionBackup {
             .first()
             .map_or(Offset::ZERO, |(_, start)| *start);
         let from = first_known.max(Offset(self.log_start));
-        let start = candidates.contiguous_start_offset(from, latest.end_offset(), history);
-        let segments = candidates
-            .covering_segments(start, history)
-            .into_iter()
-            .cloned()
+        let end = latest.end_offset();
+
+        // `history` says nothing about the records after `latest`.
+        let diverges_earlier = |segment: &&RemoteSegment| {
+            let divergence = history.matching_end(segment);
+            divergence.is_some_and(|offset| offset < segment.end_offset().min(end))
+        };
+        let divergent = stored.iter().filter(diverges_earlier);
+        let matching = candidates
+            .segments()
+            .filter(|segment| history.matches_segment(segment));
+
+        let mut usable = RemoteLog::default();
+        for segment in matching.chain(divergent) {
+            usable.apply(RemoteLogMetadataEvent::SegmentAdded(segment.clone()));
+        }
+
+        let start = usable.readable_start_offset(from, end, history);
+        let prefixes = usable.readable_prefixes(start, history);
+        let segments = prefixes
+            .iter()
+            .map(|prefix| prefix.segment.clone())
             .collect();
+
         RecoveredLog {
             start: start.0,
-            end: latest.end_offset().0,
+            end: end.0,
             segments,
             chunks: Vec::new(),
         }

@@ -56,6 +56,7 @@ fn recover(
     let candidates = backup.candidate_segments(segments(stored));
     let log = backup.recover_segments(
         &candidates,
+        &segments(stored),
         &partition(0..0, latest_history).epoch_history(),
     );
     (
@@ -166,6 +167,22 @@ fn truncated_segment_is_recovered_only_if_a_later_one_continues_it() {
         recover(&backup, &replaced, &[(0, 0), (1, 10)]),
         (0..30, vec![0, 2], 0)
     );
+}
+
+/// Regression test for a bug found by the simulator. The replica that had offsets 10 to 14 lost its leadership before
+/// it had uploaded them again.
+#[test]
+fn beginning_of_a_truncated_segment_fills_a_gap() {
+    let epochs: Epochs<'_> = &[(0, 0), (1, 15)];
+    let stored: [(_, Epochs<'_>); 3] = [
+        (0..10, &[(0, 0)]),
+        (10..40, &[(0, 10)]),
+        (15..30, &[(1, 15)]),
+    ];
+
+    let recovered = recover(&partition(0..30, epochs), &stored, epochs);
+
+    assert_eq!(recovered, (0..30, vec![0, 1, 2], 0));
 }
 
 #[test]

@@ -128,6 +128,6 @@ impl RemoteLogManager {
         let known = self.metadata_cache.lock();
         let none = RemoteLog::default();
         let log = known.logs.get(&key).map_or(&none, |(_, log)| log);
-        log.contiguous_start_offset(Offset::ZERO, end, &history)
+        log.readable_start_offset(Offset::ZERO, end, &history)
     }
 }

@@ -5,7 +5,7 @@
 //! below it are deleted. An unfinished or redundant remote segment is deleted only while other segments hold its
 //! records.
 
-use crate::{LeaderEpochHistory, RemoteLog, RemoteSegment, SegmentState};
+use crate::{LeaderEpochHistory, RemoteLog, RemoteSegment, SegmentPrefix, SegmentState};
 use std::collections::BTreeSet;
 use types::{NodeId, Offset, Timestamp, Uuid};
 
@@ -81,7 +81,9 @@ pub fn plan_tiering(
     remote: &RemoteLog,
 ) -> TieringPlan {
     let cover = remote.covering_segments(local.log_start, &local.epoch_history);
-    let log_start = log_start_after_retention(now, policy, local, &cover);
+    let readable = remote.readable_prefixes(local.log_start, &local.epoch_history);
+    let log_start = log_start_after_retention(now, policy, local, &readable);
+
     TieringPlan {
         log_start,
         deletions: segments_to_delete(now, me, local, remote, &cover),
@@ -94,19 +96,19 @@ fn log_start_after_retention(
     now: Timestamp,
     policy: &TieringPolicy,
     local: &LocalLog,
-    cover: &[&RemoteSegment],
+    readable: &[SegmentPrefix<'_>],
 ) -> Offset {
     if !policy.delete_enabled {
         return local.log_start;
     }
-    let below = cover
+    let below = readable
         .iter()
-        .filter(|segment| segment.first_offset < local.local_start);
-    let below = below.map(|segment| {
+        .filter(|prefix| prefix.segment.first_offset < local.local_start);
+    let below = below.map(|prefix| {
         (
-            segment.end_offset().min(local.local_start),
-            u64::from(segment.bytes),
-            segment.max_timestamp,
+            prefix.end.min(local.local_start),
+            u64::from(prefix.segment.bytes),
+            prefix.segment.max_timestamp,
         )
     });
     let local_segments = local

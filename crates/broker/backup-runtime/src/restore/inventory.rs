@@ -204,7 +204,7 @@ impl RestorePlan {
                 stored.retain(|segment| segment.id != latest.id);
                 continue;
             };
-            let log = partition.recover_segments(&candidates, &history);
+            let log = partition.recover_segments(&candidates, &stored, &history);
             let ends = candidates
                 .segments()
                 .filter(|one| history.matches_segment(one))
