@@ -1,14 +1,15 @@
 //! Takes a [`SourceSample`]. The order of the requests is what makes a recovery point provable.
 
+mod agreement;
 mod producers;
 mod rounds;
 mod transactions;
 
 use super::MirrorTask;
-use crate::cluster::{Cluster, LocalIdentity, MirrorError, OffsetKind, check_code};
+use crate::cluster::{Cluster, LocalIdentity, MirrorError, OffsetKind};
+use client::ClusterMetadata;
 use futures_util::future::{join, join_all, join4};
 use mirror_coordinator::{PartitionName, SampledPartition, SourceSample};
-use protocol::messages::metadata_request::MetadataRequest;
 use protocol::mirror::MirrorState;
 use rounds::{Lane, Recorder};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -55,6 +56,7 @@ impl MirrorTask {
         let started_at = Instant::now();
         let (mut sample, transactional) = self.empty_sample();
         let names: Vec<PartitionName> = sample.partitions.keys().cloned().collect();
+        let metadata = source.client.metadata();
         let mut leaders = source.by_leader(&names);
         let recorder = Recorder::default();
 
@@ -129,8 +131,9 @@ impl MirrorTask {
                 |name: &&PartitionName| self.core.should_check_producers(sample.time, name);
             check.lagging_partitions = names.iter().filter(is_due).collect();
             check.group_coordinators = coordinators;
+            check.transactional_partitions = &transactional;
         }
-        let do_brokers_agree = check.run(source, &mut sample).await;
+        let do_brokers_agree = check.run(source, &metadata, &mut sample).await;
         sample.is_consistent = is_complete && do_brokers_agree;
 
         tracing::debug!(
@@ -231,6 +234,8 @@ impl MirrorTask {
 struct FinalCheck<'a> {
     /// The partitions whose last stable offset is needed.
     stable_partitions: &'a [PartitionName],
+    /// The partitions that the inner rounds have listed.
+    transactional_partitions: &'a [PartitionName],
     /// The partitions that need not reach the sample if they have no transactional producer.
     lagging_partitions: Vec<&'a PartitionName>,
     /// The groups whose transactional producers are needed, with their coordinators.
@@ -238,15 +243,26 @@ struct FinalCheck<'a> {
 }
 
 impl FinalCheck<'_> {
-    /// Adds the results to `sample`, and returns whether the source's brokers agree on the cluster's members.
-    async fn run(self, source: &Cluster, sample: &mut SourceSample) -> bool {
+    /// Adds the results to `sample`, and returns whether the source's brokers agree with the `metadata` that it used.
+    async fn run(
+        self,
+        source: &Cluster,
+        metadata: &ClusterMetadata,
+        sample: &mut SourceSample,
+    ) -> bool {
         let mut stable_leaders = source.by_leader(self.stable_partitions);
+
+        let decisive = self
+            .stable_partitions
+            .iter()
+            .chain(self.transactional_partitions);
+        let decisive_topics = decisive.map(|(topic, _)| topic.as_str()).collect();
 
         let (stable_ends, partition_producers, offset_producers, do_brokers_agree) = join4(
             source.list_offsets(&mut stable_leaders, OffsetKind::LastStable),
             producers::of_partitions(source, self.lagging_partitions),
             producers::of_groups(source, &self.group_coordinators),
-            brokers_agree(source),
+            agreement::brokers_agree(source, metadata, decisive_topics),
         )
         .await;
 
@@ -260,30 +276,4 @@ impl FinalCheck<'_> {
 
         do_brokers_agree
     }
-}
-
-/// Returns whether all brokers list the same brokers. One that has been fenced without noticing would report stale
-/// offsets and transactions.
-async fn brokers_agree(source: &Cluster) -> bool {
-    let brokers = source.brokers();
-    let request = MetadataRequest {
-        topics: Some(Vec::new()),
-        ..Default::default()
-    };
-
-    let agrees = async |node: &i32| {
-        let frame = source.send(*node, &request).await?;
-        let response = frame.decode()?;
-        check_code("Metadata", response.error_code)?;
-
-        let listed: BTreeSet<i32> = response
-            .brokers
-            .iter()
-            .map(|broker| broker.node_id)
-            .collect();
-        Ok::<_, MirrorError>(listed.iter().eq(&brokers))
-    };
-
-    let results = join_all(brokers.iter().map(agrees)).await;
-    results.into_iter().all(|result| result == Ok(true))
 }
