@@ -136,8 +136,23 @@ impl MirrorCoordinator {
     }
 
     fn selects_transactions(&self, mirror: &Mirror) -> bool {
-        self.selected(mirror)
-            .any(|(name, partition)| partition.can_roll_back(name))
+        let mut selected = self.selected(mirror);
+
+        selected.any(|(name, partition)| partition.can_roll_back(name))
+            || self.partition_that_may_hide_transactions().is_some()
+    }
+
+    /// Returns a partition that has never caught up, if the mirror has group offsets but has seen no transaction. The
+    /// offsets may have been committed with records that are still missing there.
+    fn partition_that_may_hide_transactions(&self) -> Option<&PartitionName> {
+        let has_consumer_groups = self.stored.groups.values().any(|one| !one.is_share_group);
+        if !has_consumer_groups || self.has_transactions() || self.stored.recovery_point.is_some() {
+            return None;
+        }
+
+        let mut partitions = self.stored.partitions.iter();
+        let (name, _) = partitions.find(|(_, partition)| partition.caught_up_time.is_none())?;
+        Some(name)
     }
 
     /// Returns why the mirror's selection cannot be cut over by itself.
@@ -260,7 +275,19 @@ impl MirrorCoordinator {
 
     /// Returns why a failover of this kind needs another decision by the operator, if it does.
     pub(super) fn failover_refusal(&self, kind: CutoverKind) -> Option<String> {
-        if !kind.uses_recovery_point() || !self.has_transactions() {
+        if !kind.uses_recovery_point() {
+            return None;
+        }
+
+        if let Some((topic, index)) = self.partition_that_may_hide_transactions() {
+            return Some(format!(
+                "the mirror has no recovery point, because {topic}-{index} has never caught up. Choose --transactions \
+                 keep-all, with which groups skip the input whose output is missing, or discard-all, with which they \
+                 read all their input again"
+            ));
+        }
+
+        if !self.has_transactions() {
             return None;
         }
 

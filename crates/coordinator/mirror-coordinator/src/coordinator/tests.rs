@@ -385,3 +385,32 @@ fn all_partitions_get_inner_rounds_while_transactions_reach_new_ones() {
     cycle(coordinator, Some(sample(HOUR_MS, 20)), leaders([20, 20]));
     assert!(!coordinator.expects_first_transactions(HOUR_MS));
 }
+
+/// Regression test for a bug found by the simulator. The group skipped input whose output had not been mirrored.
+#[test]
+fn failover_needs_a_decision_if_a_partition_that_never_caught_up_may_have_transactions() {
+    let coordinator = &mut new_coordinator();
+    let refusal = |coordinator: &MirrorCoordinator| {
+        coordinator.failover_refusal(CutoverKind::RecentRecoveryPoint)
+    };
+
+    let mut with_group = sample(1, 10);
+    let group = GroupOffsets {
+        is_share_group: false,
+        offsets: [(("t".to_owned(), 1), GroupOffset::at(10))].into(),
+    };
+    with_group.groups.insert("g".to_owned(), group);
+
+    let mut behind = leaders([0, 10]);
+    behind[0].has_transactions = false;
+    cycle(coordinator, Some(with_group), behind.clone());
+    assert!(
+        refusal(coordinator)
+            .unwrap()
+            .contains("t-0 has never caught up")
+    );
+
+    behind[0].mirrored_end_offset = 10;
+    cycle(coordinator, None, behind);
+    assert_eq!(refusal(coordinator), None);
+}
