@@ -466,13 +466,9 @@ impl PartitionRegistry {
             usize::MAX
         };
 
-        let changed = changes.topics.iter().copied();
-        let deleted = changed
-            .clone()
-            .filter(|id| image.topics().by_id(*id).is_none());
-        self.remove_topics(deleted, config, image, &mut allowance, &mut renamed);
-        self.strays.record_mirrors(image);
+        self.remove_topics(config, image, changes, &mut allowance, &mut renamed);
 
+        let changed = changes.topics.iter().copied();
         for topic in changed.filter_map(|id| image.topics().by_id(id)) {
             let unopened = self.apply_leadership(config, image, topic, changes, &mut renamed);
             missing.extend(self.admit_or_defer(unopened, &mut allowance, dirs_per_step));

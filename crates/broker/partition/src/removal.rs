@@ -9,7 +9,7 @@ use crate::lifecycle::{DeletedDir, Disposal, Released, ReplicaEvent, ReplicaStat
 use crate::partition::Partition;
 use config::NodeConfig;
 use log_dirs::LogDirHandle;
-use metadata::{MetadataImage, PartitionRegistration};
+use metadata::{MetadataChanges, MetadataImage, PartitionRegistration};
 use partition_log::{DelayedDeletion, LogError, ReleasedFiles, RemovalReason};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -32,13 +32,25 @@ impl PartitionRegistry {
     /// number from `allowance`. If they exceed it, defers all the renames of that topic.
     pub(super) fn remove_topics(
         &self,
-        ids: impl Iterator<Item = Uuid>,
         config: &NodeConfig,
         image: &MetadataImage,
+        changes: &MetadataChanges,
         allowance: &mut usize,
         renamed: &mut UnsyncedRenames,
     ) {
-        let topics: Vec<_> = ids.map(|id| self.close_topic(id, config, image)).collect();
+        let mut topics = Vec::new();
+        for &id in &changes.topics {
+            if image.topics().by_id(id).is_some() {
+                continue;
+            }
+
+            let disposal = if changes.set_aside_topics.contains(&id) {
+                Disposal::SetAside
+            } else {
+                Disposal::Delete
+            };
+            topics.push(self.close_topic(id, disposal, config, image));
+        }
 
         let all = topics.iter().flatten();
         self.drop_checkpoint_entries(all.map(|(tp, deleted)| (tp, deleted.dir)));
@@ -63,10 +75,11 @@ impl PartitionRegistry {
     fn close_topic(
         &self,
         id: Uuid,
+        disposal: Disposal,
         config: &NodeConfig,
         image: &MetadataImage,
     ) -> Vec<(TopicPartition, DeletedDir)> {
-        let mut deleted_dirs = self.settle_replicas_of(id, config, image);
+        let mut deleted_dirs = self.settle_replicas_of(id, disposal, config, image);
 
         let open: Vec<_> = self
             .by_id
@@ -74,11 +87,12 @@ impl PartitionRegistry {
             .extract_if((id, 0)..=(id, i32::MAX), |_, _| true)
             .collect();
         for (_, partition) in open {
-            let disposal = self.disposal_of(&partition, image);
-            let deleted = DeletedDir {
-                disposal,
-                ..self.close_partition(&partition)
-            };
+            let has_records = partition.log_start_offset() < partition.log_end();
+
+            let mut deleted = self.close_partition(&partition);
+            if has_records {
+                deleted.disposal = disposal;
+            }
             deleted_dirs.push((partition.tp.clone(), deleted));
         }
 
@@ -90,26 +104,12 @@ impl PartitionRegistry {
         deleted_dirs
     }
 
-    /// Decides about a partition whose topic `image` no longer has. Deleting a mirror with its topics does not name
-    /// them, and they may be the only copy. Deleting a topic by name must free its disk space.
-    fn disposal_of(&self, partition: &Partition, image: &MetadataImage) -> Disposal {
-        let Some(mirror) = partition.configs().0.mirror.clone() else {
-            return Disposal::Delete;
-        };
-
-        let has_records = partition.log_start_offset() < partition.log_end();
-        if has_records && self.strays.sets_aside_topics_of(&mirror, image) {
-            Disposal::SetAside
-        } else {
-            Disposal::Delete
-        }
-    }
-
     /// Ends the repairs of a deleted topic's replicas, and returns the directories of its logs that are not open. If a
     /// missing log directory returns later, the topic's directories in it are handled as strays.
     fn settle_replicas_of(
         &self,
         id: Uuid,
+        disposal: Disposal,
         config: &NodeConfig,
         image: &MetadataImage,
     ) -> Vec<(TopicPartition, DeletedDir)> {
@@ -132,7 +132,7 @@ impl PartitionRegistry {
                 dir,
                 files: ReleasedFiles::default(),
                 delay_ms: log_config.file_delete_delay_ms,
-                disposal: Disposal::Delete,
+                disposal,
             };
             deleted_dirs.push((tp, deleted));
         }

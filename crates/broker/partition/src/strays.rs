@@ -9,7 +9,8 @@
 //!   is no such proof by itself, because restored metadata may predate the move of the partition to this node.
 //! - It is renamed to `TOPIC-N.ID-stray`, as in Kafka, and kept indefinitely if the metadata looks wrong: it does not
 //!   know the directory's topic ID or partition, has an older leader epoch than the directory, or has been recovered.
-//! - Otherwise it is renamed in the same way, and deleted after `thalweg.stray.replica.retention.ms`.
+//! - Otherwise, or if its topic was deleted together with a mirror, it is renamed in the same way, and deleted after
+//!   `thalweg.stray.replica.retention.ms`.
 //!
 //! Only a directory that was marked in the last case ever expires, or one with records that a mirror has set aside. Any
 //! other stray directory may be the only copy of its records, such as a quarantined log or a directory that Apache
@@ -51,8 +52,6 @@ pub(crate) struct StrayReplicas {
     removals: Mutex<Option<ReplayedRemovals>>,
     /// Whether the first metadata knew at least one of the topics found on disk, or none was found.
     is_metadata_familiar: OnceLock<bool>,
-    /// The IDs of the mirrors that set removed records aside, by name, as of the last metadata that was applied.
-    mirrors: Mutex<BTreeMap<String, Uuid>>,
     /// Held while a metadata change is applied, so that a directory is not retired while its log is being opened.
     pub(crate) metadata_lock: Mutex<()>,
 }
@@ -62,6 +61,8 @@ pub(crate) struct StrayReplicas {
 struct ReplayedRemovals {
     /// The IDs of the deleted topics.
     topics: BTreeSet<Uuid>,
+    /// The IDs of the topics that were deleted together with their mirror.
+    set_aside_topics: BTreeSet<Uuid>,
     /// The partitions that were moved off this node, each with the last leader epoch in which it was assigned here.
     replicas: BTreeMap<(Uuid, i32), LeaderEpoch>,
 }
@@ -77,30 +78,8 @@ impl StrayReplicas {
             ),
             removals: Mutex::new(Some(ReplayedRemovals::default())),
             is_metadata_familiar: OnceLock::new(),
-            mirrors: Mutex::default(),
             metadata_lock: Mutex::new(()),
         }
-    }
-
-    /// Remembers the mirrors of `image`, because the change that deletes one also deletes its settings.
-    pub(crate) fn record_mirrors(&self, image: &MetadataImage) {
-        let mut mirrors = self.mirrors.lock();
-        mirrors.clear();
-
-        for mirror in image.mirrors() {
-            if config::sets_records_aside(&mirror.settings) {
-                mirrors.insert(mirror.name, mirror.id);
-            }
-        }
-    }
-
-    /// Returns whether `image` deletes a mirror that sets removed records aside.
-    pub(crate) fn sets_aside_topics_of(&self, mirror: &str, image: &MetadataImage) -> bool {
-        let Some(id) = self.mirrors.lock().get(mirror).copied() else {
-            return false;
-        };
-
-        image.mirror(mirror).is_none_or(|current| current.id != id)
     }
 
     /// Tracks a stray directory in log directory `dir`. Unless `expires` is set, only the operator deletes it.
@@ -119,6 +98,13 @@ impl StrayReplicas {
             .lock()
             .as_ref()
             .is_some_and(|removals| removals.topics.contains(&topic))
+    }
+
+    fn is_set_aside(&self, topic: Uuid) -> bool {
+        self.removals
+            .lock()
+            .as_ref()
+            .is_some_and(|removals| removals.set_aside_topics.contains(&topic))
     }
 
     fn last_assigned_epoch(&self, partition: (Uuid, i32)) -> Option<LeaderEpoch> {
@@ -160,6 +146,8 @@ impl PartitionRegistry {
     pub(crate) fn record_stray_evidence(&self, image: &MetadataImage, changes: &MetadataChanges) {
         if let Some(removals) = self.strays.removals.lock().as_mut() {
             removals.topics.extend(&changes.removed_topics);
+            removals.set_aside_topics.extend(&changes.set_aside_topics);
+
             let local = changes
                 .removed_replicas
                 .iter()
@@ -311,6 +299,9 @@ impl PartitionRegistry {
         path: &Path,
     ) -> StrayAction {
         let id = self.topic_id_in(dir, path);
+        if id.is_some_and(|id| self.strays.is_set_aside(id)) {
+            return StrayAction::DeleteAfterRetention;
+        }
         if id.is_some_and(|id| self.strays.is_deleted(id)) {
             return StrayAction::Delete(RemovalReason::TopicDeleted);
         }

@@ -198,11 +198,12 @@ impl Controller {
         &self,
         request: &AlterMirrorRequest<'_>,
     ) -> Result<Vec<VersionedRecord>, ApiError> {
-        let name = self.find_mirror(&request.name)?.name;
-        let mut records = self.config_records(MIRROR_RESOURCE_TYPE, &name, &Configs::new());
+        let Mirror { name, settings, .. } = self.find_mirror(&request.name)?;
+
+        let mut topic_records = Vec::new();
         for (topic, link) in self.image.mirrored_topics(&name) {
             if link.is_reserved {
-                records.extend(self.link_records(topic.id(), &link.released()));
+                topic_records.extend(self.link_records(topic.id(), &link.released()));
             } else if !request.delete_topics {
                 return Err(invalid(format!(
                     "mirror {name} still has read-only topics, such as {}. Promote it or fail over to keep them, or \
@@ -210,7 +211,7 @@ impl Controller {
                     topic.name()
                 )));
             } else if self.settings.delete_topic_enable {
-                records.extend(self.topic_removal_records(topic.id()));
+                topic_records.extend(self.topic_removal_records(topic.id()));
             } else {
                 return Err(ApiError::new(
                     ErrorCode::TopicDeletionDisabled,
@@ -218,7 +219,15 @@ impl Controller {
                 ));
             }
         }
-        Ok(records)
+
+        // Brokers set aside the topics that are removed after their mirror. The order is in the metadata log, so it
+        // also reaches a broker that is down now.
+        let mirror_records = self.config_records(MIRROR_RESOURCE_TYPE, &name, &Configs::new());
+        if config::sets_records_aside(&settings) {
+            Ok([mirror_records, topic_records].concat())
+        } else {
+            Ok([topic_records, mirror_records].concat())
+        }
     }
 
     fn find_mirror(&self, name: &str) -> Result<Mirror, ApiError> {

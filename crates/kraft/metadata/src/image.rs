@@ -460,6 +460,10 @@ impl MetadataImage {
                 changes.mark_topic(r.topic_id);
                 changes.topic_layouts.insert(r.topic_id);
                 changes.removed_topics.insert(r.topic_id);
+                if self.has_lost_its_mirror(r.topic_id, self) {
+                    changes.set_aside_topics.insert(r.topic_id);
+                }
+
                 if let Some(name) = self.topics.remove(r.topic_id) {
                     self.configs.remove(&(2, name.to_string()));
                 }

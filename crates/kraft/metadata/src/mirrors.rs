@@ -276,6 +276,18 @@ impl MetadataImage {
         self.mirror_link(self.topics().by_name(topic)?.id())?.mirror
     }
 
+    /// Returns whether this image links a topic to a mirror that `later` does not have.
+    pub(crate) fn has_lost_its_mirror(&self, topic_id: Uuid, later: &MetadataImage) -> bool {
+        let Some(name) = self.mirror_link(topic_id).and_then(|link| link.mirror) else {
+            return false;
+        };
+
+        match (self.mirror(&name), later.mirror(&name)) {
+            (Some(before), Some(after)) => before.id != after.id,
+            _ => true,
+        }
+    }
+
     /// Returns the topics that a mirror keeps read-only.
     pub fn mirrored_topics<'a>(
         &'a self,

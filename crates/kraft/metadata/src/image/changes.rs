@@ -19,6 +19,9 @@ pub struct MetadataChanges {
     /// The topics among `topics` whose deletion record was applied. Excludes topics that are merely absent from a
     /// snapshot.
     pub removed_topics: BTreeSet<Uuid>,
+    /// The topics among `topics` that were deleted together with their mirror. That request does not name them, and
+    /// they may be the only copy, so brokers keep their replicas for a while.
+    pub set_aside_topics: BTreeSet<Uuid>,
     /// The replicas (broker, topic ID and partition index) that an applied record removed while their broker was
     /// fenced, each with the last leader epoch in which it was assigned.
     pub removed_replicas: BTreeMap<(NodeId, Uuid, i32), LeaderEpoch>,
@@ -108,6 +111,11 @@ impl MetadataChanges {
                 changes.topic_layouts.insert(topic.id());
             }
         }
+        for id in before.topics.iter().map(TopicImage::id) {
+            if after.topics.by_id(id).is_none() && before.has_lost_its_mirror(id, after) {
+                changes.set_aside_topics.insert(id);
+            }
+        }
         for resource in before.configs.keys().chain(after.configs.keys()) {
             if before.configs.get(resource) != after.configs.get(resource) {
                 changes.configs.insert(resource.clone());
@@ -133,6 +141,7 @@ impl MetadataChanges {
         }
         self.topic_layouts.extend(later.topic_layouts);
         self.removed_topics.extend(later.removed_topics);
+        self.set_aside_topics.extend(later.set_aside_topics);
         self.removed_replicas.extend(later.removed_replicas);
         self.configs.extend(later.configs);
         self.brokers.extend(later.brokers);

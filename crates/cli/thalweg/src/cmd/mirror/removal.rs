@@ -217,8 +217,7 @@ pub(super) async fn delete_with_topics(
     let is_set_aside = has_records && sets_records_aside(&mirror);
     let mut sentence = format!("deleted mirror {name} and removed {total}");
     if is_set_aside {
-        sentence
-            .push_str("; only the replicas that were online are set aside, as TOPIC-N.ID-stray");
+        sentence.push_str("; each broker sets its replicas aside, as TOPIC-N.ID-stray");
     }
 
     let result = json!({ "name": name, "deleted": true, "set_aside": is_set_aside, "partitions": partitions });
