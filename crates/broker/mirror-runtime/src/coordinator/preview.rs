@@ -223,6 +223,11 @@ impl LogComparison<'_> {
         let has_own_retention = self.config.standby_retention_ms(&partition.0).is_some();
         let is_tiered = start < local_start;
 
+        let is_retained = has_own_retention && end == source_start && common_end == end;
+        if is_retained {
+            return Ok(start..end);
+        }
+
         if common_end <= source_start.max(start) {
             if has_own_retention && start < source_start {
                 return Err("the partition would fail: it must be copied again, despite standby.retention.ms".into());

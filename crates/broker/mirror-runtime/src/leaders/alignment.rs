@@ -117,7 +117,13 @@ impl Alignment<'_> {
 
         // The source can no longer tell which of these records it had.
         let has_only_deleted_offsets = log.log_start < end && end <= source_start;
-        if has_only_deleted_offsets && self.is_taking_over()? {
+        // If the logs end together, these records conflict with none of the source's, so the standby can keep them.
+        let has_own_retention = self
+            .config
+            .standby_retention_ms(&leader.partition.tp.topic)
+            .is_some();
+        let is_retained = has_own_retention && end == source_start;
+        if has_only_deleted_offsets && !is_retained && self.is_taking_over()? {
             let description = format!(
                 "removed offsets {} to {}, which the source has deleted or never had",
                 log.log_start,
@@ -237,6 +243,15 @@ impl Alignment<'_> {
                 removal.set_aside_from = Some(log.log_start);
             }
             return Ok(removal);
+        }
+
+        // The truncation restarts the log if it reopens a transaction that compaction has processed. The source cannot
+        // bring back the records that it has deleted.
+        let is_compacted = self.assignment.leader.partition.configs().0.is_compacted;
+        let may_restart =
+            is_compacted && log.has_transactions && log.log_start < log.cleaner_offset;
+        if may_restart && log.log_start < source_start {
+            removal.set_aside_from = Some(log.log_start);
         }
 
         let limit = log

@@ -88,27 +88,28 @@ impl Site {
         }
     }
 
+    /// Returns the settings of a mirror that has this cluster as its source.
+    fn settings_of_its_mirror(&self, overrides: Configs<'_>) -> BTreeMap<String, String> {
+        let bootstrap = self.cluster.bootstrap_servers();
+        let defaults = [
+            ("bootstrap.servers", &*bootstrap),
+            ("sync.interval.ms", "50"),
+        ];
+
+        let settings = defaults.iter().chain(overrides);
+        settings
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .collect()
+    }
+
     async fn try_mirror_from(
         &self,
         source: &Site,
         settings: Configs<'_>,
     ) -> Result<(), client::Error> {
-        let bootstrap = source.cluster.bootstrap_servers();
-        let all = [
-            ("bootstrap.servers", &*bootstrap),
-            ("sync.interval.ms", "50"),
-        ]
-        .into_iter()
-        .chain(settings.iter().copied());
-        self.admin
-            .alter_mirror(
-                "m",
-                &MirrorChange::Create(
-                    all.map(|(name, value)| (name.to_owned(), value.to_owned()))
-                        .collect(),
-                ),
-            )
-            .await
+        let create = MirrorChange::Create(source.settings_of_its_mirror(settings));
+
+        self.admin.alter_mirror("m", &create).await
     }
 
     async fn mirror_from(&self, source: &Site, settings: Configs<'_>) {
@@ -122,6 +123,14 @@ impl Site {
             .alter_mirror("m", &change)
             .await
             .expect("the mirror should be changed");
+    }
+
+    /// Deletes the mirror, and keeps its topics.
+    async fn delete_mirror(&self) {
+        let delete = MirrorChange::Delete {
+            delete_topics: false,
+        };
+        self.change(delete).await;
     }
 
     async fn set(&self, name: &str, value: &str) {

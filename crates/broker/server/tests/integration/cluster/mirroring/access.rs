@@ -146,11 +146,7 @@ async fn access_follows_a_recreated_mirror_until_it_is_fenced() {
     );
 
     // A later mirror leaves the promoted topic alone.
-    destination
-        .change(MirrorChange::Delete {
-            delete_topics: false,
-        })
-        .await;
+    destination.delete_mirror().await;
     source
         .admin
         .create_acls(&[may_write("later", "v")])

@@ -310,22 +310,14 @@ async fn failback_copies_only_the_difference() {
     second.produce("t", 100..105).await;
     second.commit("g", 12).await;
 
-    second
-        .change(MirrorChange::Delete {
-            delete_topics: false,
-        })
-        .await;
+    second.delete_mirror().await;
     second.mirror_from(&first, &[("failback", "true")]).await;
     second.wait_for_problem("--discard-cutover").await;
     first.mirror_from(&second, &[]).await;
     first.wait_for_problem("--failback").await;
-    first
-        .change(MirrorChange::Delete {
-            delete_topics: false,
-        })
-        .await;
+    first.delete_mirror().await;
     assert_eq!(
-        preview_failback(&first, &second, "true").await,
+        preview_failback(&first, &second, &[("failback", "true")]).await,
         [0, 0, 10, 30]
     );
 
@@ -348,11 +340,7 @@ async fn failback_copies_only_the_difference() {
 
     // The second cluster becomes the standby again.
     first.produce("t", 200..203).await;
-    second
-        .change(MirrorChange::Delete {
-            delete_topics: false,
-        })
-        .await;
+    second.delete_mirror().await;
     second.mirror_from(&first, &[("failback", "true")]).await;
     second.wait_for_offset("t", 18).await;
     second
@@ -408,12 +396,8 @@ async fn followers_discard_a_drill_below_the_log_start_of_the_source() {
     source.produce("t", 10..15).await;
     source.admin.delete_records("t", 0, 15).await.unwrap();
 
-    standby
-        .change(MirrorChange::Delete {
-            delete_topics: false,
-        })
-        .await;
-    let previewed = preview_failback(&standby, &source, "discard-cutover").await;
+    standby.delete_mirror().await;
+    let previewed = preview_failback(&standby, &source, &[("failback", "discard-cutover")]).await;
     assert_eq!(previewed, [0, 0, 0, 20]);
 
     standby

@@ -253,11 +253,7 @@ async fn compaction_gaps_are_copied_unless_tombstones_may_be_missing() {
 
     // A new mirror that takes the old records over must fail too.
     destination.cut_over(CutoverKind::KeepAll).await;
-    destination
-        .change(MirrorChange::Delete {
-            delete_topics: false,
-        })
-        .await;
+    destination.delete_mirror().await;
     destination
         .mirror_from(&source, &[("failback", "discard-cutover")])
         .await;

@@ -1,6 +1,6 @@
 //! The records that a mirror removes or keeps: previews, records that are set aside, and a standby's own retention.
 
-use super::{Site, mirrored_pair};
+use super::{Configs, Site, mirrored_pair};
 use crate::cluster::full_disks::FillableDisk;
 use crate::cluster::health::await_problem;
 use crate::cluster::nodes::{Cluster, wait_until};
@@ -44,16 +44,12 @@ fn entries_ending_with(dir: &Path, suffix: &str) -> Vec<PathBuf> {
 
 /// Previews a failback of the only partition. Returns its log start offset, the first offset that would be kept, the
 /// first later one that would be removed, and its log end offset.
-pub(super) async fn preview_failback(site: &Site, source: &Site, mode: &str) -> [i64; 4] {
-    let settings = [
-        (
-            "bootstrap.servers".to_owned(),
-            source.cluster.bootstrap_servers(),
-        ),
-        ("failback".to_owned(), mode.to_owned()),
-    ];
-
-    let settings = settings.into();
+pub(super) async fn preview_failback(
+    site: &Site,
+    source: &Site,
+    settings: Configs<'_>,
+) -> [i64; 4] {
+    let settings = source.settings_of_its_mirror(settings);
     let preview = site.admin.preview_mirror("preview", &settings).await;
     let preview = preview.expect("the mirror should be previewed");
     let [only] = &preview.partitions[..] else {
@@ -163,4 +159,46 @@ async fn failover_applies_a_standby_retention_that_was_set_without_the_source() 
     standby.cut_over(CutoverKind::KeepAll).await;
 
     assert_eq!(standby.topic_config("retention.ms").await, "9000000000000");
+}
+
+#[tokio::test]
+async fn failback_keeps_the_retained_records_of_an_idle_partition() {
+    let (source, standby) = mirrored_pair("mirror-idle-retention", 1).await;
+    standby.cut_over(CutoverKind::KeepAll).await;
+    standby.delete_mirror().await;
+    source.admin.delete_records("t", 0, 10).await.unwrap();
+
+    let settings = [
+        ("failback", "discard-cutover"),
+        ("standby.retention.ms", "-1"),
+    ];
+    assert_eq!(
+        preview_failback(&standby, &source, &settings).await,
+        [0, 0, 10, 10]
+    );
+
+    standby.mirror_from(&source, &settings).await;
+    standby.wait_for_offset("t", 10).await;
+    source.produce("t", 10..12).await;
+    standby.assert_values("t", 0..12).await;
+}
+
+#[tokio::test]
+async fn broker_that_was_down_sets_aside_the_topics_of_a_deleted_mirror() {
+    let (_source, mut destination) = mirrored_pair("mirror-deleted-offline", 3).await;
+    destination.cluster.wait_in_sync("t", 3).await;
+    destination.cluster.stop(3).await;
+
+    let delete = MirrorChange::Delete {
+        delete_topics: true,
+    };
+    destination.change(delete).await;
+    destination.cluster.start_node(3);
+
+    for node in 1..=3 {
+        wait_until("the replica is set aside", async || {
+            set_aside_offsets(&destination.cluster, node) == Vec::from_iter(0..10)
+        })
+        .await;
+    }
 }
