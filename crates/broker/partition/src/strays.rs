@@ -299,12 +299,15 @@ impl PartitionRegistry {
         path: &Path,
     ) -> StrayAction {
         let id = self.topic_id_in(dir, path);
-        if id.is_some_and(|id| self.strays.is_set_aside(id)) {
-            return StrayAction::DeleteAfterRetention;
-        }
-        if id.is_some_and(|id| self.strays.is_deleted(id)) {
+        if let Some(id) = id
+            && self.strays.is_deleted(id)
+        {
+            if self.strays.is_set_aside(id) {
+                return StrayAction::DeleteAfterRetention;
+            }
             return StrayAction::Delete(RemovalReason::TopicDeleted);
         }
+
         if self.strays.is_metadata_familiar.get() != Some(&true) {
             return StrayAction::Keep("the metadata knows none of the topics on this node");
         }

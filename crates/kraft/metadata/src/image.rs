@@ -460,7 +460,7 @@ impl MetadataImage {
                 changes.mark_topic(r.topic_id);
                 changes.topic_layouts.insert(r.topic_id);
                 changes.removed_topics.insert(r.topic_id);
-                if self.has_lost_its_mirror(r.topic_id, self) {
+                if self.has_deleted_mirror(r.topic_id) {
                     changes.set_aside_topics.insert(r.topic_id);
                 }
 

@@ -276,16 +276,12 @@ impl MetadataImage {
         self.mirror_link(self.topics().by_name(topic)?.id())?.mirror
     }
 
-    /// Returns whether this image links a topic to a mirror that `later` does not have.
-    pub(crate) fn has_lost_its_mirror(&self, topic_id: Uuid, later: &MetadataImage) -> bool {
-        let Some(name) = self.mirror_link(topic_id).and_then(|link| link.mirror) else {
-            return false;
-        };
+    /// Returns whether a topic is still linked to a mirror that has been deleted. That is the case only between the
+    /// records of the batch that deletes both.
+    pub(crate) fn has_deleted_mirror(&self, topic_id: Uuid) -> bool {
+        let name = self.mirror_link(topic_id).and_then(|link| link.mirror);
 
-        match (self.mirror(&name), later.mirror(&name)) {
-            (Some(before), Some(after)) => before.id != after.id,
-            _ => true,
-        }
+        name.is_some_and(|name| self.mirror(&name).is_none())
     }
 
     /// Returns the topics that a mirror keeps read-only.

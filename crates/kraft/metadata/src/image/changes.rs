@@ -112,7 +112,11 @@ impl MetadataChanges {
             }
         }
         for id in before.topics.iter().map(TopicImage::id) {
-            if after.topics.by_id(id).is_none() && before.has_lost_its_mirror(id, after) {
+            // Without the records, any mirrored topic that is gone may have been deleted with its mirror.
+            let was_mirrored = before
+                .mirror_link(id)
+                .is_some_and(|link| link.mirror.is_some());
+            if was_mirrored && after.topics.by_id(id).is_none() {
                 changes.set_aside_topics.insert(id);
             }
         }
