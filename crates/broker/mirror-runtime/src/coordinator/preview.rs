@@ -223,8 +223,8 @@ impl LogComparison<'_> {
         let has_own_retention = self.config.standby_retention_ms(&partition.0).is_some();
         let is_tiered = start < local_start;
 
-        let is_retained = has_own_retention && end == source_start && common_end == end;
-        if is_retained {
+        let ends_with_source = end == source_start && common_end == end;
+        if has_own_retention && ends_with_source {
             return Ok(start..end);
         }
 

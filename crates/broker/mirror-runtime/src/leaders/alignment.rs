@@ -117,13 +117,11 @@ impl Alignment<'_> {
 
         // The source can no longer tell which of these records it had.
         let has_only_deleted_offsets = log.log_start < end && end <= source_start;
-        // If the logs end together, these records conflict with none of the source's, so the standby can keep them.
-        let has_own_retention = self
-            .config
-            .standby_retention_ms(&leader.partition.tp.topic)
-            .is_some();
-        let is_retained = has_own_retention && end == source_start;
-        if has_only_deleted_offsets && !is_retained && self.is_taking_over()? {
+        let is_unverifiable = has_only_deleted_offsets && self.is_taking_over()?;
+
+        // If the logs end together, these records conflict with none that the source still has.
+        let may_keep_records = self.has_own_retention() && end == source_start;
+        if is_unverifiable && !may_keep_records {
             let description = format!(
                 "removed offsets {} to {}, which the source has deleted or never had",
                 log.log_start,
@@ -165,7 +163,26 @@ impl Alignment<'_> {
             .open_transactions()
             .iter()
             .any(|open| open.last_offset < source_start.0);
-        Ok((is_failback && has_unknown_transaction).then(|| Removal::restart_at(source_start)))
+        if is_failback && has_unknown_transaction {
+            return Ok(Some(Removal::restart_at(source_start)));
+        }
+
+        if is_unverifiable {
+            let description = format!(
+                "kept offsets {} to {} without comparing them, because the source has deleted its own",
+                log.log_start,
+                end.plus(-1)
+            );
+            leader.report_incident((description, Offset::NONE));
+        }
+        Ok(None)
+    }
+
+    /// Returns whether `standby.retention.ms` keeps the records that the source deletes.
+    fn has_own_retention(&self) -> bool {
+        let topic = &self.assignment.leader.partition.tp.topic;
+
+        self.config.standby_retention_ms(topic).is_some()
     }
 
     /// Returns whether the log may still have records from before a failback.
@@ -245,12 +262,7 @@ impl Alignment<'_> {
             return Ok(removal);
         }
 
-        // The truncation restarts the log if it reopens a transaction that compaction has processed. The source cannot
-        // bring back the records that it has deleted.
-        let is_compacted = self.assignment.leader.partition.configs().0.is_compacted;
-        let may_restart =
-            is_compacted && log.has_transactions && log.log_start < log.cleaner_offset;
-        if may_restart && log.log_start < source_start {
+        if self.may_lose_retained_records(log, source_start)? {
             removal.set_aside_from = Some(log.log_start);
         }
 
@@ -264,6 +276,22 @@ impl Alignment<'_> {
             )));
         }
         Ok(removal)
+    }
+
+    /// Returns whether a failback's truncation may also remove older records that only this cluster has. It restarts
+    /// the log if it reopens a transaction that compaction has processed, which is not known in advance.
+    fn may_lose_retained_records(
+        &self,
+        log: &MirroredLog,
+        source_start: Offset,
+    ) -> Result<bool, Problem> {
+        let has_retained_records = self.has_own_retention() && log.log_start < source_start;
+
+        let is_compacted = self.assignment.leader.partition.configs().0.is_compacted;
+        let has_compacted_transactions =
+            is_compacted && log.has_transactions && log.log_start < log.cleaner_offset;
+
+        Ok(has_retained_records && has_compacted_transactions && self.is_taking_over()?)
     }
 
     /// Fails if a truncation would remove records that the source has deleted, and that this cluster must keep.
@@ -288,8 +316,7 @@ impl Alignment<'_> {
             return Ok(());
         }
 
-        let standby_ms = self.config.standby_retention_ms(&partition.tp.topic);
-        let advice = if standby_ms.is_some() {
+        let advice = if self.has_own_retention() {
             "despite standby.retention.ms. Save the records that you need. Adding the topic to the mirror's \
              standby.retention.exclude"
         } else if self.awaits_configs(manager) {

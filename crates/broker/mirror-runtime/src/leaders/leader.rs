@@ -245,10 +245,14 @@ impl MirrorLeader {
     /// Records that the log was truncated.
     pub(super) fn on_truncated(&self, incident: Option<Incident>) {
         if let Some(incident) = incident {
-            tracing::warn!(partition = %self.partition.tp, "mirror {}", incident.0);
-            self.state.borrow_mut().last_incident = incident;
+            self.report_incident(incident);
         }
         self.await_epoch(LeaderEpoch::NONE);
+    }
+
+    pub(super) fn report_incident(&self, incident: Incident) {
+        tracing::warn!(partition = %self.partition.tp, "mirror {}", incident.0);
+        self.state.borrow_mut().last_incident = incident;
     }
 
     pub(super) fn was_truncated(&self) -> bool {

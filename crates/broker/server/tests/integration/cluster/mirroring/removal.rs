@@ -178,7 +178,12 @@ async fn failback_keeps_the_retained_records_of_an_idle_partition() {
     );
 
     standby.mirror_from(&source, &settings).await;
-    standby.wait_for_offset("t", 10).await;
+    standby
+        .wait_for_partition("t", |one| {
+            one.last_incident.starts_with("kept offsets 0 to 9")
+        })
+        .await;
+
     source.produce("t", 10..12).await;
     standby.assert_values("t", 0..12).await;
 }
