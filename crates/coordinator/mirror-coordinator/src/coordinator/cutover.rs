@@ -9,7 +9,9 @@ use crate::stored::{PartitionCutover, RecoveryPoint, StoredPartition};
 use metadata::{Mirror, TopicImage};
 use protocol::messages::alter_mirror_topics_request::{MirrorPartitionEpoch, MirrorTopicChange};
 use protocol::messages::sync_mirror_replicas_response::MirrorLeaderStatus;
-use protocol::mirror::{CutoverKind, MirrorPartitionState, MirrorState, MirrorTopicAction};
+use protocol::mirror::{
+    CutoverKind, MirrorPartitionState, MirrorState, MirrorTopicAction, is_exempt_from_rollback,
+};
 use std::collections::BTreeMap;
 
 /// How long the source must have had no writes and no offset commits before a promotion.
@@ -135,6 +137,7 @@ impl MirrorCoordinator {
         partitions.filter(|((topic, _), _)| is_selected(mirror, topic))
     }
 
+    /// Returns whether transactions may affect the selected topics, or the offsets of their groups.
     fn selects_transactions(&self, mirror: &Mirror) -> bool {
         let mut selected = self.selected(mirror);
 
@@ -151,7 +154,9 @@ impl MirrorCoordinator {
         }
 
         let mut partitions = self.stored.partitions.iter();
-        let (name, _) = partitions.find(|(_, partition)| partition.caught_up_time.is_none())?;
+        let (name, _) = partitions.find(|((topic, _), partition)| {
+            partition.caught_up_time.is_none() && !is_exempt_from_rollback(topic)
+        })?;
         Some(name)
     }
 
@@ -283,7 +288,7 @@ impl MirrorCoordinator {
             return Some(format!(
                 "the mirror has no recovery point, because {topic}-{index} has never caught up. Choose --transactions \
                  keep-all, with which groups skip the input whose output is missing, or discard-all, with which they \
-                 read all their input again"
+                 read all their input again (not for tiered topics)"
             ));
         }
 

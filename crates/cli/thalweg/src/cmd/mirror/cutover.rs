@@ -183,9 +183,8 @@ pub(super) async fn fail_over(
     if matches!(stage, Stage::NotStarted | Stage::Waiting) {
         let progress = preview.progress.get_or_insert_default();
         selection.check(progress, policy.kind())?;
-        selection.narrow(progress);
 
-        let removed = apply_policy(progress, policy)?;
+        let removed = preview_failover(progress, selection, policy)?;
         let summary = format!(
             "up to {} known to be missing, of which {removed} would be rolled back",
             format_count(progress.lag().records, "record")
@@ -223,18 +222,29 @@ pub(super) async fn fail_over(
     }
 }
 
-/// Lowers the mirrored end offsets as far as a failover could, and returns by how many records.
-fn apply_policy(
+fn can_roll_back(topic: &str, partition: &MirroredPartition<'_>) -> bool {
+    partition.rollback_offset >= 0 && !is_exempt_from_rollback(topic)
+}
+
+fn has_transactions(progress: &MirrorProgress<'_>) -> bool {
+    let mut partitions = progress.partitions();
+
+    partitions.any(|(topic, partition)| can_roll_back(topic, partition))
+}
+
+/// Narrows `progress` to the selection, lowers its mirrored end offsets as far as a failover could, and returns by how
+/// many records. Fails if the mirror would refuse `policy`.
+fn preview_failover(
     progress: &mut MirrorProgress<'_>,
+    selection: &Selection,
     policy: TransactionPolicy,
 ) -> Result<i64, Failure> {
-    let can_roll_back = |topic: &str, one: &MirroredPartition<'_>| {
-        one.rollback_offset >= 0 && !is_exempt_from_rollback(topic)
-    };
-    if !progress
-        .partitions()
-        .any(|(topic, one)| can_roll_back(topic, one))
-    {
+    // A mirror that refuses although it has seen no transaction suspects some in records that it lacks.
+    let may_hide_transactions =
+        !has_transactions(progress) && !progress.failover_refusal.is_empty();
+
+    selection.narrow(progress);
+    if !has_transactions(progress) && !may_hide_transactions {
         return Ok(0);
     }
 
@@ -459,4 +469,46 @@ fn print_missing(
         ],
         &progress.partitions().map(row).collect::<Vec<_>>(),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Selection, TransactionPolicy, preview_failover};
+    use protocol::messages::describe_mirrors_response::{
+        MirrorProgress, MirroredPartition, MirroredTopic,
+    };
+
+    /// Returns whether a failover of topic `plain` is refused, if topic `other` has this rollback offset.
+    fn is_refused(other_rollback_offset: i64, policy: TransactionPolicy) -> bool {
+        let topic = |name: &'static str, rollback_offset| MirroredTopic {
+            name: name.into(),
+            partitions: vec![MirroredPartition {
+                rollback_offset,
+                ..MirroredPartition::default()
+            }],
+            ..MirroredTopic::default()
+        };
+        let mut progress = MirrorProgress {
+            topics: vec![topic("plain", -1), topic("other", other_rollback_offset)],
+            recovery_point_time: -1,
+            failover_refusal: "the mirror has no recovery point".into(),
+            ..MirrorProgress::default()
+        };
+
+        let selection = Selection::Topics(["plain".to_owned()].into());
+        preview_failover(&mut progress, &selection, policy).is_err()
+    }
+
+    /// Regression test: the command started the failover, which then waited forever.
+    #[test]
+    fn refusal_of_a_mirror_without_known_transactions_stops_the_command() {
+        assert!(is_refused(-1, TransactionPolicy::RecentRecoveryPoint));
+        assert!(is_refused(-1, TransactionPolicy::RecoveryPoint));
+        assert!(!is_refused(-1, TransactionPolicy::KeepAll));
+    }
+
+    #[test]
+    fn refusal_for_the_transactions_of_other_topics_does_not() {
+        assert!(!is_refused(5, TransactionPolicy::RecentRecoveryPoint));
+    }
 }
