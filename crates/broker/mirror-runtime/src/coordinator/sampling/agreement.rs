@@ -66,7 +66,9 @@ fn has_new_leader(topic: &MetadataResponseTopic<'_>, before: &ClusterMetadata) -
         };
 
         // Some sources report no leader epochs.
-        let has_newer_epoch = (0..now.leader_epoch).contains(&earlier.leader_epoch);
+        let has_epochs = earlier.leader_epoch >= 0;
+        let has_newer_epoch = has_epochs && now.leader_epoch > earlier.leader_epoch;
+
         has_newer_epoch || now.leader_id != earlier.leader
     })
 }
