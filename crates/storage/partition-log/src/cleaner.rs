@@ -4,7 +4,7 @@
 //! that point without the superseded records. It works only on closed segments, and holds the log's lock only to plan
 //! and to swap each new segment in ([`Log::plan_cleaning`](crate::Log::plan_cleaning),
 //! [`Log::swap_in_cleaned`](crate::Log::swap_in_cleaned)). Its output matches that of Kafka's cleaner batch for batch,
-//! except that it retains more under the last two invariants.
+//! except that it retains more under the last three invariants.
 //!
 //! Invariants:
 //!
@@ -17,6 +17,8 @@
 //!   without transactions, so are all five batches that it may retry.
 //! - A tombstone or transaction marker expires only below the bound that the caller derives from the other replicas,
 //!   and only in the part of the log that an earlier compaction has cleaned.
+//! - Aborted records are removed only if their marker is below the new cleaner offset. A mirror's failback can replace
+//!   a later abort marker with a commit marker, and must then still find the records.
 
 mod key_map;
 mod output_size;
@@ -272,7 +274,7 @@ impl<'a> CompactionRun<'a> {
             if let Some(commits) = is_commit_marker(batch) {
                 self.end_mapped_transaction(header, commits)?;
             }
-        } else if !self.transactions.on_data_batch(header) {
+        } else if self.transactions.on_data_batch(header).is_none() {
             if header.is_transactional() && header.record_count > 0 && header.last_offset() >= from
             {
                 self.producers_with_mapped_keys.insert(header.producer_id);
@@ -434,15 +436,24 @@ impl<'a> CompactionRun<'a> {
             && header.base_timestamp <= now
             && header.next_offset() <= self.plan.first_dirty_offset;
         let is_removable = is_expired && header.next_offset() <= self.plan.removal_bound;
-        let (mut discards_batch, mut is_idle_marker) = (false, false);
+
+        let mut discards_batch = false;
+        let mut is_idle_marker = false;
         if !header.is_control() {
-            discards_batch = self.transactions.on_data_batch(header);
+            let abort_offset = self.transactions.on_data_batch(header);
+            if abort_offset.is_some_and(|marker| marker >= self.key_map_end) {
+                new.add_batch(|buffer| buffer.extend_from_slice(batch.bytes()))?;
+                return Ok(false);
+            }
+
+            discards_batch = abort_offset.is_some();
         } else if let Some(commits) = is_commit_marker(batch) {
             let (is_idle, aborted) = self.transactions.on_marker(header, commits);
             aborted.into_iter().for_each(|entry| new.add_aborted(entry));
             is_idle_marker = is_idle;
             discards_batch = is_idle && is_removable;
         }
+
         let horizon = DeleteHorizon {
             timestamp: now.plus_millis(self.plan.config.delete_retention_ms),
             applies_without_tombstones: is_idle_marker,

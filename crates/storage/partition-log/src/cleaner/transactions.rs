@@ -37,18 +37,20 @@ impl CleanerTxnState {
         }
     }
 
-    /// Processes a data batch and returns whether its transaction was aborted.
-    pub(super) fn on_data_batch(&mut self, header: &BatchHeader) -> bool {
+    /// Processes a data batch. If its transaction was aborted, returns the offset of the abort marker.
+    pub(super) fn on_data_batch(&mut self, header: &BatchHeader) -> Option<Offset> {
         if !header.is_transactional() {
-            return false;
+            return None;
         }
+
         self.advance_to(header.last_offset());
-        if let Some((_, has_batches)) = self.aborted.get_mut(&header.producer_id) {
+        if let Some((entry, has_batches)) = self.aborted.get_mut(&header.producer_id) {
             *has_batches = true;
-            return true;
+            return Some(entry.last_offset);
         }
+
         self.committed.insert(header.producer_id);
-        false
+        None
     }
 
     /// Returns whether a batch of the producer's current transaction has been taken for aborted.

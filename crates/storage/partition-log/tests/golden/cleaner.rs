@@ -766,3 +766,38 @@ fn emptied_marker_does_not_open_a_transaction_on_a_new_replica() {
         "the offset should survive a power loss"
     );
 }
+
+/// Regression test for a bug found by the simulator. A failback replaced the abort marker of a failover with the
+/// source's commit marker. One replica had already removed the records.
+#[test]
+fn aborted_records_are_removed_only_once_their_marker_is_compacted() {
+    let (disk, mut log) = empty_log();
+    let is_open_without_marker = |log: &mut Log| {
+        let mut copy = replicate(log);
+        copy.truncate_to(Offset(2)).unwrap();
+        copy.producers().first_unstable_offset(Offset(2)).is_some()
+    };
+
+    let mut other_key = BatchBuilder::new(BatchOptions::default());
+    other_key.append(&NewRecord {
+        key: Some(b"other"),
+        value: Some(b"v"),
+        ..NewRecord::default()
+    });
+    append(&mut log, &producer_batch(0, true));
+    append(&mut log, &other_key.build());
+    log.roll().unwrap();
+
+    let abort = ControlRecord::Abort(EndTxnMarker {
+        coordinator_epoch: 1,
+    });
+    let marker = end_txn_batch(ProducerId(7), ProducerEpoch(1), Timestamp(0), &abort);
+    append(&mut log, &marker);
+
+    assert!(run_cleaner(&disk, &mut log, Timestamp(0)));
+    assert!(is_open_without_marker(&mut log));
+
+    log.roll().unwrap();
+    assert!(run_cleaner(&disk, &mut log, Timestamp(0)));
+    assert!(!is_open_without_marker(&mut log));
+}
