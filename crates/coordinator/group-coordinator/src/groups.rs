@@ -23,7 +23,7 @@ use crate::{EventCounters, Record, Settings};
 use coordinator_core::{
     CurrentTime, Effects, PendingRequestId, RecordOrigin, StateMachine, TransactionOutcome,
 };
-use metadata::MetadataImage;
+use metadata::{MetadataImage, TopicImage};
 use protocol::messages as m;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -238,12 +238,15 @@ impl GroupShardState {
             .filter(|id| image.topics().by_id(**id).is_none())
             .filter_map(|id| Some((*id, name(&self.image, id)?)))
             .collect();
-        let is_new = |id: &Uuid| {
-            image.topics().by_id(*id).is_some() && self.image.topics().by_id(*id).is_none()
-        };
-        if topics.iter().any(is_new) {
+
+        let created = topics
+            .iter()
+            .filter(|id| self.image.topics().by_id(**id).is_none());
+        for topic in created.filter_map(|id| image.topics().by_id(*id)) {
             self.last_new_topic_offset = image.provenance().offset.0;
+            self.delete_offsets_of_predecessors(topic, effects);
         }
+
         self.config_overrides = GroupConfigOverrides::from_image(&image, self.settings.node_id);
         let streams_configs = streams::StreamsGroupConfigs::from_metadata(&image, &self.settings);
         let has_other_configs = streams_configs != self.streams_configs;
@@ -292,6 +295,36 @@ impl GroupShardState {
                 Group::Classic(_) | Group::Consumer(..) | Group::Streams(..) | Group::Share(..) => {
                 }
             }
+        }
+    }
+
+    /// Deletes the offsets of the topics that were deleted and created again while no coordinator had this shard.
+    ///
+    /// Those of a topic that is merely absent stay, because recovered metadata may have forgotten it.
+    fn delete_offsets_of_recreated_topics(&self, effects: &mut Effects<GroupShardState>) {
+        for (name, committed_id) in self.offsets.topics() {
+            if let Some(topic) = self.image.topics().by_name(name)
+                && committed_id != Uuid::ZERO
+                && committed_id != topic.id()
+            {
+                self.delete_offsets_of_predecessors(topic, effects);
+            }
+        }
+    }
+
+    /// Deletes the offsets that would make groups skip the first records of `topic`. They outlive their own topic if
+    /// the coordinator fails or is loading when that is deleted.
+    fn delete_offsets_of_predecessors(
+        &self,
+        topic: &TopicImage,
+        effects: &mut Effects<GroupShardState>,
+    ) {
+        for record in self
+            .offsets
+            .predecessor_tombstones(topic.id(), topic.name())
+        {
+            effects.append(record);
+            effects.allow_batch_split();
         }
     }
 
@@ -523,6 +556,8 @@ impl StateMachine for GroupShardState {
 
     fn on_loaded(&mut self, now: CurrentTime, effects: &mut Effects<Self>) {
         self.last_replayed_group = None;
+        self.delete_offsets_of_recreated_topics(effects);
+
         let ids: Vec<GroupId> = self.groups.keys().cloned().collect();
         for id in ids {
             if let Some((group, mut step)) = self.classic_context(&id, now, effects) {

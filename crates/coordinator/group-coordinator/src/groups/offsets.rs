@@ -214,28 +214,63 @@ impl Offsets {
 
     /// Returns tombstones for all committed offsets of a deleted topic. Offsets committed with a different topic ID get
     /// no tombstone, because they belong to another topic with the same name.
-    pub(crate) fn topic_tombstones(&self, id: Uuid, topic: &str) -> impl Iterator<Item = Record> {
-        let mut records = Vec::new();
-        let is_its = |committed: &CommittedOffset| {
-            committed.topic_id == Uuid::ZERO || committed.topic_id == id
-        };
-        for (group, topics) in &self.by_group {
-            let partitions = topics
-                .get(topic)
-                .into_iter()
-                .flatten()
-                .filter(|(_, committed)| is_its(committed));
-            records.extend(partitions.map(|(partition, _)| tombstone(group, topic, *partition)));
+    pub(crate) fn topic_tombstones(&self, id: Uuid, topic: &str) -> Vec<Record> {
+        self.tombstones_by_topic_id(topic, |committed| {
+            committed == Uuid::ZERO || committed == id
+        })
+    }
+
+    /// Returns tombstones for the offsets of earlier topics that had the name of the topic with this ID.
+    pub(crate) fn predecessor_tombstones(&self, id: Uuid, topic: &str) -> Vec<Record> {
+        self.tombstones_by_topic_id(topic, |committed| {
+            committed != Uuid::ZERO && committed != id
+        })
+    }
+
+    /// Returns the names and IDs of the topics that have offsets, including those in open transactions.
+    pub(crate) fn topics(&self) -> BTreeSet<(&str, Uuid)> {
+        let mut topics = BTreeSet::new();
+
+        for (topic, partitions) in self.by_group.values().flatten() {
+            for committed in partitions.values() {
+                topics.insert((&**topic, committed.topic_id));
+            }
         }
+
+        for ((_, topic, _), committed) in self.pending.values().flatten() {
+            topics.insert((&**topic, committed.topic_id));
+        }
+
+        topics
+    }
+
+    fn tombstones_by_topic_id(
+        &self,
+        topic: &str,
+        is_obsolete: impl Fn(Uuid) -> bool,
+    ) -> Vec<Record> {
+        let mut records = Vec::new();
+
+        for (group, topics) in &self.by_group {
+            for (partition, committed) in topics.get(topic).into_iter().flatten() {
+                if is_obsolete(committed.topic_id) {
+                    records.push(tombstone(group, topic, *partition));
+                }
+            }
+        }
+
         for ((group, pending_topic, partition), committed) in self.pending.values().flatten() {
-            if **pending_topic == *topic
-                && is_its(committed)
-                && self.get(group, topic, *partition).is_none()
-            {
+            if **pending_topic != *topic || !is_obsolete(committed.topic_id) {
+                continue;
+            }
+
+            // A tombstone deletes both offsets, so the committed one has decided.
+            if self.get(group, topic, *partition).is_none() {
                 records.push(tombstone(group, topic, *partition));
             }
         }
-        records.into_iter()
+
+        records
     }
 }
 

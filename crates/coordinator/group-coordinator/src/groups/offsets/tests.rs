@@ -4,8 +4,10 @@ use super::Offsets;
 use crate::testing::{Harness, TestJoin, join_request};
 use crate::{Record, Settings};
 use coordinator_core::{RecordOrigin, TransactionOutcome};
+use metadata::{MetadataChanges, MetadataImage};
 use protocol::messages::offset_commit_key::OffsetCommitKey;
 use protocol::messages::offset_commit_value::OffsetCommitValue;
+use protocol::messages::topic_record::TopicRecord;
 use std::borrow::Cow;
 use types::{ErrorCode, Offset, ProducerEpoch, ProducerId, Uuid};
 
@@ -122,6 +124,7 @@ fn topic_deletion_keeps_offsets_of_recreated_topic() {
     );
     let deleted: Vec<i32> = offsets
         .topic_tombstones(old, "t")
+        .into_iter()
         .map(|record| match record {
             Record::Offset(key, None) => key.partition,
             other => panic!("expected a tombstone, got {other:?}"),
@@ -326,4 +329,60 @@ fn loaded_offset_is_kept_if_expiry_time_is_unset_or_in_future() {
         [false; 3],
         "retention should be measured from the commit"
     );
+}
+
+fn create_topic(image: &mut MetadataImage, topic_id: Uuid) {
+    let record = TopicRecord {
+        name: Cow::Borrowed("t"),
+        topic_id,
+        ..TopicRecord::default()
+    };
+    image.apply(&record.into(), &mut MetadataChanges::default());
+}
+
+fn has_offset(world: &Harness) -> bool {
+    world
+        .shard
+        .state_machine()
+        .offsets()
+        .get("g", "t", 0)
+        .is_some()
+}
+
+/// Returns a coordinator with an offset in topic `t`, whose deletion it has missed.
+fn miss_topic_deletion() -> Harness {
+    let mut world = Harness::new(Settings::default());
+    world.publish_metadata(|image| create_topic(image, Uuid(1)), &[Uuid(1)]);
+    assert_eq!(world.commit_offset("", -1, 0, 5), ErrorCode::None);
+
+    world.reload();
+    assert!(has_offset(&world));
+
+    world.publish_metadata(|image| *image = MetadataImage::default(), &[]);
+    world
+}
+
+/// Regression test for a bug found by the simulator. The group skipped the first records of the new topic.
+#[test]
+fn offset_does_not_apply_to_a_topic_that_was_recreated_before_the_shard_was_loaded() {
+    let mut world = miss_topic_deletion();
+    world.publish_metadata(|image| create_topic(image, Uuid(2)), &[]);
+
+    world.reload();
+
+    assert!(!has_offset(&world));
+}
+
+#[test]
+fn offset_of_an_unknown_topic_stays_until_another_topic_takes_its_name() {
+    let mut world = miss_topic_deletion();
+
+    world.reload();
+    assert!(
+        has_offset(&world),
+        "recovered metadata may only have forgotten the topic"
+    );
+
+    world.publish_metadata(|image| create_topic(image, Uuid(2)), &[Uuid(2)]);
+    assert!(!has_offset(&world));
 }
