@@ -597,7 +597,16 @@ impl MirrorTask {
 
     /// Publishes the progress, whose next update is expected after `period`.
     fn publish(&mut self, period: Duration) {
-        let (image, now) = (self.manager.replicas.context.image(), self.manager.now());
+        let image = self.manager.replicas.context.image();
+        let now = self.manager.now();
+
+        // The image may show a cutover that a successor has completed, at other offsets than this task has seen.
+        if self.state_topic.has_successor_in(&image) {
+            self.manager.progress.lock().remove(&self.mirror.id);
+            self.messages = Messages::default();
+            return;
+        }
+
         let read_only = image
             .mirrored_topics(&self.mirror.name)
             .map(|(topic, _)| &**topic.name())

@@ -69,6 +69,18 @@ impl StateTopic {
         self.partition.check_epoch(self.epoch).is_ok()
     }
 
+    /// Returns whether `image` has a later coordinator, whose progress this node does not know.
+    ///
+    /// A node publishes an image before its replicas apply it, so [`StateTopic::is_leader`] may still be true.
+    pub(super) fn has_successor_in(&self, image: &MetadataImage) -> bool {
+        let topic = image.topics().by_name(MIRROR_STATE_TOPIC);
+
+        match topic.and_then(|topic| topic.partition(0)) {
+            Some(registration) => registration.leader_epoch != self.epoch,
+            None => true,
+        }
+    }
+
     /// Reads the latest value of each mirror. It may not be committed yet.
     pub(super) async fn load(&self) -> Result<BTreeMap<Uuid, StoredMirror>, MirrorError> {
         let corrupt = |error: &dyn std::fmt::Display| {
