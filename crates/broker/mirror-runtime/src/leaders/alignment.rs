@@ -254,6 +254,10 @@ impl Alignment<'_> {
         };
 
         if common_end <= source_start.max(log.log_start) {
+            if source_start == Offset::ZERO {
+                self.check_may_become_empty()?;
+            }
+
             removal.target = TruncationTarget::Restart(source_start);
             // The source has forgotten the epochs below its log start offset, so the logs may diverge earlier.
             if self.is_taking_over()? {
@@ -276,6 +280,31 @@ impl Alignment<'_> {
             )));
         }
         Ok(removal)
+    }
+
+    /// Fails if the log has remote segments. A leader whose log ends at offset 0 assumes that its disk was replaced,
+    /// and resumes after those segments, which would bring the removed records back.
+    fn check_may_become_empty(&self) -> Result<(), Problem> {
+        let leader = &self.assignment.leader;
+        if !leader.partition.is_tiered() {
+            return Ok(());
+        }
+
+        let pending_upload = leader.partition.earliest_pending_upload(leader.epoch)?;
+        let is_remote_log_known = pending_upload.offset >= 0;
+        if !is_remote_log_known {
+            return Err("waiting for the remote log metadata".into());
+        }
+
+        let last_tiered = leader.partition.latest_tiered_offset(leader.epoch)?;
+        if last_tiered.offset >= 0 {
+            return Err(Problem::Failure(format!(
+                "the source has none of this partition's records, and those up to offset {} are in tiered storage, \
+                 where a mirror cannot remove them. {COPY_AGAIN_ADVICE}",
+                last_tiered.offset
+            )));
+        }
+        Ok(())
     }
 
     /// Returns whether a failback's truncation may also remove older records that only this cluster has. It restarts

@@ -5,7 +5,10 @@ use super::{FIRST_SEGMENT, Site, mirrored_pair};
 use crate::cluster::damage::{NO_TAIL_CACHE, stray_dirs};
 use crate::cluster::metadata_loss::recover_metadata;
 use crate::cluster::nodes::{Cluster, SINGLE_NODE_CONFIGS, wait_until};
-use crate::cluster::tiered_storage::{create_tiered_topic, produce_range, tiered_storage_configs};
+use crate::cluster::tiered_storage::{
+    LATEST_TIERED_TIMESTAMP, create_tiered_topic, offset_for_timestamp, produce_range,
+    tiered_storage_configs,
+};
 use crate::cluster::transactions::{transactional_producer, write_in_transaction};
 use crate::cluster::{produce, read_partition_values};
 use client::{Isolation, MirrorChange, NewTopic, ProducerRecord};
@@ -441,6 +444,36 @@ async fn tiered_topic_is_mirrored_into_tiered_storage() {
     })
     .await;
     destination.assert_values("t", 7..5_000).await;
+}
+
+#[tokio::test]
+async fn failback_does_not_empty_a_log_that_has_remote_segments() {
+    let store = TempDir::new_in(
+        Path::new(env!("CARGO_TARGET_TMPDIR")),
+        "mirror-emptied-store",
+    );
+    let first = Site::source("mirror-emptied", 1, &tiered_storage_configs(&store)).await;
+    let second = Site::destination("mirror-emptied", 1, &[]).await;
+    let keeps_local = [("local.retention.bytes", "-2")];
+    create_tiered_topic(&first.client, BTreeMap::from([(0, vec![1])]), &keeps_local).await;
+
+    second.mirror_from(&first, &[]).await;
+    second.wait_for_offset("t", 0).await;
+    second.cut_over(CutoverKind::Promotion).await;
+
+    produce_range(&first.client, 0..1_200).await;
+    wait_until("a segment is uploaded", async || {
+        offset_for_timestamp(&first.client, LATEST_TIERED_TIMESTAMP).await >= 0
+    })
+    .await;
+
+    first.mirror_from(&second, &[("failback", "true")]).await;
+    first
+        .wait_for_partition("t", |one| {
+            one.reason.contains("a mirror cannot remove them")
+        })
+        .await;
+    first.assert_values("t", 0..1_200).await;
 }
 
 #[tokio::test]
