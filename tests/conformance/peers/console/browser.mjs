@@ -40,6 +40,16 @@ export function ensure(condition, description) {
 /** Waits until the text appears on the page. */
 export const waitForText = (text, selector = "main") => page.locator(selector).getByText(text).filter({ visible: true }).first().waitFor();
 
+/** Waits until `condition` resolves to true. A rejection counts as false. */
+export async function eventually(description, condition) {
+  const deadline = Date.now() + 2 * DEADLINE;
+
+  while (!(await condition().catch(() => false))) {
+    ensure(Date.now() < deadline, `timed out waiting until ${description}`);
+    await new Promise((resolve) => setTimeout(resolve, 200));
+  }
+}
+
 /** Clicks the button with exactly this name. While a dialog is open, the button must be in the dialog. */
 export async function click(name) {
   const dialog = page.locator("dialog[open]");

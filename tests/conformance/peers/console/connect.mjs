@@ -1,8 +1,7 @@
 // Tests the Kafka Connect pages: node connect.mjs CONSOLE READ_ONLY_CONSOLE MASKING_CONSOLE WORKER WORKER_DIRECTORY
 
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { setTimeout } from "node:timers/promises";
-import { DEADLINE, allowFailedRequests, check, click, context, ensure, page, run, waitForText } from "./browser.mjs";
+import { allowFailedRequests, check, click, context, ensure, eventually, page, run, waitForText } from "./browser.mjs";
 
 const [base, readOnly, masking, workerUrl, directory] = process.argv.slice(2);
 /** The sink's file. Its directory is missing at first, so the task fails with a trace that contains the "password". */
@@ -14,12 +13,6 @@ async function worker(path, method = "GET", data = undefined) {
   const headers = { Authorization: `Basic ${btoa("console:worker-password")}`, "Content-Type": "application/json" };
   const response = await fetch(workerUrl + path, { method, headers, body: data && JSON.stringify(data) });
   return { status: response.status, body: await response.json().catch(() => null) };
-}
-
-async function eventually(description, condition) {
-  for (const deadline = Date.now() + 2 * DEADLINE; !(await condition().catch(() => false)); await setTimeout(200)) {
-    ensure(Date.now() < deadline, `timed out waiting until ${description}`);
-  }
 }
 
 const awaitTask = (name, state) => eventually(`${name} is ${state}`, async () => (await worker(`/connectors/${name}/status`)).body.tasks[0].state === state);

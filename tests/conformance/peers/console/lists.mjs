@@ -2,7 +2,7 @@
 
 import { execFileSync, spawn } from "node:child_process";
 import { writeFileSync } from "node:fs";
-import { DEADLINE, allowFailedRequests, check, click, context, ensure, page, run, waitForText } from "./browser.mjs";
+import { DEADLINE, allowFailedRequests, check, click, context, ensure, eventually, page, run, waitForText } from "./browser.mjs";
 
 const [binary, directory, broker, base, readOnly, securedBroker, secured] = process.argv.slice(2);
 const cli = (line, input, connection = ["-b", broker]) => execFileSync(binary, [...line.split(" "), ...connection], { input, timeout: DEADLINE }).toString();
@@ -163,8 +163,12 @@ async function permissions() {
   await page.getByLabel("Name", { exact: true }).fill("audited");
   await click("Create");
   await row("audited").waitFor();
-  const audit = await (await context.request.get(`${secured}/api/access/audit?text=audited`)).text();
-  ensure(audit.includes("User:admin"), `the audit log lacks the new topic: ${audit}`);
+
+  // The node buffers audit lines, and writes them in the background.
+  await eventually("the audit log has the new topic", async () => {
+    const response = await context.request.get(`${secured}/api/access/audit?text=audited`);
+    return (await response.text()).includes("User:admin");
+  });
 
   await logIn("alice", "ali", "topics");
   for (const list of ["topic-list", "group-list"]) {
