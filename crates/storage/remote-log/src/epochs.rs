@@ -4,6 +4,9 @@
 use crate::RemoteSegment;
 use types::{LeaderEpoch, Offset};
 
+/// The only version of the `leader-epoch-checkpoint` format.
+const CHECKPOINT_VERSION: &str = "0";
+
 /// The start offset of each leader epoch of a log, oldest first. Epochs before the first entry are unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaderEpochHistory(Vec<(LeaderEpoch, Offset)>);
@@ -19,21 +22,26 @@ impl LeaderEpochHistory {
     /// malformed.
     #[must_use]
     pub fn from_checkpoint(text: &[u8]) -> Option<LeaderEpochHistory> {
-        let entry = |line: &str| {
-            let (epoch, start) = line.split_once(' ')?;
-            Some((
-                LeaderEpoch(epoch.parse().ok()?),
-                Offset(start.trim().parse().ok()?),
-            ))
-        };
+        if text.is_empty() {
+            return Some(LeaderEpochHistory::default());
+        }
+
         let mut lines = std::str::from_utf8(text).ok()?.lines();
-        let header = (
-            lines.next(),
-            lines.next().and_then(|count| count.parse().ok()),
-        );
-        let entries: Vec<_> = lines.map(entry).collect::<Option<_>>()?;
-        (text.is_empty() || header == (Some("0"), Some(entries.len())))
-            .then_some(LeaderEpochHistory(entries))
+        let version = lines.next()?;
+        let count: usize = lines.next()?.parse().ok()?;
+
+        let mut entries = Vec::new();
+        for line in lines {
+            let (epoch, start) = line.split_once(' ')?;
+            let epoch = LeaderEpoch(epoch.parse().ok()?);
+            let start = Offset(start.trim().parse().ok()?);
+            entries.push((epoch, start));
+        }
+
+        if version != CHECKPOINT_VERSION || entries.len() != count {
+            return None;
+        }
+        Some(LeaderEpochHistory(entries))
     }
 
     /// Returns all entries.
@@ -56,17 +64,17 @@ impl LeaderEpochHistory {
     /// segment metadata, the start offset of the first epoch is set to `first`.
     #[must_use]
     pub fn epochs_between(&self, first: Offset, last: Offset) -> Vec<(LeaderEpoch, Offset)> {
-        let mut found: Vec<(LeaderEpoch, Offset)> = self
-            .epoch_for_offset(first)
-            .map(|epoch| (epoch, first))
-            .into_iter()
-            .collect();
-        found.extend(
-            self.0
-                .iter()
-                .filter(|(_, start)| *start > first && *start <= last),
-        );
-        found
+        let mut epochs = Vec::new();
+        if let Some(epoch) = self.epoch_for_offset(first) {
+            epochs.push((epoch, first));
+        }
+
+        for &(epoch, start) in &self.0 {
+            if start > first && start <= last {
+                epochs.push((epoch, start));
+            }
+        }
+        epochs
     }
 
     /// Returns whether a remote segment's leader epochs match this history. Records older than the first entry of the
@@ -76,13 +84,15 @@ impl LeaderEpochHistory {
         let Some((_, known_from)) = self.0.first() else {
             return false;
         };
+
         let from = segment.first_offset.max(*known_from);
         if from > segment.last_offset {
             return false;
         }
-        let of_segment =
-            LeaderEpochHistory(segment.epochs.clone()).epochs_between(from, segment.last_offset);
-        of_segment == self.epochs_between(from, segment.last_offset)
+
+        let segment_history = LeaderEpochHistory(segment.epochs.clone());
+        let segment_epochs = segment_history.epochs_between(from, segment.last_offset);
+        segment_epochs == self.epochs_between(from, segment.last_offset)
     }
 
     /// Returns the offset up to which a remote segment has the records of this log, or `None` if it has none of them.
@@ -93,19 +103,23 @@ impl LeaderEpochHistory {
         let from = segment.first_offset.max(*known_from);
 
         // Two histories can only begin to differ where one of them starts an epoch.
-        let of_segment = LeaderEpochHistory(segment.epochs.clone());
+        let segment_history = LeaderEpochHistory(segment.epochs.clone());
         let epoch_starts = self
             .0
             .iter()
             .chain(&segment.epochs)
             .map(|(_, start)| *start);
-        let divergence = epoch_starts
-            .chain([from])
-            .filter(|offset| (from..=segment.last_offset).contains(offset))
-            .filter(|offset| self.epoch_for_offset(*offset) != of_segment.epoch_for_offset(*offset))
-            .min();
 
-        let end = divergence.unwrap_or(segment.end_offset());
-        (end > from).then_some(end)
+        let mut end = segment.end_offset();
+        for offset in epoch_starts.chain([from]) {
+            let is_compared = (from..=segment.last_offset).contains(&offset);
+            if is_compared
+                && self.epoch_for_offset(offset) != segment_history.epoch_for_offset(offset)
+            {
+                end = end.min(offset);
+            }
+        }
+
+        if end > from { Some(end) } else { None }
     }
 }

@@ -17,6 +17,7 @@ use types::Uuid;
 /// segments. When a deleted topic is restored, its segments keep their IDs under the new topic.
 #[derive(Clone, Debug, Default)]
 pub struct OrphanDetector {
+    /// The segment ID, topic ID and partition index of each segment that has not been deleted.
     live_segments: BTreeSet<(Uuid, Uuid, i32)>,
     deleted_segments: BTreeSet<Uuid>,
 }
@@ -24,18 +25,21 @@ pub struct OrphanDetector {
 impl OrphanDetector {
     /// Applies a metadata event.
     pub fn apply(&mut self, tp: &TopicIdPartition, event: &RemoteLogMetadataEvent) {
-        let key = |id| (id, tp.topic_id, tp.partition);
         match event {
             RemoteLogMetadataEvent::SegmentAdded(segment) if is_read_only(segment) => {}
             RemoteLogMetadataEvent::SegmentAdded(segment) => {
-                self.live_segments.insert(key(segment.id));
+                self.live_segments
+                    .insert((segment.id, tp.topic_id, tp.partition));
             }
             RemoteLogMetadataEvent::SegmentUpdated {
                 id,
                 state: SegmentState::DeleteFinished,
                 ..
-            } if self.live_segments.remove(&key(*id)) => {
-                self.deleted_segments.insert(*id);
+            } => {
+                let was_live = self.live_segments.remove(&(*id, tp.topic_id, tp.partition));
+                if was_live {
+                    self.deleted_segments.insert(*id);
+                }
             }
             RemoteLogMetadataEvent::SegmentUpdated { .. }
             | RemoteLogMetadataEvent::Deleted { .. } => {}
@@ -48,22 +52,25 @@ impl OrphanDetector {
         let Some(id) = parse_segment_id(name) else {
             return false;
         };
-        let is_live = self
-            .live_segments
-            .range((id, Uuid::ZERO, i32::MIN)..)
-            .next()
-            .is_some_and(|(first, ..)| *first == id);
-        self.deleted_segments.contains(&id) && !is_live
+
+        self.deleted_segments.contains(&id) && !self.is_live(id)
+    }
+
+    /// Returns whether any partition still has the segment `id`.
+    fn is_live(&self, id: Uuid) -> bool {
+        let mut segments = self.live_segments.range((id, Uuid::ZERO, i32::MIN)..);
+        segments.next().is_some_and(|(next_id, ..)| *next_id == id)
     }
 }
 
 /// Extracts the remote segment ID from an object key, where it directly precedes the suffix.
 fn parse_segment_id(name: &str) -> Option<Uuid> {
     const SEGMENT_ID_LEN: usize = 22;
-    let (stem, _) = name.rsplit('/').next()?.rsplit_once('.')?;
-    stem.get(stem.len().checked_sub(SEGMENT_ID_LEN)?..)?
-        .parse()
-        .ok()
+
+    let file_name = name.rsplit('/').next()?;
+    let (stem, _suffix) = file_name.rsplit_once('.')?;
+    let id_start = stem.len().checked_sub(SEGMENT_ID_LEN)?;
+    stem.get(id_start..)?.parse().ok()
 }
 
 #[cfg(test)]

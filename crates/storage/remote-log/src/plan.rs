@@ -91,6 +91,14 @@ pub fn plan_tiering(
     }
 }
 
+/// A remote or local segment that retention may delete.
+struct RetentionCandidate {
+    /// The log start offset once the segment is deleted.
+    end: Offset,
+    bytes: u64,
+    max_timestamp: Timestamp,
+}
+
 /// Returns the log start offset after applying retention to the remote and local segments together.
 fn log_start_after_retention(
     now: Timestamp,
@@ -101,39 +109,55 @@ fn log_start_after_retention(
     if !policy.delete_enabled {
         return local.log_start;
     }
-    let below = readable
-        .iter()
-        .filter(|prefix| prefix.segment.first_offset < local.local_start);
-    let below = below.map(|prefix| {
-        (
-            prefix.end.min(local.local_start),
-            u64::from(prefix.segment.bytes),
-            prefix.segment.max_timestamp,
-        )
-    });
-    let local_segments = local
-        .segments
-        .iter()
-        .map(|one| (Offset(one.last_offset.0 + 1), one.bytes, one.max_timestamp));
-    let mut surplus = u64::try_from(policy.retention_bytes).map_or(0, |retention_bytes| {
-        let all = local.bytes + below.clone().map(|(_, bytes, _)| bytes).sum::<u64>();
-        all.saturating_sub(retention_bytes)
-    });
-    let mut start = local.log_start;
-    for (end, bytes, newest) in below.chain(local_segments) {
+
+    let mut candidates = remote_only_segments(local, readable);
+    let remote_only_bytes: u64 = candidates.iter().map(|segment| segment.bytes).sum();
+    candidates.extend(local.segments.iter().map(|segment| RetentionCandidate {
+        end: Offset(segment.last_offset.0 + 1),
+        bytes: segment.bytes,
+        max_timestamp: segment.max_timestamp,
+    }));
+
+    let mut surplus_bytes = match u64::try_from(policy.retention_bytes) {
+        Ok(limit) => (local.bytes + remote_only_bytes).saturating_sub(limit),
+        Err(_unlimited) => 0,
+    };
+
+    let mut log_start = local.log_start;
+    for segment in candidates {
         // As with local retention, `retention.bytes` deletes a segment only if the log exceeds the limit by at least
         // the segment's size.
-        let is_surplus = surplus > 0 && surplus >= bytes;
-        let is_old = policy.retention_ms >= 0 && now.millis_since(newest) > policy.retention_ms;
-        if !is_surplus && !is_old {
+        let is_surplus = surplus_bytes > 0 && surplus_bytes >= segment.bytes;
+        let is_expired = policy.retention_ms >= 0
+            && now.millis_since(segment.max_timestamp) > policy.retention_ms;
+        if !is_surplus && !is_expired {
             break;
         }
-        surplus = surplus.saturating_sub(bytes);
-        start = start.max(end);
+
+        surplus_bytes = surplus_bytes.saturating_sub(segment.bytes);
+        log_start = log_start.max(segment.end);
     }
-    start
+    log_start
 }
 
+/// Returns the `readable` segments that start before the local log.
+fn remote_only_segments(
+    local: &LocalLog,
+    readable: &[SegmentPrefix<'_>],
+) -> Vec<RetentionCandidate> {
+    readable
+        .iter()
+        .filter(|prefix| prefix.segment.first_offset < local.local_start)
+        .map(|prefix| RetentionCandidate {
+            end: prefix.end.min(local.local_start),
+            bytes: u64::from(prefix.segment.bytes),
+            max_timestamp: prefix.segment.max_timestamp,
+        })
+        .collect()
+}
+
+/// Returns the remote segments that are partly deleted, below the log start offset, or redundant. `cover` holds the
+/// segments that cover the log without gaps from its start.
 fn segments_to_delete(
     now: Timestamp,
     me: NodeId,
@@ -144,21 +168,28 @@ fn segments_to_delete(
     let covered_to = cover
         .last()
         .map_or(local.log_start, |last| last.end_offset());
-    let needed: BTreeSet<Uuid> = cover.iter().map(|segment| segment.id).collect();
-    let is_to_go = |segment: &&RemoteSegment| {
-        let is_abandoned = segment.broker == me && segment.state == SegmentState::CopyStarted;
-        let is_settled =
-            is_abandoned || now.millis_since(segment.updated_at) > UPLOAD_ABANDON_TIMEOUT_MS;
-        let is_superfluous = !needed.contains(&segment.id) && segment.end_offset() <= covered_to;
-        segment.state == SegmentState::DeleteStarted
-            || segment.end_offset() <= local.log_start
-            || (is_superfluous && is_settled)
-    };
-    remote
-        .segments()
-        .filter(is_to_go)
-        .map(|segment| segment.id)
-        .collect()
+    let needed_ids: BTreeSet<Uuid> = cover.iter().map(|segment| segment.id).collect();
+
+    let mut deletions = Vec::new();
+    for segment in remote.segments() {
+        let is_partly_deleted = segment.state == SegmentState::DeleteStarted;
+        let is_below_log_start = segment.end_offset() <= local.log_start;
+        let is_redundant = !needed_ids.contains(&segment.id) && segment.end_offset() <= covered_to;
+
+        if is_partly_deleted
+            || is_below_log_start
+            || (is_redundant && is_upload_over(now, me, segment))
+        {
+            deletions.push(segment.id);
+        }
+    }
+    deletions
+}
+
+/// Returns whether no other node can still be writing the objects of `segment`.
+fn is_upload_over(now: Timestamp, me: NodeId, segment: &RemoteSegment) -> bool {
+    let is_abandoned_here = segment.broker == me && segment.state == SegmentState::CopyStarted;
+    is_abandoned_here || now.millis_since(segment.updated_at) > UPLOAD_ABANDON_TIMEOUT_MS
 }
 
 /// Returns the first segment missing from remote storage, if its upload is due.
@@ -169,23 +200,48 @@ fn next_upload(
     remote: &RemoteLog,
     log_start: Offset,
 ) -> Option<LocalSegment> {
-    let covered_to = remote
-        .contiguous_end_offset(local.local_start.max(local.log_start), &local.epoch_history)
-        .max(log_start);
-    let at = local
+    if !policy.copy_enabled {
+        return None;
+    }
+
+    let first_local = local.local_start.max(local.log_start);
+    let uploaded_end = remote.contiguous_end_offset(first_local, &local.epoch_history);
+    let first_needed = uploaded_end.max(log_start);
+
+    let index = local
         .segments
         .iter()
-        .position(|segment| segment.last_offset >= covered_to)?;
-    let segment = local.segments[at];
-    let newer: u64 = local
-        .bytes
-        .saturating_sub(local.segments[..=at].iter().map(|one| one.bytes).sum());
-    let is_due = policy.copy_lag_ms == 0
-        || policy.copy_lag_bytes == 0
-        || (policy.copy_lag_ms > 0
-            && now.millis_since(segment.max_timestamp) >= policy.copy_lag_ms)
-        || u64::try_from(policy.copy_lag_bytes).is_ok_and(|lag| newer >= lag);
-    (policy.copy_enabled && is_due).then_some(segment)
+        .position(|segment| segment.last_offset >= first_needed)?;
+    let segment = local.segments[index];
+
+    let bytes_through_segment = local.segments[..=index]
+        .iter()
+        .map(|segment| segment.bytes)
+        .sum();
+    let newer_bytes = local.bytes.saturating_sub(bytes_through_segment);
+    if !is_upload_due(now, policy, &segment, newer_bytes) {
+        return None;
+    }
+
+    Some(segment)
+}
+
+/// Returns whether `segment`, after which the log has `newer_bytes`, has reached either copy lag (KIP-1241).
+fn is_upload_due(
+    now: Timestamp,
+    policy: &TieringPolicy,
+    segment: &LocalSegment,
+    newer_bytes: u64,
+) -> bool {
+    if policy.copy_lag_ms == 0 || policy.copy_lag_bytes == 0 {
+        return true;
+    }
+
+    let has_time_lag =
+        policy.copy_lag_ms > 0 && now.millis_since(segment.max_timestamp) >= policy.copy_lag_ms;
+    let has_size_lag =
+        u64::try_from(policy.copy_lag_bytes).is_ok_and(|lag_bytes| newer_bytes >= lag_bytes);
+    has_time_lag || has_size_lag
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use protocol::messages::remote_log_segment_metadata_update_record as update;
 use protocol::messages::remote_partition_delete_metadata_record as deletion;
 use protocol::wire::{Decode, DecodeError, Encode, Reader, Writer};
 use std::borrow::Cow;
-use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
+use types::{LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, Uuid};
 
 /// The only supported frame version. The frame version is the first field of a record value, before the record's type
 /// and version.
@@ -16,7 +16,9 @@ const SEGMENT_RECORD_API_KEY: u32 = 0;
 const SEGMENT_UPDATE_API_KEY: u32 = 1;
 /// Record type for the deletion of a whole partition. Kafka 4.4 parses these records but neither acts on them nor
 /// writes them.
-const PARTITION_DELETION: u32 = 2;
+const PARTITION_DELETION_API_KEY: u32 = 2;
+/// The only version that any of the record types has.
+const RECORD_VERSION: u32 = 0;
 /// The highest record type or version that a later release is expected to define. Printable text exceeds it.
 const MAX_PLAUSIBLE_NUMBER: u32 = 15;
 
@@ -29,6 +31,17 @@ pub struct TopicIdPartition {
     pub topic_id: Uuid,
     /// The partition index.
     pub partition: i32,
+}
+
+impl TopicIdPartition {
+    /// Returns the topic ID and partition index, without the topic name.
+    #[must_use]
+    pub fn key(&self) -> types::TopicIdPartition {
+        types::TopicIdPartition {
+            topic_id: self.topic_id,
+            partition: PartitionId(self.partition),
+        }
+    }
 }
 
 /// A remote log metadata event.
@@ -137,12 +150,22 @@ impl RemoteMetadataError {
 /// topic's partition count.
 #[must_use]
 pub fn metadata_partition(topic_id: Uuid, partition: i32, partitions: i32) -> i32 {
-    let fold = |half: u64| (half ^ (half >> 32)) as u32;
-    let (high, low) = ((topic_id.0 >> 64) as u64, topic_id.0 as u64);
-    let mut hash = 31_u32.wrapping_add(fold(low));
-    hash = hash.wrapping_mul(31).wrapping_add(fold(high));
+    let high_bits = (topic_id.0 >> 64) as u64;
+    let low_bits = topic_id.0 as u64;
+
+    let mut hash = 31_u32.wrapping_add(java_long_hash(low_bits));
+    hash = hash
+        .wrapping_mul(31)
+        .wrapping_add(java_long_hash(high_bits));
     hash = hash.wrapping_mul(31).wrapping_add(partition as u32);
-    ((murmur2(hash) & 0x7fff_ffff) as i32) % partitions.max(1)
+
+    let positive_hash = (murmur2(hash) & 0x7fff_ffff) as i32;
+    positive_hash % partitions.max(1)
+}
+
+/// Computes Java's `Long.hashCode`.
+fn java_long_hash(number: u64) -> u32 {
+    (number ^ (number >> 32)) as u32
 }
 
 /// Serializes an event as a record value.
@@ -153,13 +176,9 @@ pub fn metadata_partition(topic_id: Uuid, partition: i32, partitions: i32) -> i3
 /// are accepted.
 #[must_use]
 pub fn encode(tp: &TopicIdPartition, event: &RemoteLogMetadataEvent) -> Vec<u8> {
-    let mut writer = Writer::default();
-    let written = match event {
+    match event {
         RemoteLogMetadataEvent::SegmentAdded(segment) => {
-            writer
-                .buf
-                .extend_from_slice(&[FRAME_VERSION as u8, SEGMENT_RECORD_API_KEY as u8, 0]);
-            segment_record(tp, segment).encode(&mut writer, 0)
+            encode_framed(SEGMENT_RECORD_API_KEY, &segment_record(tp, segment))
         }
         RemoteLogMetadataEvent::SegmentUpdated {
             id,
@@ -168,15 +187,13 @@ pub fn encode(tp: &TopicIdPartition, event: &RemoteLogMetadataEvent) -> Vec<u8> 
             custom_metadata,
             state,
         } => {
-            writer
-                .buf
-                .extend_from_slice(&[FRAME_VERSION as u8, SEGMENT_UPDATE_API_KEY as u8, 0]);
             let entry = update::TopicIdPartitionEntry {
                 name: Cow::Borrowed(&tp.topic),
                 id: tp.topic_id,
                 partition: tp.partition,
                 ..Default::default()
             };
+
             let record = update::RemoteLogSegmentMetadataUpdateRecord {
                 remote_log_segment_id: update::RemoteLogSegmentIdEntry {
                     topic_id_partition: entry,
@@ -189,22 +206,21 @@ pub fn encode(tp: &TopicIdPartition, event: &RemoteLogMetadataEvent) -> Vec<u8> 
                 remote_log_segment_state: *state as i8,
                 ..Default::default()
             };
-            record.encode(&mut writer, 0)
+
+            encode_framed(SEGMENT_UPDATE_API_KEY, &record)
         }
         RemoteLogMetadataEvent::Deleted {
             broker,
             event_time,
             state,
         } => {
-            writer
-                .buf
-                .extend_from_slice(&[FRAME_VERSION as u8, PARTITION_DELETION as u8, 0]);
             let topic_id_partition = deletion::TopicIdPartitionEntry {
                 name: Cow::Borrowed(&tp.topic),
                 id: tp.topic_id,
                 partition: tp.partition,
                 ..Default::default()
             };
+
             let record = deletion::RemotePartitionDeleteMetadataRecord {
                 topic_id_partition,
                 broker_id: broker.0,
@@ -212,10 +228,22 @@ pub fn encode(tp: &TopicIdPartition, event: &RemoteLogMetadataEvent) -> Vec<u8> 
                 remote_partition_delete_state: *state as i8,
                 ..Default::default()
             };
-            record.encode(&mut writer, 0)
+
+            encode_framed(PARTITION_DELETION_API_KEY, &record)
         }
-    };
-    written.expect("names and custom metadata should have been validated on input");
+    }
+}
+
+/// Serializes `record` after the frame version and the record's type and version.
+fn encode_framed(api_key: u32, record: &impl Encode) -> Vec<u8> {
+    let mut writer = Writer::default();
+    writer
+        .buf
+        .extend_from_slice(&[FRAME_VERSION as u8, api_key as u8, RECORD_VERSION as u8]);
+
+    record
+        .encode(&mut writer, 0)
+        .expect("names and custom metadata should have been validated on input");
     writer.buf
 }
 
@@ -229,11 +257,15 @@ fn segment_record<'a>(
         partition: tp.partition,
         ..Default::default()
     };
-    let epoch = |(epoch, offset): &(LeaderEpoch, Offset)| metadata::SegmentLeaderEpochEntry {
-        leader_epoch: epoch.0,
-        offset: offset.0,
-        ..Default::default()
-    };
+    let epochs = segment
+        .epochs
+        .iter()
+        .map(|(epoch, offset)| metadata::SegmentLeaderEpochEntry {
+            leader_epoch: epoch.0,
+            offset: offset.0,
+            ..Default::default()
+        });
+
     metadata::RemoteLogSegmentMetadataRecord {
         remote_log_segment_id: metadata::RemoteLogSegmentIdEntry {
             topic_id_partition: entry,
@@ -245,7 +277,7 @@ fn segment_record<'a>(
         broker_id: segment.broker.0,
         max_timestamp_ms: segment.max_timestamp.0,
         event_timestamp_ms: segment.updated_at.0,
-        segment_leader_epochs: segment.epochs.iter().map(epoch).collect(),
+        segment_leader_epochs: epochs.collect(),
         segment_size_in_bytes: i32::try_from(segment.bytes).unwrap_or(i32::MAX),
         custom_metadata: segment.custom_metadata.as_deref().map(Cow::Borrowed),
         remote_log_segment_state: segment.state as i8,
@@ -263,70 +295,19 @@ pub fn decode(
     value: &[u8],
 ) -> Result<(TopicIdPartition, RemoteLogMetadataEvent), RemoteMetadataError> {
     let mut reader = Reader::new(value);
-    let (frame, kind, version) = (reader.uvarint()?, reader.uvarint()?, reader.uvarint()?);
+    let frame = reader.uvarint()?;
+    let kind = reader.uvarint()?;
+    let version = reader.uvarint()?;
+
     match (frame, kind, version) {
-        (FRAME_VERSION, SEGMENT_RECORD_API_KEY, 0) => {
-            let record = metadata::RemoteLogSegmentMetadataRecord::decode(&mut reader, 0)?;
-            let entry = &record.remote_log_segment_id.topic_id_partition;
-            let tp = TopicIdPartition {
-                topic: entry.name.to_string(),
-                topic_id: entry.id,
-                partition: entry.partition,
-            };
-            Ok((
-                tp,
-                RemoteLogMetadataEvent::SegmentAdded(segment_from_record(&record)?),
-            ))
+        (FRAME_VERSION, SEGMENT_RECORD_API_KEY, RECORD_VERSION) => {
+            decode_segment_added(&mut reader)
         }
-        (FRAME_VERSION, SEGMENT_UPDATE_API_KEY, 0) => {
-            let record = update::RemoteLogSegmentMetadataUpdateRecord::decode(&mut reader, 0)?;
-            let entry = &record.remote_log_segment_id.topic_id_partition;
-            let tp = TopicIdPartition {
-                topic: entry.name.to_string(),
-                topic_id: entry.id,
-                partition: entry.partition,
-            };
-            let changed = RemoteLogMetadataEvent::SegmentUpdated {
-                id: record.remote_log_segment_id.id,
-                broker: NodeId(record.broker_id),
-                event_time: Timestamp(record.event_timestamp_ms),
-                custom_metadata: record
-                    .custom_metadata
-                    .map(|metadata| metadata.into_owned().into()),
-                state: decode_segment_state(record.remote_log_segment_state)?,
-            };
-            Ok((tp, changed))
+        (FRAME_VERSION, SEGMENT_UPDATE_API_KEY, RECORD_VERSION) => {
+            decode_segment_updated(&mut reader)
         }
-        (FRAME_VERSION, PARTITION_DELETION, 0) => {
-            let record = deletion::RemotePartitionDeleteMetadataRecord::decode(&mut reader, 0)?;
-            let entry = &record.topic_id_partition;
-            let tp = TopicIdPartition {
-                topic: entry.name.to_string(),
-                topic_id: entry.id,
-                partition: entry.partition,
-            };
-            let states = [
-                DeletionState::Marked,
-                DeletionState::Started,
-                DeletionState::Finished,
-            ];
-            let code = record.remote_partition_delete_state;
-            let state = states
-                .into_iter()
-                .find(|state| *state as i8 == code)
-                .ok_or(RemoteMetadataError::State(code))?;
-            let (broker, event_time) = (
-                NodeId(record.broker_id),
-                Timestamp(record.event_timestamp_ms),
-            );
-            Ok((
-                tp,
-                RemoteLogMetadataEvent::Deleted {
-                    broker,
-                    event_time,
-                    state,
-                },
-            ))
+        (FRAME_VERSION, PARTITION_DELETION_API_KEY, RECORD_VERSION) => {
+            decode_partition_deleted(&mut reader)
         }
         _ => Err(RemoteMetadataError::Unknown {
             frame,
@@ -336,6 +317,79 @@ pub fn decode(
     }
 }
 
+fn decode_segment_added(
+    reader: &mut Reader<'_>,
+) -> Result<(TopicIdPartition, RemoteLogMetadataEvent), RemoteMetadataError> {
+    let record = metadata::RemoteLogSegmentMetadataRecord::decode(reader, 0)?;
+
+    let entry = &record.remote_log_segment_id.topic_id_partition;
+    let tp = TopicIdPartition {
+        topic: entry.name.to_string(),
+        topic_id: entry.id,
+        partition: entry.partition,
+    };
+
+    let segment = segment_from_record(&record)?;
+    Ok((tp, RemoteLogMetadataEvent::SegmentAdded(segment)))
+}
+
+fn decode_segment_updated(
+    reader: &mut Reader<'_>,
+) -> Result<(TopicIdPartition, RemoteLogMetadataEvent), RemoteMetadataError> {
+    let record = update::RemoteLogSegmentMetadataUpdateRecord::decode(reader, 0)?;
+
+    let entry = &record.remote_log_segment_id.topic_id_partition;
+    let tp = TopicIdPartition {
+        topic: entry.name.to_string(),
+        topic_id: entry.id,
+        partition: entry.partition,
+    };
+
+    let event = RemoteLogMetadataEvent::SegmentUpdated {
+        id: record.remote_log_segment_id.id,
+        broker: NodeId(record.broker_id),
+        event_time: Timestamp(record.event_timestamp_ms),
+        custom_metadata: record
+            .custom_metadata
+            .map(|metadata| metadata.into_owned().into()),
+        state: decode_segment_state(record.remote_log_segment_state)?,
+    };
+    Ok((tp, event))
+}
+
+fn decode_partition_deleted(
+    reader: &mut Reader<'_>,
+) -> Result<(TopicIdPartition, RemoteLogMetadataEvent), RemoteMetadataError> {
+    let record = deletion::RemotePartitionDeleteMetadataRecord::decode(reader, 0)?;
+
+    let entry = &record.topic_id_partition;
+    let tp = TopicIdPartition {
+        topic: entry.name.to_string(),
+        topic_id: entry.id,
+        partition: entry.partition,
+    };
+
+    let event = RemoteLogMetadataEvent::Deleted {
+        broker: NodeId(record.broker_id),
+        event_time: Timestamp(record.event_timestamp_ms),
+        state: decode_deletion_state(record.remote_partition_delete_state)?,
+    };
+    Ok((tp, event))
+}
+
+fn decode_deletion_state(code: i8) -> Result<DeletionState, RemoteMetadataError> {
+    let states = [
+        DeletionState::Marked,
+        DeletionState::Started,
+        DeletionState::Finished,
+    ];
+    let state = states
+        .into_iter()
+        .find(|state| *state as i8 == code)
+        .ok_or(RemoteMetadataError::State(code))?;
+    Ok(state)
+}
+
 fn decode_segment_state(code: i8) -> Result<SegmentState, RemoteMetadataError> {
     SegmentState::from_code(code).ok_or(RemoteMetadataError::State(code))
 }
@@ -343,7 +397,11 @@ fn decode_segment_state(code: i8) -> Result<SegmentState, RemoteMetadataError> {
 fn segment_from_record(
     record: &metadata::RemoteLogSegmentMetadataRecord<'_>,
 ) -> Result<RemoteSegment, RemoteMetadataError> {
-    let epochs = record.segment_leader_epochs.iter();
+    let epochs = record
+        .segment_leader_epochs
+        .iter()
+        .map(|entry| (LeaderEpoch(entry.leader_epoch), Offset(entry.offset)));
+
     Ok(RemoteSegment {
         id: record.remote_log_segment_id.id,
         first_offset: Offset(record.start_offset),
@@ -351,9 +409,7 @@ fn segment_from_record(
         broker: NodeId(record.broker_id),
         max_timestamp: Timestamp(record.max_timestamp_ms),
         updated_at: Timestamp(record.event_timestamp_ms),
-        epochs: epochs
-            .map(|entry| (LeaderEpoch(entry.leader_epoch), Offset(entry.offset)))
-            .collect(),
+        epochs: epochs.collect(),
         bytes: u32::try_from(record.segment_size_in_bytes).unwrap_or(0),
         custom_metadata: record.custom_metadata.as_deref().map(Into::into),
         state: decode_segment_state(record.remote_log_segment_state)?,

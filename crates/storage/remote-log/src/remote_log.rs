@@ -4,7 +4,7 @@ use crate::{
     DeletionState, LeaderEpochHistory, RemoteLogMetadataEvent, RemoteSegment, SegmentState,
 };
 use std::collections::BTreeMap;
-use types::{Offset, Timestamp, Uuid};
+use types::{NodeId, Offset, Timestamp, Uuid};
 
 /// All remote segments of a partition. They can overlap, because a deposed leader may have uploaded the same records.
 #[derive(Clone, Debug, Default)]
@@ -58,62 +58,73 @@ impl RemoteLog {
     /// already deleted.
     pub fn apply(&mut self, event: RemoteLogMetadataEvent) {
         match event {
-            RemoteLogMetadataEvent::SegmentAdded(segment) => {
-                if segment.first_offset.0 < 0
-                    || segment.last_offset < segment.first_offset
-                    || self.first_offsets.contains_key(&segment.id)
-                {
-                    return;
-                }
-                self.first_offsets.insert(segment.id, segment.first_offset);
-                self.by_first_offset
-                    .insert((segment.first_offset, segment.id), segment);
-            }
+            RemoteLogMetadataEvent::SegmentAdded(segment) => self.add_segment(segment),
             RemoteLogMetadataEvent::SegmentUpdated {
                 id,
                 broker,
                 event_time,
                 custom_metadata,
                 state,
-            } => {
-                let Some(first) = self.first_offsets.get(&id).copied() else {
-                    return;
-                };
-                let uploaded = self
-                    .by_first_offset
-                    .get(&(first, id))
-                    .filter(|one| one.state == SegmentState::CopyFinished);
-                if let Some(segment) = uploaded.filter(|_| state >= SegmentState::DeleteStarted) {
-                    self.deleted_end = self.deleted_end.max(segment.end_offset());
+            } => self.update_segment(id, state, broker, event_time, custom_metadata),
+            RemoteLogMetadataEvent::Deleted {
+                event_time, state, ..
+            } => match state {
+                // Keep the time of the first `Marked` event, because a new leader may report the same deletion again.
+                DeletionState::Marked => {
+                    self.deleted.get_or_insert(event_time);
                 }
-                if state == SegmentState::DeleteFinished {
-                    self.first_offsets.remove(&id);
-                    self.by_first_offset.remove(&(first, id));
-                } else if let Some(segment) = self
-                    .by_first_offset
-                    .get_mut(&(first, id))
-                    .filter(|segment| segment.state < state)
-                {
-                    (segment.state, segment.broker, segment.updated_at) =
-                        (state, broker, event_time);
-                    segment.custom_metadata =
-                        custom_metadata.or_else(|| segment.custom_metadata.take());
-                }
+                DeletionState::Started => {}
+                DeletionState::Finished => self.deleted = None,
+            },
+        }
+    }
+
+    /// Adds a segment, unless its offsets are invalid or its ID is already known.
+    fn add_segment(&mut self, segment: RemoteSegment) {
+        let has_invalid_offsets =
+            segment.first_offset.0 < 0 || segment.last_offset < segment.first_offset;
+        if has_invalid_offsets || self.first_offsets.contains_key(&segment.id) {
+            return;
+        }
+
+        self.first_offsets.insert(segment.id, segment.first_offset);
+        self.by_first_offset
+            .insert((segment.first_offset, segment.id), segment);
+    }
+
+    /// Advances the segment `id` to `state`. Does nothing if the segment is unknown or has already reached that state.
+    fn update_segment(
+        &mut self,
+        id: Uuid,
+        state: SegmentState,
+        broker: NodeId,
+        event_time: Timestamp,
+        custom_metadata: Option<Box<[u8]>>,
+    ) {
+        let Some(&first_offset) = self.first_offsets.get(&id) else {
+            return;
+        };
+        let key = (first_offset, id);
+        let segment = self
+            .by_first_offset
+            .get_mut(&key)
+            .expect("both maps should have the same segments");
+
+        let is_deletion = state >= SegmentState::DeleteStarted;
+        if is_deletion && segment.state == SegmentState::CopyFinished {
+            self.deleted_end = self.deleted_end.max(segment.end_offset());
+        }
+
+        if state == SegmentState::DeleteFinished {
+            self.first_offsets.remove(&id);
+            self.by_first_offset.remove(&key);
+        } else if state > segment.state {
+            segment.state = state;
+            segment.broker = broker;
+            segment.updated_at = event_time;
+            if custom_metadata.is_some() {
+                segment.custom_metadata = custom_metadata;
             }
-            // Keep the time of the first `Marked` event, because a new leader may report the same deletion again.
-            RemoteLogMetadataEvent::Deleted {
-                event_time,
-                state: DeletionState::Marked,
-                ..
-            } => self.deleted = self.deleted.or(Some(event_time)),
-            RemoteLogMetadataEvent::Deleted {
-                state: DeletionState::Started,
-                ..
-            } => {}
-            RemoteLogMetadataEvent::Deleted {
-                state: DeletionState::Finished,
-                ..
-            } => self.deleted = None,
         }
     }
 
@@ -148,8 +159,8 @@ impl RemoteLog {
     /// Returns the remote segment with this ID.
     #[must_use]
     pub fn get(&self, id: Uuid) -> Option<&RemoteSegment> {
-        self.by_first_offset
-            .get(&(*self.first_offsets.get(&id)?, id))
+        let first_offset = *self.first_offsets.get(&id)?;
+        self.by_first_offset.get(&(first_offset, id))
     }
 
     /// Returns the fully uploaded segments that match the log's leader epoch history.
@@ -306,11 +317,15 @@ impl RemoteLog {
         epoch_history: &LeaderEpochHistory,
     ) -> RemoteCoverage {
         // A longer segment must not hide a shorter one, such as its replacement after a truncation.
-        let readable = || self.readable_segments(epoch_history);
-        let cover = shortest_cover(from, readable().filter(|one| one.end_offset() <= limit));
+        let within_limit = self
+            .readable_segments(epoch_history)
+            .filter(|segment| segment.end_offset() <= limit);
+        let cover = shortest_cover(from, within_limit);
         let end = cover.last().map_or(from, |last| last.end_offset());
 
-        let continuations = readable().filter(|one| one.contains(end));
+        let continuations = self
+            .readable_segments(epoch_history)
+            .filter(|segment| segment.contains(end));
         let next_end = continuations.map(RemoteSegment::end_offset).min();
 
         RemoteCoverage { end, next_end }
@@ -331,6 +346,7 @@ impl RemoteLog {
             if end >= to {
                 return start;
             }
+
             // Remote storage has a gap at `end`, so continue at the next segment. That segment starts above `end`,
             // because no earlier segment extends past `end`.
             let next = self

@@ -85,19 +85,22 @@ impl ChunkIndex {
                 chunk_bytes,
                 last_chunk_bytes,
             } => {
+                let is_last = chunk + 1 == self.chunk_count();
+                let len = if is_last {
+                    *last_chunk_bytes
+                } else {
+                    *chunk_bytes
+                };
+
                 let start = chunk.saturating_mul(*chunk_bytes);
-                start
-                    ..start
-                        + if chunk + 1 == self.chunk_count() {
-                            *last_chunk_bytes
-                        } else {
-                            *chunk_bytes
-                        }
+                start..start + len
             }
             StoredChunkSizes::Variable(ends) => {
-                let at = usize::try_from(chunk).unwrap_or(usize::MAX);
-                let end = ends.get(at).copied().unwrap_or(0);
-                at.checked_sub(1).map_or(0, |before| ends[before])..end
+                let index = usize::try_from(chunk).unwrap_or(usize::MAX);
+
+                let start = if index == 0 { 0 } else { ends[index - 1] };
+                let end = ends.get(index).copied().unwrap_or(0);
+                start..end
             }
         }
     }
@@ -130,6 +133,7 @@ pub fn compress_chunk(plain: &[u8]) -> Result<Vec<u8>, ObjectDecodeError> {
 pub fn open_chunk(stored: &[u8], len: usize) -> Result<Vec<u8>, ObjectDecodeError> {
     let plain = zstd::bulk::decompress(stored, len)
         .map_err(|error| ObjectDecodeError::Chunk(error.to_string()))?;
+
     if plain.len() != len {
         return Err(ObjectDecodeError::Chunk(format!(
             "decompressed to {} bytes, expected {len}",

@@ -13,6 +13,14 @@ use types::{LeaderEpoch, NodeId, Offset, Timestamp};
 
 /// Maximum decompressed size of a manifest's chunk size list. Allows for a 2 GiB segment in 1 KiB chunks.
 const MAX_SIZE_LIST_BYTES: usize = 16 << 20;
+/// The only version of the manifest format.
+const MANIFEST_VERSION: &str = "1";
+/// The largest size of a segment or a chunk. Kafka segments are smaller than 2 GiB.
+const MAX_SEGMENT_BYTES: u64 = i32::MAX as u64;
+/// The most bytes by which a stored chunk of fixed size may exceed its original size.
+const MAX_CHUNK_OVERHEAD_BYTES: u64 = 1024;
+/// The width of the integers in a chunk size list, other than the deltas.
+const INT_BYTES: usize = 4;
 
 /// The manifest of a segment.
 #[derive(Clone, Debug, PartialEq)]
@@ -105,6 +113,74 @@ impl From<JsonRange> for Range<u64> {
     }
 }
 
+impl From<IndexRanges> for JsonIndexes {
+    fn from(ranges: IndexRanges) -> Self {
+        Self {
+            offset: ranges.offsets.into(),
+            timestamp: ranges.timestamp_index.into(),
+            producer_snapshot: ranges.producers.into(),
+            leader_epoch: ranges.epochs.into(),
+            transaction: ranges.aborted.map(Into::into),
+        }
+    }
+}
+
+impl From<JsonIndexes> for IndexRanges {
+    fn from(json: JsonIndexes) -> Self {
+        Self {
+            offsets: json.offset.into(),
+            timestamp_index: json.timestamp.into(),
+            producers: json.producer_snapshot.into(),
+            epochs: json.leader_epoch.into(),
+            aborted: json.transaction.map(Into::into),
+        }
+    }
+}
+
+impl From<&ChunkIndex> for JsonChunkIndex {
+    fn from(index: &ChunkIndex) -> Self {
+        match &index.stored {
+            StoredChunkSizes::Fixed {
+                chunk_bytes,
+                last_chunk_bytes,
+            } => JsonChunkIndex::Fixed {
+                original_chunk_size: index.chunk_bytes,
+                original_file_size: index.file_bytes,
+                transformed_chunk_size: *chunk_bytes,
+                final_transformed_chunk_size: *last_chunk_bytes,
+            },
+            StoredChunkSizes::Variable(ends) => JsonChunkIndex::Variable {
+                original_chunk_size: index.chunk_bytes,
+                original_file_size: index.file_bytes,
+                transformed_chunks: encode_chunk_sizes(ends),
+            },
+        }
+    }
+}
+
+/// The reason why a manifest is malformed.
+#[derive(Debug, thiserror::Error)]
+enum ManifestError {
+    #[error("{0}")]
+    Json(#[from] serde_json::Error),
+    #[error("unsupported version {0}; expected {MANIFEST_VERSION}")]
+    UnsupportedVersion(String),
+    #[error("invalid sizes: segment of {file_bytes} bytes, chunks of {chunk_bytes} bytes")]
+    InvalidSizes { file_bytes: u64, chunk_bytes: u64 },
+    #[error("found {found} chunk sizes, but a segment of this size has {expected} chunks")]
+    WrongChunkCount { found: u64, expected: u64 },
+    #[error("stored chunks are smaller than the segment data they contain")]
+    ChunksTooSmall,
+    #[error("stored chunks exceed the maximum size")]
+    ChunksTooLarge,
+    #[error("failed to decode the chunk sizes: {0}")]
+    SizeListEncoding(base64::DecodeError),
+    #[error("failed to decompress the chunk sizes: {0}")]
+    SizeListCompression(std::io::Error),
+    #[error("the list of chunk sizes is truncated")]
+    SizeListTruncated,
+}
+
 impl Manifest {
     /// Creates the manifest for a segment whose chunks and indexes are uploaded.
     #[must_use]
@@ -134,23 +210,29 @@ impl Manifest {
     /// manifest has no valid copy of the segment's metadata.
     #[must_use]
     pub fn segment(&self) -> Option<RemoteSegment> {
-        let number = |name: &str| self.metadata[name].as_i64();
-        let epochs = self.metadata["segmentLeaderEpochs"].as_object()?.iter();
-        let epochs = epochs.map(|(epoch, start)| {
-            Some((LeaderEpoch(epoch.parse().ok()?), Offset(start.as_i64()?)))
-        });
-        let mut epochs = epochs.collect::<Option<Vec<_>>>()?;
+        let metadata = &self.metadata;
+
+        let mut epochs = Vec::new();
+        for (epoch, start) in metadata["segmentLeaderEpochs"].as_object()? {
+            epochs.push((LeaderEpoch(epoch.parse().ok()?), Offset(start.as_i64()?)));
+        }
         epochs.sort_unstable();
+
+        // The offset after the segment must be representable.
+        let last_offset = metadata["endOffset"].as_i64()?;
+        if last_offset == i64::MAX {
+            return None;
+        }
+
+        let id = metadata["remoteLogSegmentId"]["id"].as_str()?;
+        let broker_id = metadata["brokerId"].as_i64()?;
         Some(RemoteSegment {
-            id: self.metadata["remoteLogSegmentId"]["id"]
-                .as_str()?
-                .parse()
-                .ok()?,
-            first_offset: Offset(number("startOffset")?),
-            last_offset: Offset(number("endOffset").filter(|last| *last < i64::MAX)?),
-            broker: NodeId(number("brokerId")?.try_into().ok()?),
-            max_timestamp: Timestamp(number("maxTimestampMs")?),
-            updated_at: Timestamp(number("eventTimestampMs")?),
+            id: id.parse().ok()?,
+            first_offset: Offset(metadata["startOffset"].as_i64()?),
+            last_offset: Offset(last_offset),
+            broker: NodeId(broker_id.try_into().ok()?),
+            max_timestamp: Timestamp(metadata["maxTimestampMs"].as_i64()?),
+            updated_at: Timestamp(metadata["eventTimestampMs"].as_i64()?),
             epochs,
             bytes: self.chunks.file_bytes.try_into().ok()?,
             custom_metadata: None,
@@ -166,45 +248,10 @@ impl Manifest {
     /// Never panics: every field can be represented in JSON.
     #[must_use]
     pub fn to_json(&self) -> Vec<u8> {
-        let ChunkIndex {
-            chunk_bytes,
-            file_bytes,
-            stored,
-        } = &self.chunks;
-        let (original_chunk_size, original_file_size) = (*chunk_bytes, *file_bytes);
-        let chunk_index = match stored {
-            StoredChunkSizes::Fixed {
-                chunk_bytes: full,
-                last_chunk_bytes,
-            } => JsonChunkIndex::Fixed {
-                original_chunk_size,
-                original_file_size,
-                transformed_chunk_size: *full,
-                final_transformed_chunk_size: *last_chunk_bytes,
-            },
-            StoredChunkSizes::Variable(ends) => JsonChunkIndex::Variable {
-                original_chunk_size,
-                original_file_size,
-                transformed_chunks: encode_chunk_sizes(ends),
-            },
-        };
-        let IndexRanges {
-            offsets,
-            timestamp_index,
-            producers,
-            epochs,
-            aborted,
-        } = self.indexes.clone();
         let json = ManifestJson {
-            version: "1".to_owned(),
-            chunk_index,
-            segment_indexes: JsonIndexes {
-                offset: offsets.into(),
-                timestamp: timestamp_index.into(),
-                producer_snapshot: producers.into(),
-                leader_epoch: epochs.into(),
-                transaction: aborted.map(Into::into),
-            },
+            version: MANIFEST_VERSION.to_owned(),
+            chunk_index: JsonChunkIndex::from(&self.chunks),
+            segment_indexes: self.indexes.clone().into(),
             compression: self.is_compressed,
             encryption: self.encryption.clone(),
             remote_log_segment_metadata: self.metadata.clone(),
@@ -218,107 +265,95 @@ impl Manifest {
     ///
     /// Fails if the text is not a version 1 manifest or its sizes are inconsistent.
     pub fn from_json(text: &[u8]) -> Result<Manifest, ObjectDecodeError> {
-        let invalid = |reason: String| ObjectDecodeError::Manifest(reason);
-        let json: ManifestJson =
-            serde_json::from_slice(text).map_err(|error| invalid(error.to_string()))?;
-        if json.version != "1" {
-            return Err(invalid(format!(
-                "unsupported version {}; expected 1",
-                json.version
-            )));
-        }
-        let chunks = parse_chunk_index(json.chunk_index).map_err(invalid)?;
-        let JsonIndexes {
-            offset,
-            timestamp,
-            producer_snapshot,
-            leader_epoch,
-            transaction,
-        } = json.segment_indexes;
-        let indexes = IndexRanges {
-            offsets: offset.into(),
-            timestamp_index: timestamp.into(),
-            producers: producer_snapshot.into(),
-            epochs: leader_epoch.into(),
-            aborted: transaction.map(Into::into),
-        };
-        let ManifestJson {
-            compression: is_compressed,
-            encryption,
-            remote_log_segment_metadata: metadata,
-            ..
-        } = json;
-        Ok(Manifest {
-            chunks,
-            indexes,
-            is_compressed,
-            encryption,
-            metadata,
-        })
+        parse_manifest(text).map_err(|error| ObjectDecodeError::Manifest(error.to_string()))
     }
 }
 
-fn parse_chunk_index(json: JsonChunkIndex) -> Result<ChunkIndex, String> {
-    let (chunk_bytes, file_bytes, stored) = match json {
+fn parse_manifest(text: &[u8]) -> Result<Manifest, ManifestError> {
+    let json: ManifestJson = serde_json::from_slice(text)?;
+    if json.version != MANIFEST_VERSION {
+        return Err(ManifestError::UnsupportedVersion(json.version));
+    }
+
+    let chunks = parse_chunk_index(json.chunk_index)?;
+    validate_chunk_index(&chunks)?;
+
+    Ok(Manifest {
+        chunks,
+        indexes: json.segment_indexes.into(),
+        is_compressed: json.compression,
+        encryption: json.encryption,
+        metadata: json.remote_log_segment_metadata,
+    })
+}
+
+/// Converts a chunk index from its JSON form, without validating its sizes.
+fn parse_chunk_index(json: JsonChunkIndex) -> Result<ChunkIndex, ManifestError> {
+    match json {
         JsonChunkIndex::Fixed {
             original_chunk_size,
             original_file_size,
             transformed_chunk_size,
             final_transformed_chunk_size,
-        } => {
-            let stored = StoredChunkSizes::Fixed {
+        } => Ok(ChunkIndex {
+            chunk_bytes: original_chunk_size,
+            file_bytes: original_file_size,
+            stored: StoredChunkSizes::Fixed {
                 chunk_bytes: transformed_chunk_size,
                 last_chunk_bytes: final_transformed_chunk_size,
-            };
-            (original_chunk_size, original_file_size, stored)
-        }
+            },
+        }),
         JsonChunkIndex::Variable {
             original_chunk_size,
             original_file_size,
             transformed_chunks,
-        } => (
-            original_chunk_size,
-            original_file_size,
-            StoredChunkSizes::Variable(decode_chunk_sizes(&transformed_chunks)?),
-        ),
-    };
-    // Reject sizes of zero or of 2 GiB and above. Kafka segments are smaller than 2 GiB, and this check bounds every
-    // value that is computed from the sizes.
-    if chunk_bytes == 0
-        || file_bytes == 0
-        || file_bytes > i32::MAX as u64
-        || chunk_bytes > i32::MAX as u64
-    {
-        return Err(format!(
-            "invalid sizes: segment of {file_bytes} bytes, chunks of {chunk_bytes} bytes"
-        ));
+        } => Ok(ChunkIndex {
+            chunk_bytes: original_chunk_size,
+            file_bytes: original_file_size,
+            stored: StoredChunkSizes::Variable(decode_chunk_sizes(&transformed_chunks)?),
+        }),
     }
-    let chunks = ChunkIndex {
+}
+
+/// Checks that the stored sizes of the chunks are consistent with the size of the segment.
+fn validate_chunk_index(index: &ChunkIndex) -> Result<(), ManifestError> {
+    let ChunkIndex {
         chunk_bytes,
         file_bytes,
-        stored,
-    };
-    match &chunks.stored {
-        StoredChunkSizes::Variable(ends) if ends.len() as u64 != chunks.chunk_count() => {
-            Err(format!(
-                "found {} chunk sizes, but a segment of this size has {} chunks",
-                ends.len(),
-                chunks.chunk_count()
-            ))
-        }
-        StoredChunkSizes::Fixed {
-            chunk_bytes: full,
-            last_chunk_bytes,
-        } if *full < chunk_bytes
-            || *last_chunk_bytes < last_chunk_size(chunk_bytes, file_bytes) =>
-        {
-            Err("stored chunks are smaller than the segment data they contain".to_owned())
-        }
-        StoredChunkSizes::Fixed {
-            chunk_bytes: full, ..
-        } if *full > chunk_bytes + 1024 => Err("stored chunks exceed the maximum size".to_owned()),
-        _ => Ok(chunks),
+        ..
+    } = *index;
+
+    // This check bounds every value that is computed from the sizes.
+    let valid_sizes = 1..=MAX_SEGMENT_BYTES;
+    if !valid_sizes.contains(&chunk_bytes) || !valid_sizes.contains(&file_bytes) {
+        return Err(ManifestError::InvalidSizes {
+            file_bytes,
+            chunk_bytes,
+        });
     }
+
+    match &index.stored {
+        StoredChunkSizes::Variable(ends) => {
+            let found = ends.len() as u64;
+            let expected = index.chunk_count();
+            if found != expected {
+                return Err(ManifestError::WrongChunkCount { found, expected });
+            }
+        }
+        StoredChunkSizes::Fixed {
+            chunk_bytes: stored_bytes,
+            last_chunk_bytes: last_stored_bytes,
+        } => {
+            let last_chunk_bytes = last_chunk_size(chunk_bytes, file_bytes);
+            if *stored_bytes < chunk_bytes || *last_stored_bytes < last_chunk_bytes {
+                return Err(ManifestError::ChunksTooSmall);
+            }
+            if *stored_bytes > chunk_bytes + MAX_CHUNK_OVERHEAD_BYTES {
+                return Err(ManifestError::ChunksTooLarge);
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Encodes chunk sizes in the format of Aiven's tiered storage plugin, then compresses and base64-encodes the result.
@@ -330,69 +365,95 @@ fn parse_chunk_index(json: JsonChunkIndex) -> Result<ChunkIndex, String> {
 /// 4. For each chunk except the last, its size as a delta from the minimum.
 /// 5. The size of the last chunk.
 fn encode_chunk_sizes(ends: &[u64]) -> String {
-    let sizes: Vec<u32> = ends
-        .iter()
-        .scan(0, |start, end| {
-            Some((end - std::mem::replace(start, *end)) as u32)
-        })
-        .collect();
-    let mut bytes = (sizes.len() as u32).to_be_bytes().to_vec();
-    if let Some((last, others)) = sizes.split_last() {
-        if let Some((least, most)) = others.iter().min().zip(others.iter().max()) {
-            let width = (4 - (most - least).leading_zeros() as usize / 8).max(1);
-            bytes.extend_from_slice(&least.to_be_bytes());
-            bytes.push(width as u8);
-            others.iter().for_each(|size| {
-                bytes.extend_from_slice(&(size - least).to_be_bytes()[4 - width..])
-            });
-        }
-        bytes.extend_from_slice(&last.to_be_bytes());
+    let mut sizes = Vec::with_capacity(ends.len());
+    let mut start = 0;
+    for &end in ends {
+        sizes.push((end - start) as u32);
+        start = end;
     }
-    let packed = zstd::bulk::compress(&bytes, zstd::DEFAULT_COMPRESSION_LEVEL);
-    STANDARD.encode(packed.expect("compressing a small in-memory buffer should succeed"))
+
+    let mut bytes = (sizes.len() as u32).to_be_bytes().to_vec();
+    if let Some((last_size, other_sizes)) = sizes.split_last() {
+        write_size_deltas(other_sizes, &mut bytes);
+        bytes.extend_from_slice(&last_size.to_be_bytes());
+    }
+
+    let compressed = zstd::bulk::compress(&bytes, zstd::DEFAULT_COMPRESSION_LEVEL)
+        .expect("compressing a small in-memory buffer should succeed");
+    STANDARD.encode(compressed)
+}
+
+/// Appends the minimum of `sizes`, the width of a delta, and each size as a delta. Appends nothing if `sizes` is empty.
+fn write_size_deltas(sizes: &[u32], out: &mut Vec<u8>) {
+    let (Some(min_size), Some(max_size)) = (sizes.iter().min(), sizes.iter().max()) else {
+        return;
+    };
+
+    let leading_zero_bytes = (max_size - min_size).leading_zeros() as usize / 8;
+    let width = (INT_BYTES - leading_zero_bytes).max(1);
+    out.extend_from_slice(&min_size.to_be_bytes());
+    out.push(width as u8);
+
+    for size in sizes {
+        let delta = (size - min_size).to_be_bytes();
+        out.extend_from_slice(&delta[INT_BYTES - width..]);
+    }
 }
 
 /// Decodes the chunk sizes and returns each chunk's end position.
-fn decode_chunk_sizes(text: &str) -> Result<Vec<u64>, String> {
-    let packed = STANDARD
+fn decode_chunk_sizes(text: &str) -> Result<Vec<u64>, ManifestError> {
+    let compressed = STANDARD
         .decode(text)
-        .map_err(|error| format!("failed to decode the chunk sizes: {error}"))?;
-    let bytes = zstd::bulk::decompress(&packed, MAX_SIZE_LIST_BYTES);
-    let bytes = bytes.map_err(|error| format!("failed to decompress the chunk sizes: {error}"))?;
-    parse_size_list(&bytes).ok_or_else(|| "the list of chunk sizes is truncated".to_owned())
+        .map_err(ManifestError::SizeListEncoding)?;
+    let bytes = zstd::bulk::decompress(&compressed, MAX_SIZE_LIST_BYTES)
+        .map_err(ManifestError::SizeListCompression)?;
+    let sizes = parse_size_list(&bytes).ok_or(ManifestError::SizeListTruncated)?;
+
+    let mut ends = Vec::with_capacity(sizes.len());
+    let mut end = 0;
+    for size in sizes {
+        end += size;
+        ends.push(end);
+    }
+    Ok(ends)
 }
 
+/// Parses the fields that [`encode_chunk_sizes`] lists, and returns the size of each chunk.
 fn parse_size_list(bytes: &[u8]) -> Option<Vec<u64>> {
-    let int = |bytes: &[u8]| {
-        bytes
-            .iter()
-            .fold(0_u64, |number, byte| (number << 8) | u64::from(*byte))
+    let (count, rest) = bytes.split_first_chunk::<INT_BYTES>()?;
+    let (deltas, last_size) = rest.split_last_chunk::<INT_BYTES>()?;
+    let count = usize::try_from(read_big_endian(count)).ok()?;
+
+    let mut sizes = match count {
+        1 if deltas.is_empty() => Vec::new(),
+        0 | 1 => return None,
+        _ => parse_size_deltas(deltas, count - 1)?,
     };
-    let (head, rest) = bytes.split_at_checked(4)?;
-    let count = usize::try_from(int(head)).ok()?;
-    let (others, last) = rest.split_at_checked(rest.len().checked_sub(4)?)?;
-    let mut sizes = Vec::new();
-    if count > 1 {
-        let (least, others) = others.split_at_checked(4)?;
-        let (width, others) = others.split_first()?;
-        let width = usize::from(*width);
-        if !(1..=4).contains(&width) || others.len() != (count - 1).checked_mul(width)? {
-            return None;
-        }
-        sizes.extend(
-            others
-                .chunks_exact(width)
-                .map(|beyond| int(least) + int(beyond)),
-        );
-    } else if count == 0 || !others.is_empty() {
+    sizes.push(read_big_endian(last_size));
+    Some(sizes)
+}
+
+/// Parses the output of [`write_size_deltas`], which must have exactly `count` sizes.
+fn parse_size_deltas(bytes: &[u8], count: usize) -> Option<Vec<u64>> {
+    let (min_size, rest) = bytes.split_first_chunk::<INT_BYTES>()?;
+    let (width, deltas) = rest.split_first()?;
+    let min_size = read_big_endian(min_size);
+    let width = usize::from(*width);
+
+    if !(1..=INT_BYTES).contains(&width) || deltas.len() != count.checked_mul(width)? {
         return None;
     }
-    sizes.push(int(last));
-    let ends = sizes.iter().scan(0, |end, size| {
-        *end += size;
-        Some(*end)
-    });
-    Some(ends.collect())
+
+    let sizes = deltas
+        .chunks_exact(width)
+        .map(|delta| min_size + read_big_endian(delta));
+    Some(sizes.collect())
+}
+
+fn read_big_endian(bytes: &[u8]) -> u64 {
+    bytes
+        .iter()
+        .fold(0, |number, byte| (number << 8) | u64::from(*byte))
 }
 
 fn segment_metadata_json(tp: &TopicIdPartition, segment: &RemoteSegment) -> Value {
@@ -401,6 +462,7 @@ fn segment_metadata_json(tp: &TopicIdPartition, segment: &RemoteSegment) -> Valu
         .iter()
         .map(|(epoch, offset)| (epoch.0.to_string(), json!(offset.0)))
         .collect();
+
     json!({
         "remoteLogSegmentId": {
             "topicIdPartition": {

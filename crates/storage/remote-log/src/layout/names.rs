@@ -50,8 +50,11 @@ impl SegmentDirectory {
             key,
             is_read_only,
         } = ObjectKeyFields::from_segment(segment);
+
         let mut path = key.unwrap_or_else(|| key_stem(tp, segment));
-        path.truncate(path.rfind('/').map_or(0, |slash| slash + 1));
+        let directory_len = path.rfind('/').map_or(0, |slash| slash + 1);
+        path.truncate(directory_len);
+
         SegmentDirectory {
             prefix,
             path,
@@ -62,13 +65,12 @@ impl SegmentDirectory {
     /// Returns the custom metadata that locates `segment` in this directory.
     #[must_use]
     pub fn custom_metadata(&self, segment: &RemoteSegment) -> Box<[u8]> {
-        let (prefix, key) = (self.prefix.clone(), Some(self.key_stem(segment)));
-        ObjectKeyFields {
-            prefix,
-            key,
+        let fields = ObjectKeyFields {
+            prefix: self.prefix.clone(),
+            key: Some(self.key_stem(segment)),
             is_read_only: self.is_read_only,
-        }
-        .encode()
+        };
+        fields.encode()
     }
 
     fn key_stem(&self, segment: &RemoteSegment) -> String {
@@ -104,31 +106,37 @@ impl ObjectKeyFields {
     }
 
     fn decode(bytes: &[u8]) -> Result<ObjectKeyFields, DecodeError> {
-        let mut named = ObjectKeyFields::default();
+        let mut fields = ObjectKeyFields::default();
         let mut reader = Reader::new(bytes);
+
+        // The closure returns whether it has read the field's value.
         reader.tagged(&mut UnknownTags::default(), |reader, tag| {
-            named.is_read_only |= tag == READ_ONLY_FIELD_TAG;
-            let field = match tag {
-                PREFIX_FIELD_TAG => &mut named.prefix,
-                KEY_FIELD_TAG => &mut named.key,
+            match tag {
+                PREFIX_FIELD_TAG => fields.prefix = Some(reader.string(true)?.into_owned()),
+                KEY_FIELD_TAG => fields.key = Some(reader.string(true)?.into_owned()),
+                READ_ONLY_FIELD_TAG => {
+                    fields.is_read_only = true;
+                    return Ok(false);
+                }
                 _ => return Ok(false),
-            };
-            *field = Some(reader.string(true)?.into_owned());
+            }
             Ok(true)
         })?;
-        Ok(named)
+        Ok(fields)
     }
 
     fn encode(&self) -> Box<[u8]> {
-        let read_only = self.is_read_only.then(String::new);
-        let fields: Vec<(u32, &String)> = [
-            (PREFIX_FIELD_TAG, &self.prefix),
-            (KEY_FIELD_TAG, &self.key),
-            (READ_ONLY_FIELD_TAG, &read_only),
-        ]
-        .into_iter()
-        .filter_map(|(tag, text)| Some((tag, text.as_ref()?)))
-        .collect();
+        let mut fields: Vec<(u32, &str)> = Vec::new();
+        if let Some(prefix) = &self.prefix {
+            fields.push((PREFIX_FIELD_TAG, prefix));
+        }
+        if let Some(key) = &self.key {
+            fields.push((KEY_FIELD_TAG, key));
+        }
+        if self.is_read_only {
+            fields.push((READ_ONLY_FIELD_TAG, ""));
+        }
+
         let mut writer = Writer::default();
         writer.uvarint(fields.len() as u32);
         for (tag, text) in fields {
@@ -136,6 +144,7 @@ impl ObjectKeyFields {
             value
                 .string(true, Some(text))
                 .expect("an object key should be shorter than 32 KiB");
+
             writer
                 .tag(tag, value.buf.len())
                 .expect("a tagged field should be shorter than 32 KiB");
@@ -153,28 +162,19 @@ pub fn object_key(
     segment: &RemoteSegment,
     suffix: &str,
 ) -> String {
-    let ObjectKeyFields {
-        prefix: custom_prefix,
-        key,
-        ..
-    } = ObjectKeyFields::from_segment(segment);
-    let key = key.unwrap_or_else(|| key_stem(tp, segment));
-    format!(
-        "{}{key}.{suffix}",
-        custom_prefix.as_deref().unwrap_or(prefix)
-    )
+    let overrides = ObjectKeyFields::from_segment(segment);
+    let prefix = overrides.prefix.as_deref().unwrap_or(prefix);
+    let stem = overrides.key.unwrap_or_else(|| key_stem(tp, segment));
+    format!("{prefix}{stem}.{suffix}")
 }
 
 /// Returns custom metadata that contains the object key of `segment`. A segment of another topic that is given this
 /// metadata shares the objects of `segment`.
 #[must_use]
 pub fn custom_metadata_referencing(tp: &TopicIdPartition, segment: &RemoteSegment) -> Box<[u8]> {
-    let named = ObjectKeyFields::from_segment(segment);
-    ObjectKeyFields {
-        key: Some(named.key.unwrap_or_else(|| key_stem(tp, segment))),
-        ..named
-    }
-    .encode()
+    let mut fields = ObjectKeyFields::from_segment(segment);
+    fields.key.get_or_insert_with(|| key_stem(tp, segment));
+    fields.encode()
 }
 
 fn key_stem(tp: &TopicIdPartition, segment: &RemoteSegment) -> String {
