@@ -57,6 +57,7 @@ pub(crate) fn open(
         retry_timeout: timeout,
         backoff: BackoffConfig::default(),
     };
+
     match &settings.backend {
         Backend::FileSystem(path) => Ok(BackendClient {
             objects: open_local_dir(path)?,
@@ -89,6 +90,7 @@ fn open_s3(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendClient
     else {
         unreachable!("open_s3 was called with a backend other than S3");
     };
+
     // Without an explicit key, credentials come from environment variables, a web identity token file, or the container
     // or instance metadata service.
     let mut builder = AmazonS3Builder::from_env()
@@ -97,6 +99,7 @@ fn open_s3(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendClient
         // Compatible services disagree on what DeleteObjects reports for a missing key, but not on DeleteObject.
         .with_disable_bulk_delete(true)
         .with_retry(retry);
+
     if *checksums {
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
@@ -112,16 +115,11 @@ fn open_s3(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendClient
         builder = builder.with_token(&token.0);
     }
     validate_signing_inputs(&builder)?;
-    let from_environment = || {
-        let url = builder.get_config_value(&AmazonS3ConfigKey::S3Endpoint);
-        let url = url.or_else(|| builder.get_config_value(&AmazonS3ConfigKey::Endpoint));
-        url.map(|url| endpoint::validate_url("the environment variable AWS_ENDPOINT_URL", &url))
+
+    let endpoint = match endpoint {
+        Some(configured) => Some(configured.clone()),
+        None => s3_endpoint_from_environment(&builder)?,
     };
-    let endpoint = endpoint
-        .clone()
-        .map(Ok)
-        .or_else(from_environment)
-        .transpose()?;
     if let Some(endpoint) = &endpoint {
         let bucket_url = if *path_style {
             None
@@ -136,8 +134,20 @@ fn open_s3(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendClient
                 bucket_url.as_ref().unwrap_or(endpoint),
             );
     }
+
     let connector = HttpClientConnector::new(settings, endpoint.as_deref())?;
     BackendClient::for_service(builder.with_http_connector(connector).build())
+}
+
+/// Returns the validated endpoint that `builder` has read from an environment variable, if any.
+fn s3_endpoint_from_environment(builder: &AmazonS3Builder) -> Result<Option<String>, ConfigError> {
+    for key in [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint] {
+        if let Some(url) = builder.get_config_value(&key) {
+            let url = endpoint::validate_url("the environment variable AWS_ENDPOINT_URL", &url)?;
+            return Ok(Some(url));
+        }
+    }
+    Ok(None)
 }
 
 /// Checks the values that become part of a request's URL or headers, whether they come from a config or from the
@@ -146,14 +156,14 @@ fn validate_signing_inputs(builder: &AmazonS3Builder) -> Result<(), ConfigError>
     if let Some(region) = builder.get_config_value(&AmazonS3ConfigKey::Region) {
         endpoint::validate_name("the S3 region", &region)?;
     }
-    for (key, name) in [
+
+    let header_values = [
         (AmazonS3ConfigKey::AccessKeyId, "access key ID"),
         (AmazonS3ConfigKey::Token, "session token"),
-    ] {
-        if builder
-            .get_config_value(&key)
-            .is_some_and(|text| text.chars().any(char::is_control))
-        {
+    ];
+    for (key, name) in header_values {
+        let value = builder.get_config_value(&key).unwrap_or_default();
+        if value.chars().any(char::is_control) {
             return Err(format!(
                 "the AWS {name} contains a line break or another control character: remove it"
             )
@@ -174,10 +184,12 @@ fn open_azure(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendCli
     else {
         unreachable!("open_azure was called with a backend other than Azure");
     };
+
     let mut builder = MicrosoftAzureBuilder::from_env()
         .with_container_name(container)
         .with_http_connector(HttpClientConnector::new(settings, endpoint.as_deref())?)
         .with_retry(retry);
+
     if let Some(account) = account {
         builder = builder.with_account(account);
     }
@@ -192,6 +204,7 @@ fn open_azure(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendCli
             .with_allow_http(endpoint.starts_with("http://"))
             .with_endpoint(endpoint.clone());
     }
+
     BackendClient::for_service(builder.build())
 }
 
@@ -204,6 +217,7 @@ fn open_gcs(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendClien
     else {
         unreachable!("called only for the Google backend");
     };
+
     let mut builder = match credentials {
         // Use Application Default Credentials, which come from the environment, the credentials file that `gcloud`
         // writes, or the instance metadata service.
@@ -215,6 +229,7 @@ fn open_gcs(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendClien
             gcs_builder_from_json(&text)?
         }
     };
+
     builder = builder
         .with_bucket_name(bucket)
         .with_http_connector(HttpClientConnector::new(settings, endpoint.as_deref())?)
@@ -222,6 +237,7 @@ fn open_gcs(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendClien
     if let Some(endpoint) = endpoint {
         builder = builder.with_base_url(endpoint);
     }
+
     BackendClient::for_service(builder.build())
 }
 
@@ -229,11 +245,10 @@ fn open_gcs(settings: &StoreSettings, retry: RetryConfig) -> Result<BackendClien
 fn gcs_builder_from_json(text: &str) -> Result<GoogleCloudStorageBuilder, ConfigError> {
     let json: serde_json::Value = serde_json::from_str(text)
         .map_err(|error| format!("the Google credentials are not valid JSON: {error}"))?;
+
     let builder = GoogleCloudStorageBuilder::new();
-    Ok(
-        match json.get("access_token").and_then(serde_json::Value::as_str) {
-            Some(token) => builder.with_bearer_token(token),
-            None => builder.with_service_account_key(text),
-        },
-    )
+    match json.get("access_token").and_then(serde_json::Value::as_str) {
+        Some(token) => Ok(builder.with_bearer_token(token)),
+        None => Ok(builder.with_service_account_key(text)),
+    }
 }

@@ -27,14 +27,17 @@ impl BufferPool {
     /// Returns a buffer of `len` bytes, which may contain stale data.
     pub(crate) fn take(&self, len: usize) -> Vec<u8> {
         let mut spare = self.0.lock();
+
         // Reuse a spare buffer even if it is larger than needed. A segment's last chunk is shorter than the other
         // chunks, and allocating a buffer for it would push a full-size buffer out of the pool.
-        let fits = spare
+        let reusable = spare
             .iter()
             .position(|buffer| len >= MIN_POOLED_BYTES && buffer.capacity() >= len);
-        let Some(mut buffer) = fits.map(|at| spare.remove(at)) else {
+        let Some(index) = reusable else {
             return vec![0; len];
         };
+
+        let mut buffer = spare.remove(index);
         buffer.resize(len, 0);
         buffer
     }

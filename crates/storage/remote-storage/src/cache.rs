@@ -70,15 +70,19 @@ impl<K: Ord + Clone, V> Cache<K, V> {
     pub(crate) fn get_or_insert(&self, key: &K, bytes: usize) -> Arc<OnceCell<V>> {
         let mut state = self.state.lock();
         state.lookup_count += 1;
-        let used = state.lookup_count;
-        if let Some(slot) = state.entries.get_mut(key) {
-            (slot.last_used, slot.priority) = (used, EvictionPriority::InUse);
-            return Arc::clone(&slot.cell);
+        let now = state.lookup_count;
+
+        if let Some(entry) = state.entries.get_mut(key) {
+            entry.last_used = now;
+            entry.priority = EvictionPriority::InUse;
+            return Arc::clone(&entry.cell);
         }
-        self.evict_consumed(&mut state, bytes);
+
         let budget = self.bytes_max.saturating_sub(bytes);
-        state.evict(budget, |slot| used - slot.last_used > STALE_AFTER_LOOKUPS);
+        self.evict_consumed(&mut state, bytes);
+        state.evict_stale(budget);
         state.evict(budget, |_| true);
+
         state.insert(key, bytes, EvictionPriority::InUse)
     }
 
@@ -86,30 +90,36 @@ impl<K: Ord + Clone, V> Cache<K, V> {
     /// it would fit only by evicting values that are being read.
     pub(crate) fn reserve_for_prefetch(&self, key: &K, bytes: usize) -> Option<Arc<OnceCell<V>>> {
         let mut state = self.state.lock();
-        let (budget, now) = (self.bytes_max.checked_sub(bytes)?, state.lookup_count);
-        if let Some(slot) = state.entries.get_mut(key) {
-            (slot.last_used, slot.priority) =
-                (now, slot.priority.max(EvictionPriority::Prefetched));
+        let budget = self.bytes_max.checked_sub(bytes)?;
+        let now = state.lookup_count;
+
+        if let Some(entry) = state.entries.get_mut(key) {
+            entry.last_used = now;
+            entry.priority = entry.priority.max(EvictionPriority::Prefetched);
             return None;
         }
+
         self.evict_consumed(&mut state, bytes);
-        state.evict(budget, |slot| now - slot.last_used > STALE_AFTER_LOOKUPS);
-        (state.bytes <= budget).then(|| state.insert(key, bytes, EvictionPriority::Prefetched))
+        state.evict_stale(budget);
+        if state.bytes > budget {
+            return None;
+        }
+
+        Some(state.insert(key, bytes, EvictionPriority::Prefetched))
     }
 
-    /// Lowers the priority of a value to at most `need`.
-    pub(crate) fn lower_priority(&self, key: &K, need: EvictionPriority) {
-        if let Some(slot) = self.state.lock().entries.get_mut(key) {
-            slot.priority = slot.priority.min(need);
+    /// Lowers the priority of a value to at most `priority`.
+    pub(crate) fn lower_priority(&self, key: &K, priority: EvictionPriority) {
+        if let Some(entry) = self.state.lock().entries.get_mut(key) {
+            entry.priority = entry.priority.min(priority);
         }
     }
 
     /// Makes room for `bytes` more bytes by evicting values that their readers have finished with. Other readers may
     /// still need those values, so eviction stops once the cache, including the new bytes, is at most one third full.
     fn evict_consumed(&self, state: &mut State<K, V>, bytes: usize) {
-        state.evict((self.bytes_max / 3).saturating_sub(bytes), |slot| {
-            slot.priority == EvictionPriority::Consumed
-        });
+        let budget = (self.bytes_max / 3).saturating_sub(bytes);
+        state.evict(budget, |entry| entry.priority == EvictionPriority::Consumed);
     }
 
     /// Returns the total size in bytes of cached and loading values.
@@ -119,21 +129,29 @@ impl<K: Ord + Clone, V> Cache<K, V> {
 }
 
 impl<K: Ord + Clone, V> State<K, V> {
-    /// Evicts values for which `may_go` is true, least needed and oldest first, until at most `bytes_max` bytes remain.
-    fn evict(&mut self, bytes_max: usize, may_go: impl Fn(&CacheEntry<V>) -> bool) {
+    /// Evicts stale values until at most `bytes_max` bytes remain.
+    fn evict_stale(&mut self, bytes_max: usize) {
+        let now = self.lookup_count;
+        self.evict(bytes_max, |entry| {
+            now - entry.last_used > STALE_AFTER_LOOKUPS
+        });
+    }
+
+    /// Evicts values that pass `may_evict`, least needed and oldest first, until at most `bytes_max` bytes remain.
+    fn evict(&mut self, bytes_max: usize, may_evict: impl Fn(&CacheEntry<V>) -> bool) {
         while self.bytes > bytes_max {
-            let oldest = self
+            let victim = self
                 .entries
                 .iter()
-                .filter(|(_, slot)| may_go(slot))
-                .min_by_key(|(_, slot)| (slot.priority, slot.last_used));
-            let Some(slot) = oldest
-                .map(|(key, _)| key.clone())
-                .and_then(|key| self.entries.remove(&key))
-            else {
+                .filter(|(_, entry)| may_evict(entry))
+                .min_by_key(|(_, entry)| (entry.priority, entry.last_used));
+            let Some((key, entry)) = victim else {
                 break;
             };
-            self.bytes -= slot.bytes;
+
+            let key = key.clone();
+            self.bytes -= entry.bytes;
+            self.entries.remove(&key);
         }
     }
 

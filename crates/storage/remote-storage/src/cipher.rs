@@ -2,7 +2,7 @@
 //! data key is stored in the manifest, encrypted with the operator's key pair (RSA-OAEP with SHA3-512).
 
 use crate::cache::Cache;
-use crate::settings::EncryptionSettings;
+use crate::settings::{EncryptionSettings, KeyFiles};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use remote_log::layout::{Encryption, ObjectDecodeError};
@@ -18,10 +18,26 @@ use types::ConfigError;
 
 /// Encryption overhead in bytes per chunk and index: a leading nonce and a trailing tag.
 pub(crate) const ENCRYPTION_OVERHEAD_BYTES: u64 = (NONCE_LEN + 16) as u64;
+/// Size in bytes of an AES-256 key.
+const DATA_KEY_BYTES: usize = 32;
 /// Size in bytes of a segment's additional authenticated data.
 const AAD_BYTES: usize = 32;
 /// Maximum number of cached data keys. Decrypting one takes about a millisecond.
 const MAX_CACHED_CIPHERS: usize = 1_000;
+
+/// The reason why data cannot be encrypted.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum EncryptError {
+    #[error("the system random number generator failed")]
+    Random,
+    /// The key pair cannot encrypt the data key, for this reason.
+    #[error("{0}")]
+    KeyWrap(String),
+    #[error("invalid key length")]
+    KeyLength,
+    #[error("a chunk is too large to be encrypted")]
+    TooLarge,
+}
 
 /// The key pairs of a node.
 #[derive(Debug)]
@@ -36,6 +52,28 @@ pub(crate) struct KeyRing {
 struct RsaKeyPair {
     public: PublicKey,
     private: PrivateKey,
+}
+
+impl RsaKeyPair {
+    fn load(files: &KeyFiles) -> Result<RsaKeyPair, ConfigError> {
+        let public_pem = read_key_file(&files.public_key_path)?;
+        let public = PublicKey::from_public_key_pem(&public_pem).map_err(|error| {
+            let path = files.public_key_path.display();
+            format!("{path} is not a PEM-encoded RSA public key (X.509): {error}")
+        })?;
+
+        let private_pem = read_key_file(&files.private_key_path)?;
+        let private = PrivateKey::from_pkcs8_pem(&private_pem).map_err(|error| {
+            let path = files.private_key_path.display();
+            format!("{path} is not a PEM-encoded RSA private key (PKCS#8): {error}")
+        })?;
+
+        Ok(RsaKeyPair { public, private })
+    }
+}
+
+fn read_key_file(path: &Path) -> Result<String, ConfigError> {
+    std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()).into())
 }
 
 impl std::fmt::Debug for RsaKeyPair {
@@ -59,31 +97,13 @@ impl KeyRing {
     ///
     /// Fails with the path of a file that cannot be read or contains no valid key.
     pub(crate) fn load(settings: &EncryptionSettings) -> Result<KeyRing, ConfigError> {
-        let read = |path: &Path| {
-            std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))
-        };
         let mut key_pairs = BTreeMap::new();
         for files in &settings.key_pairs {
-            let (public, private) = (&files.public_key_path, &files.private_key_path);
-            let pair = RsaKeyPair {
-                public: PublicKey::from_public_key_pem(&read(public)?).map_err(|error| {
-                    format!(
-                        "{} is not a PEM-encoded RSA public key (X.509): {error}",
-                        public.display()
-                    )
-                })?,
-                private: PrivateKey::from_pkcs8_pem(&read(private)?).map_err(|error| {
-                    format!(
-                        "{} is not a PEM-encoded RSA private key (PKCS#8): {error}",
-                        private.display()
-                    )
-                })?,
-            };
-            key_pairs.insert(files.id.clone(), pair);
+            key_pairs.insert(files.id.clone(), RsaKeyPair::load(files)?);
         }
-        let active = settings.active.clone();
+
         Ok(KeyRing {
-            active,
+            active: settings.active.clone(),
             key_pairs,
             ciphers: Cache::new(MAX_CACHED_CIPHERS),
             random: SystemRandom::new(),
@@ -96,33 +116,34 @@ impl KeyRing {
     /// # Errors
     ///
     /// Fails if the system's random number generator fails or the data key cannot be encrypted.
-    pub(crate) fn generate_data_key(&self) -> Result<Option<(Encryption, Cipher)>, String> {
-        let Some((id, pair)) = self
-            .active
-            .as_ref()
-            .and_then(|id| self.key_pairs.get_key_value(id))
-        else {
+    pub(crate) fn generate_data_key(&self) -> Result<Option<(Encryption, Cipher)>, EncryptError> {
+        let Some(id) = &self.active else {
             return Ok(None);
         };
-        let (mut key, mut aad) = ([0; 32], vec![0; AAD_BYTES]);
-        let filled = self
-            .random
+        let Some(pair) = self.key_pairs.get(id) else {
+            return Ok(None);
+        };
+
+        let mut key = [0; DATA_KEY_BYTES];
+        let mut aad = vec![0; AAD_BYTES];
+        self.random
             .fill(&mut key)
-            .and_then(|()| self.random.fill(&mut aad));
-        filled.map_err(|_| "the system random number generator failed".to_owned())?;
+            .map_err(|_| EncryptError::Random)?;
+        self.random
+            .fill(&mut aad)
+            .map_err(|_| EncryptError::Random)?;
+
         let wrapped = pair
             .public
             .oaep_encrypt::<Sha3_512>(&key)
-            .map_err(|error| error.to_string())?;
-        let data_key = format!("{id}:{}", STANDARD.encode(wrapped));
+            .map_err(|error| EncryptError::KeyWrap(error.to_string()))?;
         let encryption = Encryption {
-            data_key,
+            data_key: format!("{id}:{}", STANDARD.encode(wrapped)),
             aad: STANDARD.encode(&aad),
         };
-        Ok(Some((
-            encryption,
-            Cipher::new(&key, aad).ok_or("invalid key length")?,
-        )))
+
+        let cipher = Cipher::new(&key, aad).ok_or(EncryptError::KeyLength)?;
+        Ok(Some((encryption, cipher)))
     }
 
     /// Decrypts a segment's data key from its manifest entry.
@@ -140,31 +161,32 @@ impl KeyRing {
             .cloned()
     }
 
+    /// Decrypts a data key of the form `KEY_PAIR_ID:BASE64` with the private key of that pair.
     fn unwrap_data_key(&self, encryption: &Encryption) -> Result<Cipher, ObjectDecodeError> {
-        let invalid = |reason: &dyn std::fmt::Display| {
-            ObjectDecodeError::Manifest(format!("invalid data key: {reason}"))
+        let Some((id, wrapped)) = encryption.data_key.split_once(':') else {
+            return Err(invalid_data_key("the key pair id is missing"));
         };
-        let (id, wrapped) = encryption
-            .data_key
-            .split_once(':')
-            .ok_or_else(|| invalid(&"the key pair id is missing"))?;
-        let pair = self
-            .key_pairs
-            .get(id)
-            .ok_or_else(|| ObjectDecodeError::Encrypted(id.to_owned()))?;
-        let wrapped = STANDARD.decode(wrapped).map_err(|error| invalid(&error))?;
-        let aad = STANDARD
-            .decode(&encryption.aad)
-            .map_err(|error| invalid(&error))?;
-        let key = pair.private.oaep_decrypt::<Sha3_512>(&wrapped);
-        let key = key.map_err(|_| {
-            invalid(&format!(
-                "cannot be decrypted with this node's key pair {id}"
-            ))
-        })?;
-        Cipher::new(&key, aad)
-            .ok_or_else(|| invalid(&format!("length is {} bytes, expected 32", key.len())))
+        let Some(pair) = self.key_pairs.get(id) else {
+            return Err(ObjectDecodeError::Encrypted(id.to_owned()));
+        };
+
+        let wrapped = STANDARD.decode(wrapped).map_err(invalid_data_key)?;
+        let aad = STANDARD.decode(&encryption.aad).map_err(invalid_data_key)?;
+
+        let Ok(key) = pair.private.oaep_decrypt::<Sha3_512>(&wrapped) else {
+            let reason = format!("cannot be decrypted with this node's key pair {id}");
+            return Err(invalid_data_key(reason));
+        };
+
+        Cipher::new(&key, aad).ok_or_else(|| {
+            let len = key.len();
+            invalid_data_key(format!("length is {len} bytes, expected {DATA_KEY_BYTES}"))
+        })
     }
+}
+
+fn invalid_data_key(reason: impl std::fmt::Display) -> ObjectDecodeError {
+    ObjectDecodeError::Manifest(format!("invalid data key: {reason}"))
 }
 
 impl Cipher {
@@ -182,26 +204,26 @@ impl Cipher {
     /// # Errors
     ///
     /// Fails if the system's random number generator fails.
-    pub(crate) fn encrypt(&self, plain: &[u8]) -> Result<Vec<u8>, String> {
+    pub(crate) fn encrypt(&self, plain: &[u8]) -> Result<Vec<u8>, EncryptError> {
         if plain.is_empty() {
             return Ok(Vec::new());
         }
+
         let mut nonce = [0; NONCE_LEN];
         self.random
             .fill(&mut nonce)
-            .map_err(|_| "the system random number generator failed".to_owned())?;
+            .map_err(|_| EncryptError::Random)?;
+
         let mut sealed = Vec::with_capacity(plain.len() + ENCRYPTION_OVERHEAD_BYTES as usize);
         sealed.extend_from_slice(&nonce);
         sealed.extend_from_slice(plain);
-        let tag = self.key.seal_in_place_separate_tag(
-            Nonce::assume_unique_for_key(nonce),
-            Aad::from(&self.aad),
-            &mut sealed[NONCE_LEN..],
-        );
-        sealed.extend_from_slice(
-            tag.map_err(|_| "a chunk is too large to be encrypted".to_owned())?
-                .as_ref(),
-        );
+
+        let nonce = Nonce::assume_unique_for_key(nonce);
+        let tag = self
+            .key
+            .seal_in_place_separate_tag(nonce, Aad::from(&self.aad), &mut sealed[NONCE_LEN..])
+            .map_err(|_| EncryptError::TooLarge)?;
+        sealed.extend_from_slice(tag.as_ref());
         Ok(sealed)
     }
 
@@ -214,13 +236,15 @@ impl Cipher {
         if sealed.is_empty() {
             return Ok(Vec::new());
         }
+
         let damaged =
             || ObjectDecodeError::Chunk("authentication failed during decryption".to_owned());
-        let (nonce, rest) = sealed
+        let (nonce, ciphertext) = sealed
             .split_first_chunk::<NONCE_LEN>()
             .ok_or_else(damaged)?;
-        let mut plain = rest.to_vec();
         let nonce = Nonce::assume_unique_for_key(*nonce);
+
+        let mut plain = ciphertext.to_vec();
         let len = self
             .key
             .open_in_place(nonce, Aad::from(&self.aad), &mut plain)

@@ -31,14 +31,18 @@ pub(crate) fn read(
 ) -> io::Result<Bytes> {
     // Try a direct read for large ranges. Fall back to a normal read if the file system does not support `O_DIRECT`, or
     // if the disk's blocks are larger than `BLOCK_BYTES` and it rejects the read.
-    if len >= MIN_POOLED_BYTES && fcntl_setfl(file, OFlags::DIRECT).is_ok() {
-        match read_blocks(file, position, len, buffers) {
-            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
-                fcntl_setfl(file, OFlags::empty())?
+    if len >= MIN_POOLED_BYTES {
+        let supports_direct_io = fcntl_setfl(file, OFlags::DIRECT).is_ok();
+        if supports_direct_io {
+            match read_blocks(file, position, len, buffers) {
+                Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                    fcntl_setfl(file, OFlags::empty())?
+                }
+                result => return result,
             }
-            read => return read,
         }
     }
+
     let mut buffer = buffers.take(len);
     file.read_exact_at(&mut buffer, position)?;
     Ok(buffers.to_pooled_bytes(buffer))
@@ -51,17 +55,22 @@ fn read_blocks(
     len: usize,
     buffers: &Arc<BufferPool>,
 ) -> io::Result<Bytes> {
-    let before = (position % BLOCK_BYTES as u64) as usize;
+    let leading_bytes = (position % BLOCK_BYTES as u64) as usize;
+    let first_block_position = position - leading_bytes as u64;
+    let needed_bytes = leading_bytes + len;
+
     // Leave room for a partial block at each end, and for aligning the start of the buffer.
     let mut buffer = buffers.take(len + 3 * BLOCK_BYTES);
-    let start = buffer.as_ptr().addr().next_multiple_of(BLOCK_BYTES) - buffer.as_ptr().addr();
-    let blocks = &mut buffer[start..][..(before + len).next_multiple_of(BLOCK_BYTES)];
+    let address = buffer.as_ptr().addr();
+    let padding = address.next_multiple_of(BLOCK_BYTES) - address;
+    let blocks = &mut buffer[padding..][..needed_bytes.next_multiple_of(BLOCK_BYTES)];
+
     let mut filled = 0;
-    while filled < before + len {
+    while filled < needed_bytes {
         let end = blocks.len().min(filled + MAX_DIRECT_READ_BYTES);
         match file.read_at(
             &mut blocks[filled..end],
-            position - before as u64 + filled as u64,
+            first_block_position + filled as u64,
         ) {
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
             Ok(read) => filled += read,
@@ -69,9 +78,9 @@ fn read_blocks(
             Err(error) => return Err(error),
         }
     }
-    Ok(buffers
-        .to_pooled_bytes(buffer)
-        .slice(start + before..start + before + len))
+
+    let start = padding + leading_bytes;
+    Ok(buffers.to_pooled_bytes(buffer).slice(start..start + len))
 }
 
 #[cfg(test)]

@@ -7,28 +7,34 @@ use url::{Host, Url};
 
 /// Validates an endpoint and returns it in normalized form, without a trailing slash. `setting` names its source.
 pub(crate) fn validate_url(setting: &str, text: &str) -> Result<String, ConfigError> {
-    // The message omits the URL, which may contain a password or a token.
-    let invalid = |reason: &dyn std::fmt::Display| {
-        format!(
-            "{setting} is not a valid endpoint: {reason}. Use the form https://HOST[:PORT][/PATH]"
-        )
-        .into()
-    };
-    if !text
+    let scheme = text
         .split_once("://")
-        .is_some_and(|(scheme, _)| matches!(&*scheme.to_ascii_lowercase(), "http" | "https"))
-    {
-        return Err(invalid(&"it does not start with http:// or https://"));
+        .map(|(scheme, _)| scheme.to_ascii_lowercase());
+    if !matches!(scheme.as_deref(), Some("http" | "https")) {
+        return Err(invalid_endpoint(
+            setting,
+            "it does not start with http:// or https://",
+        ));
     }
-    let url = Url::parse(text).map_err(|error| invalid(&error))?;
-    match url
-        .as_str()
-        .chars()
-        .find(|c| !c.is_ascii_alphanumeric() && !"-._~:/[]%".contains(*c))
-    {
-        Some(c) => Err(invalid(&format_args!("it contains `{c}`"))),
-        None => Ok(url.as_str().trim_end_matches('/').to_owned()),
+
+    let url = Url::parse(text).map_err(|error| invalid_endpoint(setting, error))?;
+    for character in url.as_str().chars() {
+        let is_allowed = character.is_ascii_alphanumeric() || "-._~:/[]%".contains(character);
+        if !is_allowed {
+            return Err(invalid_endpoint(
+                setting,
+                format_args!("it contains `{character}`"),
+            ));
+        }
     }
+
+    Ok(url.as_str().trim_end_matches('/').to_owned())
+}
+
+/// Creates the error for an invalid endpoint. The message omits the URL, which may contain a password or a token.
+fn invalid_endpoint(setting: &str, reason: impl std::fmt::Display) -> ConfigError {
+    format!("{setting} is not a valid endpoint: {reason}. Use the form https://HOST[:PORT][/PATH]")
+        .into()
 }
 
 /// Validates the name of a bucket, container, account or region. `setting` names its source.
@@ -51,15 +57,15 @@ pub(crate) fn virtual_hosted_url(
     endpoint: &str,
     bucket: &str,
 ) -> Result<Option<String>, ConfigError> {
-    if !Url::parse(endpoint).is_ok_and(|url| matches!(url.host(), Some(Host::Domain(_)))) {
+    let has_host_name =
+        Url::parse(endpoint).is_ok_and(|url| matches!(url.host(), Some(Host::Domain(_))));
+    if !has_host_name {
         return Ok(None);
     }
+
     let url = endpoint.replacen("://", &format!("://{bucket}."), 1);
-    validate_url(
-        "storage.s3.endpoint.url with the bucket in its host name",
-        &url,
-    )
-    .map(Some)
+    let setting = "storage.s3.endpoint.url with the bucket in its host name";
+    validate_url(setting, &url).map(Some)
 }
 
 #[cfg(test)]

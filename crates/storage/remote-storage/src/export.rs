@@ -54,19 +54,21 @@ impl ExportStore {
     ///
     /// Fails if a config is missing, invalid or does not apply, or if the directory cannot be created.
     pub fn open(configs: &BTreeMap<String, String>) -> Result<ExportStore, ConfigError> {
-        if let Some(name) = configs
-            .keys()
-            .find(|name| !name.starts_with("storage.") && *name != "key.prefix")
-        {
-            return Err(format!(
-                "{name} does not apply to exports; use only key.prefix and storage.*"
-            )
-            .into());
+        for name in configs.keys() {
+            let applies_to_exports = name.starts_with("storage.") || name == "key.prefix";
+            if !applies_to_exports {
+                return Err(format!(
+                    "{name} does not apply to exports; use only key.prefix and storage.*"
+                )
+                .into());
+            }
         }
+
         let settings = StoreSettings::from_config(configs)?;
         for warning in &settings.warnings {
             tracing::warn!("export store config {warning}");
         }
+
         let objects = backends::open(&settings, REQUEST_TIMEOUT)?.objects;
         let part_bytes = usize::try_from(settings.upload_part_bytes).unwrap_or(usize::MAX);
         Ok(ExportStore {
@@ -82,16 +84,15 @@ impl ExportStore {
     ///
     /// Fails if the name is invalid, the store is unavailable, or the object exists and `overwrites` is false.
     pub async fn create(&self, name: &str, overwrites: bool) -> Result<ExportUpload, ExportError> {
-        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-=.".contains(&byte);
-        let is_valid =
-            |part: &str| !part.is_empty() && !part.starts_with('.') && part.bytes().all(is_allowed);
-        if name.len() > MAX_NAME_BYTES || !name.split('/').all(is_valid) {
+        if name.len() > MAX_NAME_BYTES || !name.split('/').all(is_valid_name_part) {
             return Err(ExportError::InvalidName);
         }
+        let path =
+            Path::parse(format!("{}{name}", self.prefix)).map_err(|_| ExportError::InvalidName)?;
+
         let mut upload = ExportUpload {
             objects: Arc::clone(&self.objects),
-            path: Path::parse(format!("{}{name}", self.prefix))
-                .map_err(|_| ExportError::InvalidName)?,
+            path,
             overwrites,
             part_bytes: self.part_bytes,
             buffer: Vec::new(),
@@ -100,6 +101,14 @@ impl ExportStore {
         upload.check_overwrite().await?;
         Ok(upload)
     }
+}
+
+/// Returns whether `part` may appear between the slashes of a name.
+fn is_valid_name_part(part: &str) -> bool {
+    let has_only_allowed_bytes = part
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"_-=.".contains(&byte));
+    has_only_allowed_bytes && !part.is_empty() && !part.starts_with('.')
 }
 
 /// An upload in progress, which buffers at most one part. Dropping it aborts the upload.
@@ -137,11 +146,13 @@ impl ExportUpload {
             let (head, rest) = bytes.split_at(self.part_bytes - self.buffer.len());
             self.buffer.extend_from_slice(head);
             bytes = rest;
+
             if self.multipart.is_none() {
                 self.multipart = Some(self.objects.put_multipart(&self.path).await?);
             }
             self.upload_part().await?;
         }
+
         self.buffer.extend_from_slice(bytes);
         Ok(())
     }
@@ -174,11 +185,14 @@ impl ExportUpload {
                 .await?;
             return Ok(());
         }
+
         self.upload_part().await?;
         self.check_overwrite().await?;
         if let Some(multipart) = &mut self.multipart {
             multipart.complete().await?;
         }
+
+        // Dropping a multipart upload would abort it.
         self.multipart = None;
         Ok(())
     }
@@ -186,11 +200,13 @@ impl ExportUpload {
 
 impl Drop for ExportUpload {
     fn drop(&mut self) {
-        let (Some(mut multipart), Ok(runtime)) =
-            (self.multipart.take(), tokio::runtime::Handle::try_current())
-        else {
+        let Some(mut multipart) = self.multipart.take() else {
             return;
         };
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else {
+            return;
+        };
+
         runtime.spawn(async move {
             if let Err(error) = multipart.abort().await.map_err(RemoteStorageError::from) {
                 tracing::warn!(%error, "failed to abort an export; its parts remain in the store");

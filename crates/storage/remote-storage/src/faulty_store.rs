@@ -50,6 +50,35 @@ struct StoreFaultInjector {
     unpersisted: BTreeSet<Path>,
 }
 
+impl StoreFaultInjector {
+    /// Draws the delay of the next request, in milliseconds.
+    fn draw_delay_ms(&mut self) -> u64 {
+        let is_slow = self.rng.below(100) < self.faults.slow_percent;
+        if is_slow {
+            self.rng.below(self.faults.max_delay_ms.max(1))
+        } else {
+            0
+        }
+    }
+
+    /// Draws the outcome of the next request, and counts it if it is a fault.
+    fn draw_outcome(&mut self) -> InjectedOutcome {
+        let percentile = self.rng.below(100);
+        let outcome = if percentile < self.faults.reject_percent {
+            InjectedOutcome::Rejected
+        } else if percentile < self.faults.reject_percent + self.faults.lost_response_percent {
+            InjectedOutcome::ResponseLost
+        } else {
+            InjectedOutcome::Success
+        };
+
+        if outcome != InjectedOutcome::Success {
+            self.faults_triggered += 1;
+        }
+        outcome
+    }
+}
+
 /// The injected outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum InjectedOutcome {
@@ -80,7 +109,7 @@ impl FaultyMemStore {
     /// Creates an empty store with no faults.
     #[must_use]
     pub fn new(seed: u64) -> FaultyMemStore {
-        let chance = StoreFaultInjector {
+        let injector = StoreFaultInjector {
             rng: SeededRng::new(seed),
             faults: StoreFaults::default(),
             faults_triggered: 0,
@@ -88,7 +117,7 @@ impl FaultyMemStore {
         };
         FaultyMemStore {
             objects: Arc::default(),
-            injector: Arc::new(Mutex::new(chance)),
+            injector: Arc::new(Mutex::new(injector)),
         }
     }
 
@@ -107,47 +136,28 @@ impl FaultyMemStore {
     #[must_use]
     pub fn object_keys(&self) -> BTreeSet<String> {
         // The in-memory listing completes immediately.
-        let all = self
-            .objects
-            .list(None)
-            .collect::<Vec<_>>()
-            .now_or_never()
-            .unwrap_or_default();
-        all.into_iter()
+        let listing = self.objects.list(None).collect::<Vec<_>>();
+        let objects = listing.now_or_never().unwrap_or_default();
+
+        objects
+            .into_iter()
             .flatten()
             .map(|object| object.location.to_string())
             .collect()
     }
 
+    /// Draws the faults of a request, and waits out its delay. Fails if the request is rejected.
     async fn next_outcome(&self) -> Result<InjectedOutcome> {
-        let (outcome, pause_ms) = {
-            let mut chance = self.injector.lock();
-            let StoreFaults {
-                reject_percent,
-                lost_response_percent,
-                slow_percent,
-                max_delay_ms,
-                ..
-            } = chance.faults;
-            let pause_ms = if chance.rng.below(100) < slow_percent {
-                chance.rng.below(max_delay_ms.max(1))
-            } else {
-                0
-            };
-            let drawn = chance.rng.below(100);
-            let outcome = match drawn {
-                _ if drawn < reject_percent => InjectedOutcome::Rejected,
-                _ if drawn < reject_percent + lost_response_percent => {
-                    InjectedOutcome::ResponseLost
-                }
-                _ => InjectedOutcome::Success,
-            };
-            chance.faults_triggered += u64::from(outcome != InjectedOutcome::Success);
-            (outcome, pause_ms)
+        let (delay_ms, outcome) = {
+            let mut injector = self.injector.lock();
+            let delay_ms = injector.draw_delay_ms();
+            (delay_ms, injector.draw_outcome())
         };
-        if pause_ms > 0 {
-            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+
+        if delay_ms > 0 {
+            tokio::time::sleep(Duration::from_millis(delay_ms)).await;
         }
+
         if outcome == InjectedOutcome::Rejected {
             Err(InjectedOutcome::error())
         } else {
@@ -156,9 +166,17 @@ impl FaultyMemStore {
     }
 
     fn should_drop_write(&self) -> bool {
-        let mut chance = self.injector.lock();
-        let forgotten = chance.faults.lost_write_percent;
-        forgotten > 0 && chance.rng.below(100) < forgotten
+        let mut injector = self.injector.lock();
+        let lost_percent = injector.faults.lost_write_percent;
+        lost_percent > 0 && injector.rng.below(100) < lost_percent
+    }
+
+    /// Deletes one object, with fault injection.
+    async fn delete_object(&self, location: Path) -> Result<Path> {
+        let outcome = self.next_outcome().await?;
+        let mut deletions = self.objects.delete_stream(single_path_stream(&location));
+        let result = deletions.next().await.unwrap_or(Ok(location));
+        outcome.into_response(result)
     }
 }
 
@@ -186,11 +204,11 @@ impl ObjectStore for FaultyMemStore {
 
     async fn put_multipart_opts(
         &self,
-        at: &Path,
+        location: &Path,
         options: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
         let outcome = self.next_outcome().await?;
-        let upload = self.objects.put_multipart_opts(at, options).await?;
+        let upload = self.objects.put_multipart_opts(location, options).await?;
         outcome.into_response(Ok(Box::new(FaultyUpload {
             upload,
             store: self.clone(),
@@ -199,17 +217,15 @@ impl ObjectStore for FaultyMemStore {
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
         let outcome = self.next_outcome().await?;
-        let found = self.objects.get_opts(location, options).await;
+        let result = self.objects.get_opts(location, options).await;
+
         let is_lost = self.injector.lock().unpersisted.remove(location);
         if is_lost {
-            drop(
-                self.objects
-                    .delete_stream(single_path_stream(location))
-                    .next()
-                    .await,
-            );
+            let mut deletions = self.objects.delete_stream(single_path_stream(location));
+            drop(deletions.next().await);
         }
-        outcome.into_response(found)
+
+        outcome.into_response(result)
     }
 
     fn delete_stream(
@@ -219,16 +235,7 @@ impl ObjectStore for FaultyMemStore {
         let store = self.clone();
         let delete = move |location: Result<Path>| {
             let store = store.clone();
-            async move {
-                let location = location?;
-                let outcome = store.next_outcome().await?;
-                let done = store
-                    .objects
-                    .delete_stream(single_path_stream(&location))
-                    .next()
-                    .await;
-                outcome.into_response(done.unwrap_or(Ok(location)))
-            }
+            async move { store.delete_object(location?).await }
         };
         locations.then(delete).boxed()
     }
@@ -261,8 +268,13 @@ struct FaultyUpload {
 #[async_trait]
 impl MultipartUpload for FaultyUpload {
     fn put_part(&mut self, data: PutPayload) -> UploadPart {
-        let (part, store) = (self.upload.put_part(data), self.store.clone());
-        async move { store.next_outcome().await?.into_response(part.await) }.boxed()
+        let part = self.upload.put_part(data);
+        let store = self.store.clone();
+
+        Box::pin(async move {
+            let outcome = store.next_outcome().await?;
+            outcome.into_response(part.await)
+        })
     }
 
     async fn complete(&mut self) -> Result<PutResult> {

@@ -34,30 +34,30 @@ impl HttpClientConnector {
         if endpoint.is_some_and(|endpoint| endpoint.starts_with("http://")) {
             return Ok(HttpClientConnector(None));
         }
+
         let (source, truststore) =
-            select_truststore(settings, &|name| std::env::var(name).ok()).unzip();
-        let value = |name: &str| {
-            let Truststore {
-                location,
-                file_type,
-                password,
-            } = truststore.clone()?;
-            match name {
-                "ssl.truststore.location" => Some(location),
-                "ssl.truststore.type" => Some(file_type),
-                "ssl.truststore.password" => password.map(|password| password.0),
-                _ => None,
-            }
-        };
-        let tls = TlsSettings::from_configs(&value)
+            match select_truststore(settings, &|name| std::env::var(name).ok()) {
+                Some((source, truststore)) => (source, Some(truststore)),
+                None => ("the system", None),
+            };
+
+        let lookup = |name: &str| truststore_config(truststore.as_ref()?, name);
+        let tls = TlsSettings::from_configs(&lookup)
             .and_then(TlsClient::new)
             .map_err(|error| {
-                format!(
-                    "failed to load the store's CA certificates from {}: {error}",
-                    source.unwrap_or("the system")
-                )
+                format!("failed to load the store's CA certificates from {source}: {error}")
             })?;
         Ok(HttpClientConnector(Some(Arc::new(tls))))
+    }
+}
+
+/// Returns the value that `truststore` gives to Kafka's TLS config `name`.
+fn truststore_config(truststore: &Truststore, name: &str) -> Option<String> {
+    match name {
+        "ssl.truststore.location" => Some(truststore.location.clone()),
+        "ssl.truststore.type" => Some(truststore.file_type.clone()),
+        "ssl.truststore.password" => truststore.password.clone().map(|password| password.0),
+        _ => None,
     }
 }
 
@@ -67,27 +67,29 @@ fn select_truststore(
     settings: &StoreSettings,
     environment: &dyn Fn(&str) -> Option<String>,
 ) -> Option<(&'static str, Truststore)> {
-    let from_variable = |name: &'static str| {
-        let location = environment(name).filter(|path| !path.is_empty())?;
-        Some((
-            name,
-            Truststore {
+    if let Some(truststore) = &settings.truststore {
+        return Some(("storage.ssl.truststore.location", truststore.clone()));
+    }
+
+    let variables: &[&'static str] = if matches!(settings.backend, Backend::S3 { .. }) {
+        &["AWS_CA_BUNDLE", "SSL_CERT_FILE"]
+    } else {
+        &["SSL_CERT_FILE"]
+    };
+
+    for &variable in variables {
+        if let Some(location) = environment(variable)
+            && !location.is_empty()
+        {
+            let truststore = Truststore {
                 location,
                 file_type: "PEM".to_owned(),
                 password: None,
-            },
-        ))
-    };
-    let configured = settings
-        .truststore
-        .clone()
-        .map(|truststore| ("storage.ssl.truststore.location", truststore));
-    configured
-        .or_else(|| {
-            from_variable("AWS_CA_BUNDLE")
-                .filter(|_| matches!(settings.backend, Backend::S3 { .. }))
-        })
-        .or_else(|| from_variable("SSL_CERT_FILE"))
+            };
+            return Some((variable, truststore));
+        }
+    }
+    None
 }
 
 impl HttpConnector for HttpClientConnector {
@@ -109,27 +111,31 @@ struct HttpClientService {
 impl HttpService for HttpClientService {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let is_ranged = request.headers().contains_key(RANGE);
-        let response = tokio::time::timeout(RESPONSE_TIMEOUT, self.client.send(request)).await;
-        let response =
-            response.map_err(|elapsed| HttpError::new(HttpErrorKind::Timeout, elapsed))?;
-        if let (Err(network::HttpError::Connect(_)), Some(tls)) = (&response, &self.tls) {
-            // The store may have a certificate from a new CA. If the truststore was updated, the retry uses it.
-            tls.reload_if_changed();
-        }
-        let (mut head, body) = response
-            .map_err(|error| match error {
-                network::HttpError::Connect(_) => HttpError::new(HttpErrorKind::Connect, error),
-                // The server may close a pooled connection while a request is being sent. Report the error as
-                // `HttpErrorKind::Request` so that `object_store` retries it. Retrying is safe, because all requests
-                // made here are idempotent.
-                _ => HttpError::new(HttpErrorKind::Request, error),
-            })?
-            .into_parts();
+
+        let result = tokio::time::timeout(RESPONSE_TIMEOUT, self.client.send(request))
+            .await
+            .map_err(|elapsed| HttpError::new(HttpErrorKind::Timeout, elapsed))?;
+        let (mut head, body) = match result {
+            Ok(response) => response.into_parts(),
+            Err(error @ network::HttpError::Connect(_)) => {
+                // The store may have a certificate from a new CA. If the truststore was updated, the retry uses it.
+                if let Some(tls) = &self.tls {
+                    tls.reload_if_changed();
+                }
+                return Err(HttpError::new(HttpErrorKind::Connect, error));
+            }
+            // The server may close a pooled connection while a request is being sent. Report the error as
+            // `HttpErrorKind::Request` so that `object_store` retries it. Retrying is safe, because all requests
+            // made here are idempotent.
+            Err(error) => return Err(HttpError::new(HttpErrorKind::Request, error)),
+        };
+
         // rclone 1.73 returns the requested range with status 200. Accepting it is safe, because the caller verifies
         // both the range in the header and the length of the body.
         if is_ranged && head.status == StatusCode::OK && head.headers.contains_key(CONTENT_RANGE) {
             head.status = StatusCode::PARTIAL_CONTENT;
         }
+
         let body = body
             .map_err(|error| HttpError::new(HttpErrorKind::Interrupted, error))
             .map_frame(|frame| frame.map_data(Bytes::from));

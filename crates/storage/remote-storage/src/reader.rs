@@ -22,6 +22,10 @@ const MAX_CACHED_MANIFESTS: usize = 1_000;
 const INDEX_BYTES_MAX: u64 = 256 << 20;
 /// Kafka's default of `remote.log.reader.threads`.
 const DEFAULT_MAX_DOWNLOADS: usize = 10;
+/// Size of an offset index entry: a relative offset and a position, of 4 bytes each.
+const OFFSET_ENTRY_BYTES: usize = 8;
+/// Size of a time index entry: a timestamp of 8 bytes and a relative offset of 4 bytes.
+const TIME_ENTRY_BYTES: usize = 12;
 
 /// A remote segment to read.
 #[derive(Clone, Debug)]
@@ -35,6 +39,10 @@ pub struct RemoteSegmentRef {
 impl RemoteSegmentRef {
     fn as_parts(&self) -> (&TopicIdPartition, &RemoteSegment) {
         (&self.topic_partition, &self.segment)
+    }
+
+    fn chunk_key(&self, chunk: u64) -> (Uuid, SegmentPart) {
+        (self.segment.id, SegmentPart::Chunk(chunk))
     }
 
     fn corruption_error(&self, reason: impl std::fmt::Display) -> RemoteStorageError {
@@ -70,8 +78,8 @@ impl RemoteRecords {
     #[must_use]
     pub fn slice_at(&self, mut position: usize) -> &[u8] {
         for slice in &self.0 {
-            if let Some(rest) = slice.get(position..).filter(|rest| !rest.is_empty()) {
-                return rest;
+            if position < slice.len() {
+                return &slice[position..];
             }
             position -= slice.len();
         }
@@ -81,10 +89,13 @@ impl RemoteRecords {
     /// Copies bytes from `position` into `buffer` and returns the number copied.
     #[must_use]
     pub fn read_at(&self, position: usize, buffer: &mut [u8]) -> usize {
-        let (mut skip, mut filled) = (position, 0);
+        let mut skip = position;
+        let mut filled = 0;
+
         for slice in &self.0 {
             let rest = slice.get(skip..).unwrap_or_default();
             skip = skip.saturating_sub(slice.len());
+
             let len = rest.len().min(buffer.len() - filled);
             buffer[filled..filled + len].copy_from_slice(&rest[..len]);
             filled += len;
@@ -179,12 +190,12 @@ impl RemoteSegmentReader {
 
     async fn manifest(
         &self,
-        copied: &RemoteSegmentRef,
+        source: &RemoteSegmentRef,
     ) -> Result<Arc<Manifest>, RemoteStorageError> {
-        let cell = self.manifests.get_or_insert(&copied.segment.id, 1);
+        let cell = self.manifests.get_or_insert(&source.segment.id, 1);
         let load = || async {
             self.store
-                .fetch_manifest(&copied.topic_partition, &copied.segment)
+                .fetch_manifest(&source.topic_partition, &source.segment)
                 .await
                 .map(Arc::new)
         };
@@ -198,107 +209,104 @@ impl RemoteSegmentReader {
     /// Fails if a request to the object store fails.
     pub async fn read_index(
         &self,
-        copied: &RemoteSegmentRef,
+        source: &RemoteSegmentRef,
         kind: IndexKind,
     ) -> Result<Bytes, RemoteStorageError> {
-        let manifest = self.manifest(copied).await?;
+        let manifest = self.manifest(source).await?;
         let Some(range) = manifest.index_range(kind) else {
             return Ok(Bytes::new());
         };
+
         let len = range.end - range.start;
         if len > INDEX_BYTES_MAX {
-            return Err(copied.corruption_error(format!("invalid index size: {len} bytes")));
+            return Err(source.corruption_error(format!("invalid index size: {len} bytes")));
         }
-        let cell = self.part_cache.get_or_insert(
-            &(copied.segment.id, SegmentPart::Index(kind)),
-            usize::try_from(len).unwrap_or(usize::MAX),
-        );
-        cell.get_or_try_init(|| {
+
+        let key = (source.segment.id, SegmentPart::Index(kind));
+        let cell = self
+            .part_cache
+            .get_or_insert(&key, usize::try_from(len).unwrap_or(usize::MAX));
+        let load = || {
             self.store
-                .fetch_part(copied.as_parts(), &manifest, layout::INDEXES_SUFFIX, range)
-        })
-        .await
-        .cloned()
+                .fetch_part(source.as_parts(), &manifest, layout::INDEXES_SUFFIX, range)
+        };
+        cell.get_or_try_init(load).await.cloned()
     }
 
+    /// Returns a chunk's original bytes, from the cache if possible.
     async fn read_chunk(
         &self,
-        copied: &RemoteSegmentRef,
+        source: &RemoteSegmentRef,
         manifest: &Manifest,
-        at: u64,
+        chunk: u64,
     ) -> Result<Bytes, RemoteStorageError> {
-        let cell = self.part_cache.get_or_insert(
-            &(copied.segment.id, SegmentPart::Chunk(at)),
-            chunk_len(manifest, at),
-        );
-        cell.get_or_try_init(|| self.load_chunk(copied, manifest, at))
-            .await
-            .cloned()
+        let cell = self
+            .part_cache
+            .get_or_insert(&source.chunk_key(chunk), chunk_len(manifest, chunk));
+        let load = || self.load_chunk(source, manifest, chunk);
+        cell.get_or_try_init(load).await.cloned()
     }
 
+    /// Downloads, decrypts and decompresses a chunk, once a download slot is free.
     async fn load_chunk(
         &self,
-        copied: &RemoteSegmentRef,
+        source: &RemoteSegmentRef,
         manifest: &Manifest,
-        at: u64,
+        chunk: u64,
     ) -> Result<Bytes, RemoteStorageError> {
         let _slot = self
             .download_slots
             .acquire()
             .await
             .expect("the semaphore is never closed");
+
+        let range = manifest.chunks.stored_range(chunk);
         let stored = self
             .store
-            .fetch_part(
-                copied.as_parts(),
-                manifest,
-                layout::LOG_SUFFIX,
-                manifest.chunks.stored_range(at),
-            )
+            .fetch_part(source.as_parts(), manifest, layout::LOG_SUFFIX, range)
             .await?;
         if !manifest.is_compressed {
             return Ok(stored);
         }
-        let len = chunk_len(manifest, at);
-        let opened = self
+
+        let len = chunk_len(manifest, chunk);
+        let decompressed = self
             .store
             .compute(move || layout::open_chunk(&stored, len))
             .await?;
-        opened
-            .map(Bytes::from)
-            .map_err(|error| copied.corruption_error(error))
+        match decompressed {
+            Ok(bytes) => Ok(Bytes::from(bytes)),
+            Err(error) => Err(source.corruption_error(error)),
+        }
     }
 
     /// Prefetches the chunks that follow chunk number `last`, up to the configured prefetch size. Skips chunks for
     /// which the cache has no room.
     fn read_ahead(
         self: &Arc<Self>,
-        copied: &RemoteSegmentRef,
+        source: &RemoteSegmentRef,
         manifest: &Arc<Manifest>,
         last: u64,
     ) {
-        let prefetch_count = self
-            .store
-            .settings()
-            .read_ahead_bytes
-            .div_ceil(manifest.chunks.chunk_bytes);
-        for at in (last + 1..manifest.chunks.chunk_count())
-            .take(usize::try_from(prefetch_count).unwrap_or(0))
-        {
-            let key = (copied.segment.id, SegmentPart::Chunk(at));
+        let read_ahead_bytes = self.store.settings().read_ahead_bytes;
+        let prefetch_count = read_ahead_bytes.div_ceil(manifest.chunks.chunk_bytes);
+        let later_chunks = last + 1..manifest.chunks.chunk_count();
+
+        for chunk in later_chunks.take(usize::try_from(prefetch_count).unwrap_or(0)) {
+            let len = chunk_len(manifest, chunk);
             let Some(cell) = self
                 .part_cache
-                .reserve_for_prefetch(&key, chunk_len(manifest, at))
+                .reserve_for_prefetch(&source.chunk_key(chunk), len)
             else {
                 continue;
             };
-            let (reader, copied, manifest) =
-                (Arc::clone(self), copied.clone(), Arc::clone(manifest));
+
+            let reader = Arc::clone(self);
+            let source = source.clone();
+            let manifest = Arc::clone(manifest);
             tokio::spawn(async move {
-                if let Err(error) = cell
-                    .get_or_try_init(|| reader.load_chunk(&copied, &manifest, at))
-                    .await
-                {
+                let load = || reader.load_chunk(&source, &manifest, chunk);
+                if let Err(error) = cell.get_or_try_init(load).await {
                     tracing::debug!(%error, "failed to prefetch a chunk; it will be fetched again when it is needed");
                 }
             });
@@ -309,72 +317,63 @@ impl RemoteSegmentReader {
     ///
     /// The chunks within `read` are marked only if the range reaches the end of the segment. Otherwise the last batch
     /// in the range may be cut off, and the next fetch will read it again.
-    fn mark_consumed(&self, copied: &RemoteSegmentRef, manifest: &Manifest, read: Range<u64>) {
+    fn mark_consumed(&self, source: &RemoteSegmentRef, manifest: &Manifest, read: Range<u64>) {
         let chunks = &manifest.chunks;
-        let first = chunks
-            .chunk_at(read.start.saturating_sub(read.end - read.start))
-            .saturating_sub(1);
+        let previous_read_start = read.start.saturating_sub(read.end - read.start);
+        let first = chunks.chunk_at(previous_read_start).saturating_sub(1);
         let end = if read.end == chunks.file_bytes {
             chunks.chunk_count()
         } else {
             chunks.chunk_at(read.start)
         };
-        (first..end).for_each(|at| {
-            self.part_cache.lower_priority(
-                &(copied.segment.id, SegmentPart::Chunk(at)),
-                EvictionPriority::Consumed,
-            )
-        });
+
+        for chunk in first..end {
+            self.part_cache
+                .lower_priority(&source.chunk_key(chunk), EvictionPriority::Consumed);
+        }
     }
 
     /// Reads `len` bytes of the segment file, or fewer at its end.
     async fn read_bytes(
         &self,
-        copied: &RemoteSegmentRef,
+        source: &RemoteSegmentRef,
         manifest: &Manifest,
         position: u64,
         len: usize,
     ) -> Result<RemoteRecords, RemoteStorageError> {
         let mut records = RemoteRecords::default();
-        self.read_bytes_into(copied, manifest, position, len, &mut records)
-            .await
-            .map(|()| records)
+        self.read_bytes_into(source, manifest, position, len, &mut records)
+            .await?;
+        Ok(records)
     }
 
     /// Like [`RemoteSegmentReader::read_bytes`], but appends the bytes to the given `RemoteRecords`. If a chunk cannot
     /// be read, the bytes before that chunk have still been appended.
     async fn read_bytes_into(
         &self,
-        copied: &RemoteSegmentRef,
+        source: &RemoteSegmentRef,
         manifest: &Manifest,
         position: u64,
         len: usize,
         RemoteRecords(parts): &mut RemoteRecords,
     ) -> Result<(), RemoteStorageError> {
-        let end = manifest
-            .chunks
-            .file_bytes
-            .min(position.saturating_add(len as u64));
+        let chunks = &manifest.chunks;
+        let end = position.saturating_add(len as u64).min(chunks.file_bytes);
+
         let mut from = position;
         while from < end {
-            let at = manifest.chunks.chunk_at(from);
-            let part = manifest.chunks.original_range(at);
-            let chunk = self.read_chunk(copied, manifest, at).await?;
-            let to = end.min(part.end);
-            let range = (from - part.start) as usize..(to - part.start) as usize;
-            // If the range covers at most half of the chunk, copy it instead of referencing the chunk. A reference
-            // would keep the whole chunk in memory until the client has read the response.
-            let is_large = range.len() * 2 > chunk.len();
-            parts.push(if is_large {
-                chunk.slice(range)
-            } else {
-                Bytes::copy_from_slice(&chunk[range])
-            });
-            if to == part.end {
-                self.part_cache.lower_priority(
-                    &(copied.segment.id, SegmentPart::Chunk(at)),
-                    EvictionPriority::ReadToEnd,
-                );
+            let chunk = chunks.chunk_at(from);
+            let chunk_range = chunks.original_range(chunk);
+            let chunk_bytes = self.read_chunk(source, manifest, chunk).await?;
+
+            let to = end.min(chunk_range.end);
+            let start_in_chunk = (from - chunk_range.start) as usize;
+            let end_in_chunk = (to - chunk_range.start) as usize;
+            parts.push(slice_or_copy(&chunk_bytes, start_in_chunk..end_in_chunk));
+
+            if to == chunk_range.end {
+                self.part_cache
+                    .lower_priority(&source.chunk_key(chunk), EvictionPriority::ReadToEnd);
             }
             from = to;
         }
@@ -385,22 +384,24 @@ impl RemoteSegmentReader {
     /// end of the segment.
     async fn read_batch_header(
         &self,
-        copied: &RemoteSegmentRef,
+        source: &RemoteSegmentRef,
         manifest: &Manifest,
         position: u64,
     ) -> Result<Option<BatchHeader>, RemoteStorageError> {
         if position >= manifest.chunks.file_bytes {
             return Ok(None);
         }
+
         let mut raw = [0; BATCH_OVERHEAD];
-        let read = self
-            .read_bytes(copied, manifest, position, raw.len())
-            .await?
-            .read_at(0, &mut raw);
+        let bytes = self
+            .read_bytes(source, manifest, position, raw.len())
+            .await?;
+        let len = bytes.read_at(0, &mut raw);
         let header =
-            BatchHeader::parse(&raw[..read]).map_err(|error| copied.corruption_error(error))?;
+            BatchHeader::parse(&raw[..len]).map_err(|error| source.corruption_error(error))?;
+
         if position + header.size as u64 > manifest.chunks.file_bytes {
-            return Err(copied.corruption_error("the last batch is incomplete"));
+            return Err(source.corruption_error("the last batch is incomplete"));
         }
         Ok(Some(header))
     }
@@ -409,21 +410,37 @@ impl RemoteSegmentReader {
     /// offset index.
     async fn indexed_position_for_offset(
         &self,
-        copied: &RemoteSegmentRef,
+        source: &RemoteSegmentRef,
         offset: Offset,
     ) -> Result<u64, RemoteStorageError> {
-        let index = self.read_index(copied, IndexKind::Offsets).await?;
-        let relative = offset.0.saturating_sub(copied.segment.first_offset.0);
-        let (entries, _) = index.as_chunks::<8>();
-        let int = |bytes: &[u8]| {
-            bytes
-                .iter()
-                .fold(0_i64, |number, byte| (number << 8) | i64::from(*byte))
+        let index = self.read_index(source, IndexKind::Offsets).await?;
+        let (entries, _) = index.as_chunks::<OFFSET_ENTRY_BYTES>();
+
+        let relative_offset = offset.0.saturating_sub(source.segment.first_offset.0);
+        let earlier_count =
+            entries.partition_point(|entry| read_big_endian(&entry[..4]) <= relative_offset);
+        match entries[..earlier_count].last() {
+            Some(entry) => Ok(read_big_endian(&entry[4..]) as u64),
+            None => Ok(0),
+        }
+    }
+
+    /// Returns the offset at which to start scanning for the first record at or after `time`, according to the time
+    /// index.
+    async fn indexed_offset_for_time(
+        &self,
+        source: &RemoteSegmentRef,
+        time: Timestamp,
+    ) -> Result<Offset, RemoteStorageError> {
+        let index = self.read_index(source, IndexKind::Timestamp).await?;
+        let (entries, _) = index.as_chunks::<TIME_ENTRY_BYTES>();
+
+        let earlier_count = entries.partition_point(|entry| read_big_endian(&entry[..8]) < time.0);
+        let relative_offset = match entries[..earlier_count].last() {
+            Some(entry) => read_big_endian(&entry[8..]),
+            None => 0,
         };
-        let after = entries.partition_point(|entry| int(&entry[..4]) <= relative);
-        Ok(after
-            .checked_sub(1)
-            .map_or(0, |at| int(&entries[at][4..]) as u64))
+        Ok(Offset(source.segment.first_offset.0 + relative_offset))
     }
 
     /// Reads up to `bytes_max` bytes of batches, starting with the one that contains `from`. With `at_least_one`, the
@@ -434,46 +451,57 @@ impl RemoteSegmentReader {
     /// Fails on an object store error or corruption within the first batch. A later failure only shortens the result.
     pub async fn read(
         self: &Arc<Self>,
-        copied: &RemoteSegmentRef,
+        source: &RemoteSegmentRef,
         from: Offset,
         bytes_max: usize,
         at_least_one: bool,
     ) -> Result<RemoteRecords, RemoteStorageError> {
-        let manifest = self.manifest(copied).await?;
-        let mut position = self.indexed_position_for_offset(copied, from).await?;
-        let first = loop {
-            let header = self.read_batch_header(copied, &manifest, position).await?;
-            let header = header.ok_or_else(|| {
-                copied.corruption_error(format!("the record at offset {from} is missing"))
-            })?;
-            if header.last_offset() >= from {
-                break header;
+        let manifest = self.manifest(source).await?;
+        let (position, first_batch) = self.find_batch(source, &manifest, from).await?;
+
+        let len = if first_batch.size <= bytes_max {
+            bytes_max
+        } else if at_least_one {
+            first_batch.size
+        } else {
+            return Ok(RemoteRecords::default());
+        };
+
+        let mut records = RemoteRecords::default();
+        let result = self
+            .read_bytes_into(source, &manifest, position, len, &mut records)
+            .await;
+        if let Err(error) = result {
+            if records.len() < first_batch.size {
+                return Err(error);
+            }
+            tracing::debug!(%error, "failed to read a chunk of a remote segment; returning the data before it, and retrying on the next read");
+        }
+
+        let end = position + records.len() as u64;
+        let last_chunk = manifest.chunks.chunk_at(end.saturating_sub(1));
+        self.mark_consumed(source, &manifest, position..end);
+        self.read_ahead(source, &manifest, last_chunk);
+        Ok(records)
+    }
+
+    /// Returns the position and header of the first batch that ends at or after `offset`.
+    async fn find_batch(
+        &self,
+        source: &RemoteSegmentRef,
+        manifest: &Manifest,
+        offset: Offset,
+    ) -> Result<(u64, BatchHeader), RemoteStorageError> {
+        let mut position = self.indexed_position_for_offset(source, offset).await?;
+
+        while let Some(header) = self.read_batch_header(source, manifest, position).await? {
+            if header.last_offset() >= offset {
+                return Ok((position, header));
             }
             position += header.size as u64;
-        };
-        let len = if first.size <= bytes_max || !at_least_one {
-            bytes_max
-        } else {
-            first.size
-        };
-        if first.size > len {
-            return Ok(RemoteRecords::default());
         }
-        let mut records = RemoteRecords::default();
-        match self
-            .read_bytes_into(copied, &manifest, position, len, &mut records)
-            .await
-        {
-            Err(error) if records.len() < first.size => return Err(error),
-            Err(error) => {
-                tracing::debug!(%error, "failed to read a chunk of a remote segment; returning the data before it, and retrying on the next read")
-            }
-            Ok(()) => {}
-        }
-        let last = (position + records.len() as u64).saturating_sub(1);
-        self.mark_consumed(copied, &manifest, position..position + records.len() as u64);
-        self.read_ahead(copied, &manifest, manifest.chunks.chunk_at(last));
-        Ok(records)
+
+        Err(source.corruption_error(format!("the record at offset {offset} is missing")))
     }
 
     /// Returns the first record with a timestamp at or after `time` and an offset at or after `from`.
@@ -483,35 +511,31 @@ impl RemoteSegmentReader {
     /// Fails on an object store error or corruption. A record larger than `record_bytes_max` counts as corruption.
     pub async fn find_time(
         &self,
-        copied: &RemoteSegmentRef,
+        source: &RemoteSegmentRef,
         time: Timestamp,
         from: Offset,
         record_bytes_max: usize,
     ) -> Result<Option<TimestampLookupResult>, RemoteStorageError> {
-        let manifest = self.manifest(copied).await?;
-        let times = self.read_index(copied, IndexKind::Timestamp).await?;
-        let (entries, _) = times.as_chunks::<12>();
-        let long = |bytes: &[u8]| {
-            bytes
-                .iter()
-                .fold(0_i64, |number, byte| (number << 8) | i64::from(*byte))
-        };
-        let after = entries.partition_point(|entry| long(&entry[..8]) < time.0);
-        let before = after.checked_sub(1).map_or(0, |at| long(&entries[at][8..]));
-        let start = from.max(Offset(copied.segment.first_offset.0 + before));
-        let mut position = self.indexed_position_for_offset(copied, start).await?;
-        while let Some(header) = self.read_batch_header(copied, &manifest, position).await? {
-            if header.max_timestamp >= time && header.last_offset() >= from {
+        let manifest = self.manifest(source).await?;
+        let start = from.max(self.indexed_offset_for_time(source, time).await?);
+        let mut position = self.indexed_position_for_offset(source, start).await?;
+
+        while let Some(header) = self.read_batch_header(source, &manifest, position).await? {
+            let may_have_record = header.max_timestamp >= time && header.last_offset() >= from;
+            if may_have_record {
                 let mut batch = vec![0; header.size];
-                let read = self
-                    .read_bytes(copied, &manifest, position, header.size)
-                    .await?
-                    .read_at(0, &mut batch);
-                let found = find_record_by_timestamp(&batch[..read], time, from, record_bytes_max);
-                if let Some(found) = found.map_err(|error| copied.corruption_error(error))? {
-                    return Ok(Some(found));
+                let bytes = self
+                    .read_bytes(source, &manifest, position, header.size)
+                    .await?;
+                let len = bytes.read_at(0, &mut batch);
+
+                let record = find_record_by_timestamp(&batch[..len], time, from, record_bytes_max)
+                    .map_err(|error| source.corruption_error(error))?;
+                if record.is_some() {
+                    return Ok(record);
                 }
             }
+
             position += header.size as u64;
         }
         Ok(None)
@@ -525,19 +549,23 @@ impl RemoteSegmentReader {
     /// Fails if a request to the object store fails.
     pub async fn collect_aborted_transactions(
         &self,
-        copied: &RemoteSegmentRef,
+        source: &RemoteSegmentRef,
         from: Offset,
         upper: Offset,
         found: &mut Vec<TxnEntry>,
     ) -> Result<bool, RemoteStorageError> {
-        if !copied.segment.has_aborted {
+        if !source.segment.has_aborted {
             return Ok(false);
         }
-        let index = self.read_index(copied, IndexKind::Aborted).await?;
+
+        let index = self.read_index(source, IndexKind::Aborted).await?;
         for entry in TxnEntry::parse_all(&index) {
-            if entry.last_offset >= from && entry.first_offset < upper {
+            let overlaps = entry.last_offset >= from && entry.first_offset < upper;
+            if overlaps {
                 found.push(entry);
             }
+
+            // Every transaction that started before `upper` had ended when this marker was written.
             if entry.last_stable_offset >= upper {
                 return Ok(true);
             }
@@ -546,9 +574,25 @@ impl RemoteSegmentReader {
     }
 }
 
-fn chunk_len(manifest: &Manifest, at: u64) -> usize {
-    let part = manifest.chunks.original_range(at);
-    usize::try_from(part.end - part.start).unwrap_or(usize::MAX)
+fn chunk_len(manifest: &Manifest, chunk: u64) -> usize {
+    let range = manifest.chunks.original_range(chunk);
+    usize::try_from(range.end - range.start).unwrap_or(usize::MAX)
+}
+
+/// Returns `range` of a chunk. If the range covers at most half of the chunk, copies it, because a reference would keep
+/// the whole chunk in memory until the client has read the response.
+fn slice_or_copy(chunk: &Bytes, range: Range<usize>) -> Bytes {
+    if range.len() * 2 > chunk.len() {
+        chunk.slice(range)
+    } else {
+        Bytes::copy_from_slice(&chunk[range])
+    }
+}
+
+fn read_big_endian(bytes: &[u8]) -> i64 {
+    bytes
+        .iter()
+        .fold(0, |number, byte| (number << 8) | i64::from(*byte))
 }
 
 /// Returns the first record of a batch with a timestamp at or after `time` and an offset at or after `from`.
@@ -561,6 +605,8 @@ fn find_record_by_timestamp(
     let (view, _) = BatchView::parse(batch)?;
     let header = &view.header;
     let epoch = header.leader_epoch;
+
+    // With log append time, every record has the timestamp of its batch.
     if header.timestamp_type() == TimestampType::LogAppendTime && header.base_offset >= from {
         return Ok(Some(TimestampLookupResult {
             timestamp: header.max_timestamp,
@@ -568,21 +614,19 @@ fn find_record_by_timestamp(
             epoch,
         }));
     }
-    let mut found = None;
-    view.for_each_timestamp(
-        &mut CompressionScratch::default(),
-        record_bytes_max,
-        |timestamp, offset| {
-            if timestamp >= time && offset >= from {
-                found = Some(TimestampLookupResult {
-                    timestamp,
-                    offset,
-                    epoch,
-                });
-                return ControlFlow::Break(());
-            }
-            ControlFlow::Continue(())
-        },
-    )?;
-    Ok(found)
+
+    let mut first_match = None;
+    let mut scratch = CompressionScratch::default();
+    view.for_each_timestamp(&mut scratch, record_bytes_max, |timestamp, offset| {
+        if timestamp >= time && offset >= from {
+            first_match = Some(TimestampLookupResult {
+                timestamp,
+                offset,
+                epoch,
+            });
+            return ControlFlow::Break(());
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok(first_match)
 }

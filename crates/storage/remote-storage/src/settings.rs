@@ -18,6 +18,8 @@ const DEFAULT_READ_AHEAD_BYTES: u64 = 8 << 20;
 /// Default part size of a multipart upload. S3 enforces a minimum size for every part except the last.
 const DEFAULT_UPLOAD_PART_BYTES: u64 = 8 << 20;
 const MIN_UPLOAD_PART_BYTES: u64 = 5 << 20;
+/// The largest value of a config that is parsed by [`parse_bytes`].
+const MAX_CONFIG_BYTES: u64 = (1 << 30) - 1;
 
 /// The type and location of an object store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -174,23 +176,28 @@ impl StoreSettings {
     ///
     /// Returns the name of the missing, invalid, unknown or unsupported config and what to do about it.
     pub fn from_config(configs: &BTreeMap<String, String>) -> Result<StoreSettings, ConfigError> {
-        let used = RefCell::new(BTreeSet::new());
-        let value = |name: &str| {
-            used.borrow_mut().insert(name.to_owned());
-            configs
-                .get(name)
-                .map(|text| text.trim().to_owned())
-                .filter(|text| !text.is_empty())
+        let used_names = RefCell::new(BTreeSet::new());
+        let lookup = |name: &str| {
+            used_names.borrow_mut().insert(name.to_owned());
+            let text = configs.get(name)?.trim();
+            if text.is_empty() {
+                None
+            } else {
+                Some(text.to_owned())
+            }
         };
-        let mut settings = StoreSettings::parse(&value)?;
-        let used = used.into_inner();
-        for (name, text) in configs
-            .iter()
-            .filter(|(name, text)| !used.contains(*name) && !text.trim().is_empty())
-        {
-            settings
-                .warnings
-                .extend(unused::check_unused_config(name, text.trim(), &used)?);
+        let mut settings = StoreSettings::parse(&lookup)?;
+        let used_names = used_names.into_inner();
+
+        for (name, text) in configs {
+            let text = text.trim();
+            if used_names.contains(name) || text.is_empty() {
+                continue;
+            }
+
+            if let Some(warning) = unused::check_unused_config(name, text, &used_names)? {
+                settings.warnings.push(warning);
+            }
         }
         Ok(settings)
     }
@@ -202,54 +209,28 @@ impl StoreSettings {
             Backend::Gcs { .. } => "storage.gcs.resumable.upload.chunk.size",
             Backend::FileSystem(_) | Backend::S3 { .. } => "storage.s3.multipart.upload.part.size",
         };
-        let number = |name: &str, default: u64, least: u64| match value(name) {
-            None => Ok(default),
-            Some(text) => match text.parse::<u64>() {
-                Ok(number) if (least..1 << 30).contains(&number) => Ok(number),
-                _ => Err(format!(
-                    "{name}={text} is not a number of bytes between {least} and {}",
-                    (1 << 30) - 1
-                )),
-            },
-        };
-        let cache_bytes = match value("fetch.chunk.cache.size").as_deref() {
-            // A size of -1 requests an unbounded cache. Use the default size instead, because an unbounded cache would
-            // take memory that the node needs.
-            Some("-1") | None => CACHE_BYTES,
-            Some(text) => text
-                .parse()
-                .map_err(|_| format!("fetch.chunk.cache.size={text} is not a number of bytes"))?,
-        };
-        let prefix = value("key.prefix").unwrap_or_default();
-        if let Err(error) = object_store::path::Path::parse(format!("{prefix}topic")) {
-            return Err(
-                format!("key.prefix={prefix} does not form valid object keys: {error}").into(),
-            );
-        }
+        let cache_bytes = parse_cache_bytes(value)?;
+        let prefix = parse_key_prefix(value)?;
         let truststore = if matches!(backend, Backend::FileSystem(_)) {
             None
         } else {
             parse_truststore(value)
         };
+
         Ok(StoreSettings {
             backend,
             prefix,
-            chunk_bytes: number("chunk.size", CHUNK_BYTES, 1)?,
+            chunk_bytes: parse_bytes(value, "chunk.size", 1)?.unwrap_or(CHUNK_BYTES),
             compression_enabled: parse_bool(value, "compression.enabled")?,
             skip_if_compressed: parse_bool(value, "compression.heuristic.enabled")?,
-            upload_part_bytes: number(
-                part_config,
-                DEFAULT_UPLOAD_PART_BYTES,
-                MIN_UPLOAD_PART_BYTES,
-            )?,
+            upload_part_bytes: parse_bytes(value, part_config, MIN_UPLOAD_PART_BYTES)?
+                .unwrap_or(DEFAULT_UPLOAD_PART_BYTES),
             encryption: parse_encryption(value)?,
             cache_bytes,
-            read_ahead_bytes: number(
-                "fetch.chunk.cache.prefetch.max.size",
-                DEFAULT_READ_AHEAD_BYTES,
-                0,
-            )?,
-            upload_bytes_per_second: number("upload.rate.limit.bytes.per.second", u64::MAX, 1)?,
+            read_ahead_bytes: parse_bytes(value, "fetch.chunk.cache.prefetch.max.size", 0)?
+                .unwrap_or(DEFAULT_READ_AHEAD_BYTES),
+            upload_bytes_per_second: parse_bytes(value, "upload.rate.limit.bytes.per.second", 1)?
+                .unwrap_or(u64::MAX),
             truststore,
             warnings: Vec::new(),
         })
@@ -257,6 +238,40 @@ impl StoreSettings {
 }
 
 type ConfigLookup<'v> = dyn Fn(&str) -> Option<String> + 'v;
+
+/// Parses a number of bytes from `min` to [`MAX_CONFIG_BYTES`]. Returns `None` if the config is not set.
+fn parse_bytes(value: &ConfigLookup<'_>, name: &str, min: u64) -> Result<Option<u64>, ConfigError> {
+    let Some(text) = value(name) else {
+        return Ok(None);
+    };
+
+    match text.parse() {
+        Ok(bytes) if (min..=MAX_CONFIG_BYTES).contains(&bytes) => Ok(Some(bytes)),
+        _ => Err(format!(
+            "{name}={text} is not a number of bytes between {min} and {MAX_CONFIG_BYTES}"
+        )
+        .into()),
+    }
+}
+
+fn parse_cache_bytes(value: &ConfigLookup<'_>) -> Result<usize, ConfigError> {
+    match value("fetch.chunk.cache.size").as_deref() {
+        // A size of -1 requests an unbounded cache. Use the default size instead, because an unbounded cache would
+        // take memory that the node needs.
+        Some("-1") | None => Ok(CACHE_BYTES),
+        Some(text) => text
+            .parse()
+            .map_err(|_| format!("fetch.chunk.cache.size={text} is not a number of bytes").into()),
+    }
+}
+
+fn parse_key_prefix(value: &ConfigLookup<'_>) -> Result<String, ConfigError> {
+    let prefix = value("key.prefix").unwrap_or_default();
+    if let Err(error) = object_store::path::Path::parse(format!("{prefix}topic")) {
+        return Err(format!("key.prefix={prefix} does not form valid object keys: {error}").into());
+    }
+    Ok(prefix)
+}
 
 fn parse_bool(value: &ConfigLookup<'_>, name: &str) -> Result<bool, ConfigError> {
     match value(name).map(|text| text.to_ascii_lowercase()).as_deref() {
@@ -275,16 +290,25 @@ fn parse_truststore(value: &ConfigLookup<'_>) -> Option<Truststore> {
 }
 
 fn parse_endpoint(value: &ConfigLookup<'_>, name: &str) -> Result<Option<String>, ConfigError> {
-    value(name)
-        .map(|url| endpoint::validate_url(name, &url))
-        .transpose()
+    match value(name) {
+        Some(url) => Ok(Some(endpoint::validate_url(name, &url)?)),
+        None => Ok(None),
+    }
 }
 
 /// Parses a config whose value becomes part of a URL.
 fn parse_name(value: &ConfigLookup<'_>, name: &str) -> Result<Option<String>, ConfigError> {
-    value(name)
-        .map(|text| endpoint::validate_name(name, &text).map(|()| text))
-        .transpose()
+    let Some(text) = value(name) else {
+        return Ok(None);
+    };
+
+    endpoint::validate_name(name, &text)?;
+    Ok(Some(text))
+}
+
+/// Parses the name of a bucket or container, which is required.
+fn parse_bucket(value: &ConfigLookup<'_>, name: &str) -> Result<String, ConfigError> {
+    required(name, parse_name(value, name)?)
 }
 
 fn required<T>(name: &str, value: Option<T>) -> Result<T, ConfigError> {
@@ -292,53 +316,78 @@ fn required<T>(name: &str, value: Option<T>) -> Result<T, ConfigError> {
 }
 
 fn parse_backend(value: &ConfigLookup<'_>) -> Result<Backend, ConfigError> {
-    let needed = |name: &str| required(name, value(name));
-    let bucket = |name: &str| required(name, parse_name(value, name)?);
-    let class = needed("storage.backend.class")?;
-    match class.rsplit('.').next().unwrap_or_default() {
-        "FileSystemStorage" => Ok(Backend::FileSystem(needed("storage.root")?.into())),
-        "S3Storage" => {
-            let key = match (value("storage.aws.access.key.id"), value("storage.aws.secret.access.key")) {
-                (Some(id), Some(secret)) => Some((id, Secret(secret))),
-                (None, None) => None,
-                _ => return Err("storage.aws.access.key.id and storage.aws.secret.access.key must be set together".into()),
-            };
-            Ok(Backend::S3 {
-                bucket: bucket("storage.s3.bucket.name")?,
-                region: parse_name(value, "storage.s3.region")?,
-                endpoint: parse_endpoint(value, "storage.s3.endpoint.url")?,
-                path_style: parse_bool(value, "storage.s3.path.style.access.enabled")?,
-                key,
-                token: value("storage.aws.session.token").map(Secret),
-                checksums: parse_bool(value, "storage.aws.checksum.check.enabled")?,
-            })
+    let class = required("storage.backend.class", value("storage.backend.class"))?;
+    let class_name = class.rsplit('.').next().unwrap_or_default();
+
+    match class_name {
+        "FileSystemStorage" => {
+            let root = required("storage.root", value("storage.root"))?;
+            Ok(Backend::FileSystem(root.into()))
         }
+        "S3Storage" => parse_s3(value),
         "AzureBlobStorage" => parse_azure(value),
-        "GcsStorage" => {
-            let [json, path] = ["storage.gcs.credentials.json", "storage.gcs.credentials.path"].map(value);
-            let credentials = match (json, path, parse_bool(value, "storage.gcs.credentials.default")?) {
-                (Some(json), None, false) => GoogleCredentials::Json(Secret(json)),
-                (None, Some(path), false) => GoogleCredentials::File(path.into()),
-                (None, None, _) => GoogleCredentials::ApplicationDefault,
-                _ => return Err("only one of storage.gcs.credentials.json, .path and .default can be set".into()),
-            };
-            let bucket = bucket("storage.gcs.bucket.name")?;
-            Ok(Backend::Gcs { bucket, credentials, endpoint: parse_endpoint(value, "storage.gcs.endpoint.url")? })
-        }
+        "GcsStorage" => parse_gcs(value),
         _ => Err(format!(
-            "storage.backend.class={class} is not supported; use S3Storage, AzureBlobStorage, GcsStorage or FileSystemStorage"
-        ).into()),
+            "storage.backend.class={class} is not supported; use S3Storage, AzureBlobStorage, \
+             GcsStorage or FileSystemStorage"
+        )
+        .into()),
     }
 }
 
+fn parse_s3(value: &ConfigLookup<'_>) -> Result<Backend, ConfigError> {
+    let key_id = value("storage.aws.access.key.id");
+    let secret = value("storage.aws.secret.access.key");
+    let key = match (key_id, secret) {
+        (Some(id), Some(secret)) => Some((id, Secret(secret))),
+        (None, None) => None,
+        _ => {
+            let reason =
+                "storage.aws.access.key.id and storage.aws.secret.access.key must be set together";
+            return Err(reason.into());
+        }
+    };
+
+    Ok(Backend::S3 {
+        bucket: parse_bucket(value, "storage.s3.bucket.name")?,
+        region: parse_name(value, "storage.s3.region")?,
+        endpoint: parse_endpoint(value, "storage.s3.endpoint.url")?,
+        path_style: parse_bool(value, "storage.s3.path.style.access.enabled")?,
+        key,
+        token: value("storage.aws.session.token").map(Secret),
+        checksums: parse_bool(value, "storage.aws.checksum.check.enabled")?,
+    })
+}
+
+fn parse_gcs(value: &ConfigLookup<'_>) -> Result<Backend, ConfigError> {
+    let json = value("storage.gcs.credentials.json");
+    let path = value("storage.gcs.credentials.path");
+    let uses_default = parse_bool(value, "storage.gcs.credentials.default")?;
+
+    let credentials = match (json, path) {
+        (None, None) => GoogleCredentials::ApplicationDefault,
+        (Some(json), None) if !uses_default => GoogleCredentials::Json(Secret(json)),
+        (None, Some(path)) if !uses_default => GoogleCredentials::File(path.into()),
+        _ => {
+            let reason = "only one of storage.gcs.credentials.json, .path and .default can be set";
+            return Err(reason.into());
+        }
+    };
+
+    Ok(Backend::Gcs {
+        bucket: parse_bucket(value, "storage.gcs.bucket.name")?,
+        credentials,
+        endpoint: parse_endpoint(value, "storage.gcs.endpoint.url")?,
+    })
+}
+
 fn parse_azure(value: &ConfigLookup<'_>) -> Result<Backend, ConfigError> {
-    let container = required(
-        "storage.azure.container.name",
-        parse_name(value, "storage.azure.container.name")?,
-    )?;
+    let container = parse_bucket(value, "storage.azure.container.name")?;
     let mut account = parse_name(value, "storage.azure.account.name")?;
     let mut endpoint = parse_endpoint(value, "storage.azure.endpoint.url")?;
-    let [mut key, mut sas] = ["storage.azure.account.key", "storage.azure.sas.token"].map(value);
+    let mut key = value("storage.azure.account.key");
+    let mut sas_token = value("storage.azure.sas.token");
+
     if let Some(connection) = value("storage.azure.connection.string") {
         if account.is_some() || key.is_some() || endpoint.is_some() {
             let reason = "it already specifies the account, key and endpoint";
@@ -347,69 +396,97 @@ fn parse_azure(value: &ConfigLookup<'_>) -> Result<Backend, ConfigError> {
             )
             .into());
         }
-        let part = |name: &str| {
-            let parts = connection
-                .split(';')
-                .filter_map(|part| part.split_once('='));
-            parts
-                .into_iter()
-                .find(|(key, _)| key.trim().eq_ignore_ascii_case(name))
-                .map(|(_, value)| value.to_owned())
-        };
+
+        let field = |name: &str| connection_string_field(&connection, name);
         let in_connection_string =
             |error: ConfigError| format!("storage.azure.connection.string: {error}");
-        account = parse_name(&part, "AccountName").map_err(in_connection_string)?;
-        endpoint = parse_endpoint(&part, "BlobEndpoint").map_err(in_connection_string)?;
-        key = part("AccountKey");
-        sas = part("SharedAccessSignature").or(sas);
+        account = parse_name(&field, "AccountName").map_err(in_connection_string)?;
+        endpoint = parse_endpoint(&field, "BlobEndpoint").map_err(in_connection_string)?;
+        key = field("AccountKey");
+        sas_token = field("SharedAccessSignature").or(sas_token);
     }
+
     Ok(Backend::Azure {
         container,
         account,
         key: key.map(Secret),
-        sas_token: sas.map(Secret),
+        sas_token: sas_token.map(Secret),
         endpoint,
     })
+}
+
+/// Returns the first value for `name` in an Azure connection string, which has the form `NAME=VALUE;NAME=VALUE`.
+fn connection_string_field(connection: &str, name: &str) -> Option<String> {
+    for field in connection.split(';') {
+        if let Some((field_name, value)) = field.split_once('=')
+            && field_name.trim().eq_ignore_ascii_case(name)
+        {
+            return Some(value.to_owned());
+        }
+    }
+    None
 }
 
 /// Parses the key pairs. They can be configured without `encryption.enabled`, to read segments that were encrypted
 /// earlier.
 fn parse_encryption(value: &ConfigLookup<'_>) -> Result<Option<EncryptionSettings>, ConfigError> {
-    let is_on = parse_bool(value, "encryption.enabled")?;
+    let is_enabled = parse_bool(value, "encryption.enabled")?;
+    let key_pairs = parse_key_pairs(value)?;
+
+    // Look the ID up even if encryption is disabled, so that it does not count as an unknown config.
+    let active_id = value("encryption.key.pair.id");
+    let active = if is_enabled {
+        Some(validate_active_key_pair(active_id, &key_pairs)?)
+    } else {
+        None
+    };
+
+    if key_pairs.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(EncryptionSettings { active, key_pairs }))
+}
+
+fn parse_key_pairs(value: &ConfigLookup<'_>) -> Result<Vec<KeyFiles>, ConfigError> {
     let ids = value("encryption.key.pairs").unwrap_or_default();
-    let ids: Vec<&str> = ids
-        .split(',')
-        .map(str::trim)
-        .filter(|id| !id.is_empty())
-        .collect();
-    let file = |id: &str, which: &str| {
-        let name = format!("encryption.key.pairs.{id}.{which}.key.file");
-        value(&name)
-            .map(PathBuf::from)
-            .ok_or_else(|| format!("{name} is missing: set it to the path of the key file"))
+
+    let mut key_pairs = Vec::new();
+    for id in ids.split(',').map(str::trim).filter(|id| !id.is_empty()) {
+        key_pairs.push(KeyFiles {
+            id: id.to_owned(),
+            public_key_path: parse_key_file(value, id, "public")?,
+            private_key_path: parse_key_file(value, id, "private")?,
+        });
+    }
+    Ok(key_pairs)
+}
+
+/// Returns the path of one key of the pair `id`. `kind` is `public` or `private`.
+fn parse_key_file(value: &ConfigLookup<'_>, id: &str, kind: &str) -> Result<PathBuf, ConfigError> {
+    let name = format!("encryption.key.pairs.{id}.{kind}.key.file");
+    match value(&name) {
+        Some(path) => Ok(PathBuf::from(path)),
+        None => Err(format!("{name} is missing: set it to the path of the key file").into()),
+    }
+}
+
+/// Returns the `id` of the key pair to encrypt with, if it is set and among `key_pairs`.
+fn validate_active_key_pair(
+    id: Option<String>,
+    key_pairs: &[KeyFiles],
+) -> Result<String, ConfigError> {
+    let Some(id) = id else {
+        let reason =
+            "encryption.key.pair.id is missing: set it to the ID of the key pair to encrypt with";
+        return Err(reason.into());
     };
-    let key_pairs = ids.iter().map(|id| {
-        Ok(KeyFiles {
-            id: (*id).to_owned(),
-            public_key_path: file(id, "public")?,
-            private_key_path: file(id, "private")?,
-        })
-    });
-    let key_pairs = key_pairs.collect::<Result<Vec<_>, ConfigError>>()?;
-    let active = match value("encryption.key.pair.id").filter(|_| is_on) {
-        Some(id) if ids.contains(&id.as_str()) => Some(id),
-        Some(id) => {
-            return Err(format!(
-                "encryption.key.pair.id={id} is not listed in encryption.key.pairs"
-            )
-            .into());
-        }
-        None if is_on => {
-            return Err("encryption.key.pair.id is missing: set it to the ID of the key pair to encrypt with".into());
-        }
-        None => None,
-    };
-    Ok((!key_pairs.is_empty()).then_some(EncryptionSettings { active, key_pairs }))
+
+    if !key_pairs.iter().any(|pair| pair.id == id) {
+        return Err(
+            format!("encryption.key.pair.id={id} is not listed in encryption.key.pairs").into(),
+        );
+    }
+    Ok(id)
 }
 
 #[cfg(test)]

@@ -10,15 +10,16 @@ pub use documents::{Document, MAX_DOCUMENT_BYTES};
 
 use crate::backends::{self, BackendClient};
 use crate::buffers::BufferPool;
-use crate::cipher::{Cipher, KeyRing};
+use crate::cipher::{Cipher, EncryptError, KeyRing};
 use crate::direct_io;
 use crate::settings::{Backend, StoreSettings};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use object_store::list::PaginatedListOptions;
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::path::Path;
 use object_store::{
-    GetOptions, GetResult, GetResultPayload, ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload,
+    GetOptions, GetResult, GetResultPayload, MultipartUpload, ObjectMeta, ObjectStore,
+    ObjectStoreExt, PutPayload,
 };
 use parking_lot::Mutex;
 use remote_log::layout::{self, Encryption, Indexes, Manifest, ObjectDecodeError, object_key};
@@ -72,25 +73,34 @@ impl From<object_store::Error> for RemoteStorageError {
     }
 }
 
+impl From<EncryptError> for RemoteStorageError {
+    fn from(error: EncryptError) -> Self {
+        RemoteStorageError::Disk(error.to_string())
+    }
+}
+
 /// Returns an error on one line, and reduces an XML error response to its code and message. The rest of the response
 /// can repeat the request's headers, including a session token.
 fn summarize_error(text: &str) -> String {
     const MAX_ERROR_CHARS: usize = 1_000;
-    let element = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
-    let summary = match (text.split_once('<'), element("Code")) {
-        (Some((request, _)), Some(code)) => format!(
-            "{request} {code}: {}",
-            element("Message").unwrap_or_default()
-        ),
+
+    let summary = match (text.split_once('<'), xml_element(text, "Code")) {
+        (Some((request, _)), Some(code)) => {
+            let message = xml_element(text, "Message").unwrap_or_default();
+            format!("{request} {code}: {message}")
+        }
         _ => text.to_owned(),
     };
-    summary
-        .split_whitespace()
-        .collect::<Vec<_>>()
-        .join(" ")
-        .chars()
-        .take(MAX_ERROR_CHARS)
-        .collect()
+
+    let words: Vec<&str> = summary.split_whitespace().collect();
+    words.join(" ").chars().take(MAX_ERROR_CHARS).collect()
+}
+
+/// Returns the text of the first element `name` in `xml`.
+fn xml_element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
+    let (_, after_start_tag) = xml.split_once(&format!("<{name}>"))?;
+    let (text, _) = after_start_tag.split_once('<')?;
+    Some(text)
 }
 
 /// The key that encrypts one remote segment, if encryption is enabled.
@@ -123,8 +133,16 @@ pub struct RemoteSegmentStore {
     buffers: Arc<BufferPool>,
     settings: StoreSettings,
     upload_throttle: Mutex<UploadThrottle>,
-    /// Whether chunks are read, compressed and encrypted on the runtime's blocking threads.
-    uses_threads: bool,
+    chunk_threads: ChunkThreads,
+}
+
+/// The threads on which chunks are read, compressed and encrypted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ChunkThreads {
+    /// The runtime's blocking threads.
+    Blocking,
+    /// The calling thread.
+    Caller,
 }
 
 impl RemoteSegmentStore {
@@ -134,7 +152,8 @@ impl RemoteSegmentStore {
     ///
     /// Fails if the directory cannot be created, the settings are inconsistent, or a key cannot be read.
     pub fn open(settings: StoreSettings) -> Result<RemoteSegmentStore, ConfigError> {
-        RemoteSegmentStore::with_backend(backends::open(&settings, READ_TIMEOUT)?, settings, true)
+        let backend = backends::open(&settings, READ_TIMEOUT)?;
+        RemoteSegmentStore::with_backend(backend, settings, ChunkThreads::Blocking)
     }
 
     /// Wraps an existing object store instead of opening the backend in `settings`. All work then runs on the calling
@@ -147,33 +166,30 @@ impl RemoteSegmentStore {
         objects: Arc<dyn ObjectStore>,
         settings: StoreSettings,
     ) -> Result<RemoteSegmentStore, ConfigError> {
-        RemoteSegmentStore::with_backend(
-            BackendClient {
-                objects,
-                prefix_lister: None,
-            },
-            settings,
-            false,
-        )
+        let backend = BackendClient {
+            objects,
+            prefix_lister: None,
+        };
+        RemoteSegmentStore::with_backend(backend, settings, ChunkThreads::Caller)
     }
 
     fn with_backend(
         backend: BackendClient,
         settings: StoreSettings,
-        uses_threads: bool,
+        chunk_threads: ChunkThreads,
     ) -> Result<RemoteSegmentStore, ConfigError> {
-        let keys = settings
-            .encryption
-            .as_ref()
-            .map(KeyRing::load)
-            .transpose()?;
+        let keys = match &settings.encryption {
+            Some(encryption) => Some(KeyRing::load(encryption)?),
+            None => None,
+        };
+
         Ok(RemoteSegmentStore {
             backend,
             keys,
             buffers: Arc::default(),
             settings,
             upload_throttle: Mutex::default(),
-            uses_threads,
+            chunk_threads,
         })
     }
 
@@ -190,9 +206,10 @@ impl RemoteSegmentStore {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, RemoteStorageError> {
-        if !self.uses_threads {
+        if self.chunk_threads == ChunkThreads::Caller {
             return Ok(work());
         }
+
         let done = tokio::task::spawn_blocking(work).await;
         done.map_err(|error| {
             RemoteStorageError::Unavailable(format!("failed to process a chunk: {error}"))
@@ -201,12 +218,12 @@ impl RemoteSegmentStore {
 
     /// Sleeps until `bytes`, and what other uploads sent before them, fit within `bytes_per_second`.
     pub async fn throttle(&self, bytes: u64, bytes_per_second: u64) {
-        let time = self
+        let pause = self
             .upload_throttle
             .lock()
             .record(Instant::now(), bytes, bytes_per_second);
-        if time > Duration::from_millis(1) {
-            tokio::time::sleep(time).await;
+        if pause > Duration::from_millis(1) {
+            tokio::time::sleep(pause).await;
         }
     }
 
@@ -222,14 +239,14 @@ impl RemoteSegmentStore {
     ///
     /// Fails if the system's random number generator fails or the data key cannot be encrypted.
     pub fn generate_data_key(&self) -> Result<DataKey, RemoteStorageError> {
-        let key = self
-            .keys
-            .as_ref()
-            .map_or(Ok(None), KeyRing::generate_data_key)
-            .map_err(RemoteStorageError::Disk)?;
-        Ok(DataKey(key.map(|(encryption, cipher)| {
-            (encryption, Arc::new(cipher))
-        })))
+        let Some(keys) = &self.keys else {
+            return Ok(DataKey::UNENCRYPTED);
+        };
+
+        match keys.generate_data_key()? {
+            Some((encryption, cipher)) => Ok(DataKey(Some((encryption, Arc::new(cipher))))),
+            None => Ok(DataKey::UNENCRYPTED),
+        }
     }
 
     /// Uploads a segment, and then reads back its manifest, its indexes, and its first and last chunks. All concurrent
@@ -251,35 +268,36 @@ impl RemoteSegmentStore {
         bytes_per_second: u64,
     ) -> Result<(), RemoteStorageError> {
         let key = |suffix| object_key(&self.settings.prefix, tp, segment, suffix);
-        let (encryption, cipher) = data_key
-            .0
-            .as_ref()
-            .map(|(encryption, cipher)| (encryption.clone(), cipher))
-            .unzip();
-        let log = (key(layout::LOG_SUFFIX), u64::from(segment.bytes));
-        let chunk_index = self
-            .put_file(&log.0, log.1, file, cipher, bytes_per_second)
-            .await?;
-        let (object, ranges) = match cipher {
-            None => indexes.concatenate(),
-            Some(cipher) => indexes
-                .map(|file| cipher.encrypt(file))
-                .map_err(RemoteStorageError::Disk)?
-                .concatenate(),
+        let (encryption, cipher) = match &data_key.0 {
+            Some((encryption, cipher)) => (Some(encryption.clone()), Some(cipher)),
+            None => (None, None),
         };
-        let object = Bytes::from(object);
-        self.put_object(&key(layout::INDEXES_SUFFIX), object.clone())
+
+        let log_key = key(layout::LOG_SUFFIX);
+        let log_bytes = u64::from(segment.bytes);
+        let chunk_index = self
+            .put_file(&log_key, log_bytes, file, cipher, bytes_per_second)
             .await?;
+
+        let (indexes_object, index_ranges) = match cipher {
+            None => indexes.concatenate(),
+            Some(cipher) => indexes.map(|index| cipher.encrypt(index))?.concatenate(),
+        };
+        let indexes_object = Bytes::from(indexes_object);
+        self.put_object(&key(layout::INDEXES_SUFFIX), indexes_object.clone())
+            .await?;
+
+        // The manifest comes last, because it marks the segment as complete.
         let manifest = Manifest {
             encryption,
-            ..Manifest::new(tp, segment, chunk_index, ranges)
+            ..Manifest::new(tp, segment, chunk_index, index_ranges)
         };
         self.put_object(&key(layout::MANIFEST_SUFFIX), manifest.to_json().into())
             .await?;
-        let read_back = self
-            .read_back_segment((tp, segment), file, &object, &manifest)
-            .await;
-        read_back.map_err(|cause| RemoteStorageError::ReadBack(Box::new(cause)))
+
+        self.read_back_segment((tp, segment), file, &indexes_object, &manifest)
+            .await
+            .map_err(|cause| RemoteStorageError::ReadBack(Box::new(cause)))
     }
 
     async fn put_object(&self, key: &str, object: Bytes) -> Result<(), RemoteStorageError> {
@@ -288,19 +306,6 @@ impl RemoteSegmentStore {
             .put(&parse_object_path(key)?, PutPayload::from(object))
             .await?;
         Ok(())
-    }
-
-    /// Logs a warning if a multipart upload could not be aborted, and returns `err` unchanged. The operator needs to
-    /// know, because the storage provider bills for the uploaded parts until they are removed.
-    fn warn_if_abort_failed(
-        &self,
-        aborted: object_store::Result<()>,
-        err: RemoteStorageError,
-    ) -> RemoteStorageError {
-        if let Err(error) = aborted {
-            tracing::warn!(%error, "failed to abort an upload; its parts remain in the store (a bucket lifecycle rule can remove them)");
-        }
-        err
     }
 
     /// Fetches the manifest of a remote segment.
@@ -313,13 +318,8 @@ impl RemoteSegmentStore {
         tp: &TopicIdPartition,
         segment: &RemoteSegment,
     ) -> Result<Manifest, RemoteStorageError> {
-        self.fetch_manifest_by_key(object_key(
-            &self.settings.prefix,
-            tp,
-            segment,
-            layout::MANIFEST_SUFFIX,
-        ))
-        .await
+        let key = object_key(&self.settings.prefix, tp, segment, layout::MANIFEST_SUFFIX);
+        self.fetch_manifest_by_key(key).await
     }
 
     /// Fetches and decrypts a chunk or an index, given as a `range` in one of the segment's objects.
@@ -329,16 +329,17 @@ impl RemoteSegmentStore {
     /// Fails on an object store error, if the data is missing or corrupt, or if this node lacks the key pair.
     pub async fn fetch_part(
         &self,
-        segment_ref: (&TopicIdPartition, &RemoteSegment),
+        (tp, segment): (&TopicIdPartition, &RemoteSegment),
         manifest: &Manifest,
         suffix: &str,
         range: Range<u64>,
     ) -> Result<Bytes, RemoteStorageError> {
-        let key = object_key(&self.settings.prefix, segment_ref.0, segment_ref.1, suffix);
+        let key = object_key(&self.settings.prefix, tp, segment, suffix);
         let stored = self.fetch_range(&key, range).await?;
         let Some(encryption) = &manifest.encryption else {
             return Ok(stored);
         };
+
         let plain = match self.cipher(encryption).await {
             Ok(cipher) => self.compute(move || cipher.decrypt(&stored)).await?,
             Err(error) => Err(error),
@@ -348,51 +349,46 @@ impl RemoteSegmentStore {
             .map_err(|source| RemoteStorageError::Corrupt { key, source })
     }
 
+    /// Returns the cipher for an object's data key. Fails if this node lacks the key pair.
     async fn cipher(&self, encryption: &Encryption) -> Result<Arc<Cipher>, ObjectDecodeError> {
-        let key_pair = || {
-            encryption
-                .data_key
-                .split(':')
-                .next()
-                .unwrap_or_default()
-                .to_owned()
+        let Some(keys) = &self.keys else {
+            let key_pair_id = encryption.data_key.split(':').next().unwrap_or_default();
+            return Err(ObjectDecodeError::Encrypted(key_pair_id.to_owned()));
         };
-        self.keys
-            .as_ref()
-            .ok_or_else(|| ObjectDecodeError::Encrypted(key_pair()))?
-            .cipher_for_segment(encryption)
-            .await
+
+        keys.cipher_for_segment(encryption).await
     }
 
+    /// Fetches exactly the bytes in `range` of an object.
     async fn fetch_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, RemoteStorageError> {
         if range.is_empty() {
             return Ok(Bytes::new());
         }
-        let read = async {
+
+        with_timeout(async {
+            let path = parse_object_path(key)?;
             let options = GetOptions {
                 range: Some(range.clone().into()),
                 ..GetOptions::default()
             };
-            let found = self
-                .backend
-                .objects
-                .get_opts(&parse_object_path(key)?, options)
-                .await?;
+            let response = self.backend.objects.get_opts(&path, options).await?;
+
             // Check that the store returned the requested range before allocating a buffer, because a corrupt manifest
             // can specify an arbitrarily large length.
-            if found.range != range {
+            if response.range != range {
                 let source = ObjectDecodeError::Chunk(format!(
                     "received byte range {:?}, requested {range:?}",
-                    found.range
+                    response.range
                 ));
                 return Err(RemoteStorageError::Corrupt {
                     key: key.to_owned(),
                     source,
                 });
             }
-            read_body(Arc::clone(&self.buffers), found).await
-        };
-        with_timeout(read).await
+
+            read_body(Arc::clone(&self.buffers), response).await
+        })
+        .await
     }
 
     /// Deletes a remote segment. Missing objects are ignored, because an earlier attempt may have deleted them.
@@ -409,6 +405,7 @@ impl RemoteSegmentStore {
         if layout::is_read_only(segment) {
             return Ok(());
         }
+
         // Delete the manifest first, so that the remaining objects are not mistaken for a complete segment.
         let keys = layout::SUFFIXES
             .iter()
@@ -431,12 +428,11 @@ impl RemoteSegmentStore {
             .into_iter()
             .map(|key| parse_object_path(&key))
             .collect::<Result<_, _>>()?;
-        let mut deleted = self
-            .backend
-            .objects
-            .delete_stream(stream::iter(paths.into_iter().map(Ok)).boxed());
-        while let Some(one) = deleted.next().await {
-            match one.map_err(RemoteStorageError::from) {
+        let paths = stream::iter(paths.into_iter().map(Ok)).boxed();
+
+        let mut deletions = self.backend.objects.delete_stream(paths);
+        while let Some(result) = deletions.next().await {
+            match result.map_err(RemoteStorageError::from) {
                 Ok(_) | Err(RemoteStorageError::NotFound(_)) => {}
                 Err(error) => return Err(error),
             }
@@ -455,32 +451,23 @@ impl RemoteSegmentStore {
         let Backend::FileSystem(root) = &self.settings.backend else {
             return Ok(());
         };
-        let stem = root.join(object_key(&self.settings.prefix, tp, segment, ""));
-        let (Some(dir), Some(name)) = (stem.parent(), stem.file_name()) else {
+
+        let stem_path = root.join(object_key(&self.settings.prefix, tp, segment, ""));
+        let (Some(dir), Some(stem)) = (stem_path.parent(), stem_path.file_name()) else {
             return Ok(());
         };
+
         // A missing directory is not an error, because it is removed when its last object is deleted.
         let Ok(entries) = std::fs::read_dir(dir) else {
             return Ok(());
         };
-        let is_staged = |found: &std::ffi::OsStr| {
-            found
-                .as_encoded_bytes()
-                .starts_with(name.as_encoded_bytes())
-                && found.as_encoded_bytes().contains(&b'#')
-        };
-        for entry in entries
-            .flatten()
-            .filter(|entry| is_staged(&entry.file_name()))
-        {
-            match std::fs::remove_file(entry.path()) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(RemoteStorageError::Unavailable(format!(
-                        "failed to remove {}: {error}",
-                        entry.path().display()
-                    )));
-                }
-                _ => {}
+
+        for entry in entries.flatten() {
+            let file_name = entry.file_name();
+            let name = file_name.as_encoded_bytes();
+            let is_staging_file = name.starts_with(stem.as_encoded_bytes()) && name.contains(&b'#');
+            if is_staging_file {
+                remove_file_if_present(&entry.path())?;
             }
         }
         Ok(())
@@ -506,39 +493,78 @@ impl RemoteSegmentStore {
         prefix: &str,
     ) -> Result<Vec<(String, u64)>, RemoteStorageError> {
         let prefix = prefix.trim_start_matches('/');
-        let key_and_size = |object: ObjectMeta| (object.location.to_string(), object.size);
-        let mut listed: Vec<(String, u64)> = Vec::new();
-        if let Some(lister) = &self.backend.prefix_lister {
-            let mut page_token = None;
-            loop {
-                let options = PaginatedListOptions {
-                    page_token,
-                    ..PaginatedListOptions::default()
-                };
-                let page = lister
-                    .list_paginated(Some(prefix).filter(|prefix| !prefix.is_empty()), options)
-                    .await?;
-                listed.extend(page.result.objects.into_iter().map(key_and_size));
-                page_token = page.page_token.filter(|token| !token.is_empty());
-                if page_token.is_none() {
-                    break;
-                }
-            }
-        } else {
-            let dir = prefix
-                .rsplit_once('/')
-                .map(|(dir, _)| parse_object_path(dir))
-                .transpose()?;
-            listed = self
-                .backend
-                .objects
-                .list(dir.as_ref())
-                .map_ok(key_and_size)
-                .try_collect()
-                .await?;
+        let mut objects = match &self.backend.prefix_lister {
+            Some(lister) => list_all_pages(lister.as_ref(), prefix).await?,
+            None => self.list_enclosing_directory(prefix).await?,
+        };
+
+        objects.retain(|(key, _)| key.starts_with(prefix));
+        Ok(objects)
+    }
+
+    /// Lists the keys and sizes of all objects under the last directory that `prefix` names in full.
+    async fn list_enclosing_directory(
+        &self,
+        prefix: &str,
+    ) -> Result<Vec<(String, u64)>, RemoteStorageError> {
+        let dir = match prefix.rsplit_once('/') {
+            Some((dir, _)) => Some(parse_object_path(dir)?),
+            None => None,
+        };
+
+        let listing = self.backend.objects.list(dir.as_ref());
+        Ok(listing.map_ok(key_and_size).try_collect().await?)
+    }
+}
+
+/// Lists the keys and sizes of the objects whose keys start with `prefix`, with one request per page.
+async fn list_all_pages(
+    lister: &dyn PaginatedListStore,
+    prefix: &str,
+) -> Result<Vec<(String, u64)>, RemoteStorageError> {
+    let prefix = if prefix.is_empty() {
+        None
+    } else {
+        Some(prefix)
+    };
+    let mut objects = Vec::new();
+    let mut page_token = None;
+
+    loop {
+        let options = PaginatedListOptions {
+            page_token,
+            ..PaginatedListOptions::default()
+        };
+        let page = lister.list_paginated(prefix, options).await?;
+        objects.extend(page.result.objects.into_iter().map(key_and_size));
+
+        match page.page_token {
+            Some(token) if !token.is_empty() => page_token = Some(token),
+            Some(_) | None => return Ok(objects),
         }
-        listed.retain(|(key, _)| key.starts_with(prefix));
-        Ok(listed)
+    }
+}
+
+fn key_and_size(object: ObjectMeta) -> (String, u64) {
+    (object.location.to_string(), object.size)
+}
+
+fn remove_file_if_present(path: &std::path::Path) -> Result<(), RemoteStorageError> {
+    match std::fs::remove_file(path) {
+        Ok(()) => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => {
+            let reason = format!("failed to remove {}: {error}", path.display());
+            Err(RemoteStorageError::Unavailable(reason))
+        }
+    }
+}
+
+/// Aborts a multipart upload, and logs a warning if that fails. The operator needs to know, because the storage
+/// provider bills for the uploaded parts until they are removed.
+async fn abort_upload(upload: &mut dyn MultipartUpload) {
+    if let Err(error) = upload.abort().await {
+        tracing::warn!(%error, "failed to abort an upload; its parts remain in the store (a bucket lifecycle rule can remove them)");
     }
 }
 
@@ -549,34 +575,34 @@ impl RemoteSegmentStore {
 )]
 async fn read_body(
     buffers: Arc<BufferPool>,
-    found: GetResult,
+    response: GetResult,
 ) -> Result<Bytes, RemoteStorageError> {
-    let len = usize::try_from(found.range.end - found.range.start).unwrap_or(usize::MAX);
+    let start = response.range.start;
+    let len = usize::try_from(response.range.end - start).unwrap_or(usize::MAX);
     let failed = |reason: &dyn std::fmt::Display| {
-        RemoteStorageError::Unavailable(format!("{}: {reason}", found.meta.location))
+        RemoteStorageError::Unavailable(format!("{}: {reason}", response.meta.location))
     };
-    match found.payload {
+
+    match response.payload {
         GetResultPayload::File(file, _) => {
-            let start = found.range.start;
-            let read =
+            let task =
                 tokio::task::spawn_blocking(move || direct_io::read(&file, start, len, &buffers));
-            read.await
-                .map_err(|error| failed(&error))?
-                .map_err(|error| failed(&error))
+            let result = task.await.map_err(|error| failed(&error))?;
+            result.map_err(|error| failed(&error))
         }
         GetResultPayload::Stream(mut stream) => {
-            let (mut buffer, mut filled) = (buffers.take(len), 0);
+            let mut buffer = buffers.take(len);
+            let mut filled = 0;
             while let Some(chunk) = stream.try_next().await? {
-                let dest = buffer.get_mut(filled..filled + chunk.len());
-                dest.ok_or_else(|| failed(&"received more bytes than requested"))?
-                    .copy_from_slice(&chunk);
+                let Some(destination) = buffer.get_mut(filled..filled + chunk.len()) else {
+                    return Err(failed(&"received more bytes than requested"));
+                };
+                destination.copy_from_slice(&chunk);
                 filled += chunk.len();
             }
-            if filled < buffer.len() {
-                return Err(failed(&format!(
-                    "received only {filled} of {} bytes",
-                    buffer.len()
-                )));
+
+            if filled < len {
+                return Err(failed(&format!("received only {filled} of {len} bytes")));
             }
             Ok(buffers.to_pooled_bytes(buffer))
         }
@@ -591,25 +617,28 @@ struct UploadThrottle(Option<(u64, Instant)>);
 impl UploadThrottle {
     /// Counts `bytes` as sent, and returns how long their upload must pause. A new limit applies only to later bytes.
     fn record(&mut self, now: Instant, bytes: u64, bytes_per_second: u64) -> Duration {
-        let start = self
-            .0
-            .filter(|(limit, _)| *limit == bytes_per_second)
-            .map_or(now, |(_, until)| until.max(now));
-        let until = start + Duration::from_secs_f64(bytes as f64 / bytes_per_second.max(1) as f64);
+        let start = match self.0 {
+            Some((limit, busy_until)) if limit == bytes_per_second => busy_until.max(now),
+            Some(_) | None => now,
+        };
+        let transfer_time = Duration::from_secs_f64(bytes as f64 / bytes_per_second.max(1) as f64);
+
+        let until = start + transfer_time;
         self.0 = Some((bytes_per_second, until));
         until - now
     }
 }
 
 async fn with_timeout<T>(
-    read: impl Future<Output = Result<T, RemoteStorageError>>,
+    request: impl Future<Output = Result<T, RemoteStorageError>>,
 ) -> Result<T, RemoteStorageError> {
-    let late = |_| {
-        RemoteStorageError::Unavailable(format!("timed out after {} s", READ_TIMEOUT.as_secs()))
-    };
-    tokio::time::timeout(READ_TIMEOUT, read)
-        .await
-        .map_err(late)?
+    match tokio::time::timeout(READ_TIMEOUT, request).await {
+        Ok(result) => result,
+        Err(_elapsed) => {
+            let reason = format!("timed out after {} s", READ_TIMEOUT.as_secs());
+            Err(RemoteStorageError::Unavailable(reason))
+        }
+    }
 }
 
 fn parse_object_path(key: &str) -> Result<Path, RemoteStorageError> {
@@ -627,6 +656,7 @@ fn read_exact_at(
     let read = file
         .read_at(position, &mut bytes)
         .map_err(|error| RemoteStorageError::Disk(error.to_string()))?;
+
     if read < len {
         return Err(RemoteStorageError::Disk(format!(
             "read {read} bytes at position {position}, expected {len}"

@@ -47,9 +47,7 @@ pub(super) fn check_unused_config(
 ) -> Result<Option<String>, ConfigError> {
     let no_effect = |reason: &str| Ok(Some(format!("{name} has no effect: {reason}")));
     let unsupported = |advice: &str| Err(format!("{name} is not supported: {advice}").into());
-    let is_tuning =
-        |config: &&str| *config == name || (config.ends_with('.') && name.starts_with(config));
-    let class_name = value.rsplit('.').next().unwrap_or_default();
+
     match (name, &*value.to_ascii_lowercase()) {
         ("segment.format", "kafka")
         | ("storage.s3.storage.class", "standard")
@@ -63,9 +61,7 @@ pub(super) fn check_unused_config(
         ("storage.aws.certificate.check.enabled", _) => no_effect(
             "certificates are always verified. To trust a private CA, set storage.ssl.truststore.location",
         ),
-        ("storage.aws.credentials.provider.class", _)
-            if DEFAULT_CREDENTIAL_PROVIDERS.contains(&class_name) =>
-        {
+        ("storage.aws.credentials.provider.class", _) if is_default_credential_provider(value) => {
             no_effect("without an access key, the default credential sources are used")
         }
         ("storage.aws.credentials.provider.class" | "storage.aws.credentials.file", _) => {
@@ -77,29 +73,51 @@ pub(super) fn check_unused_config(
         _ if name.starts_with("storage.proxy.") => {
             unsupported("the node must be able to connect to the store directly")
         }
-        _ if PLUGIN_TUNING_CONFIGS.iter().any(is_tuning) => {
+        _ if is_plugin_tuning_config(name) => {
             no_effect("it applies only to Aiven's plugin for Kafka")
         }
-        _ => {
-            let advice = most_similar(name, known).map_or_else(
-                || "remove it".to_owned(),
-                |similar| format!("did you mean {similar}?"),
-            );
-            Err(format!(
-                "{name} is unknown or does not apply to this store configuration: {advice}"
-            )
-            .into())
-        }
+        _ => Err(unknown_config_error(name, known)),
     }
+}
+
+fn is_default_credential_provider(qualified_class: &str) -> bool {
+    let class_name = qualified_class.rsplit('.').next().unwrap_or_default();
+    DEFAULT_CREDENTIAL_PROVIDERS.contains(&class_name)
+}
+
+fn is_plugin_tuning_config(name: &str) -> bool {
+    PLUGIN_TUNING_CONFIGS.iter().any(|config| {
+        let is_prefix = config.ends_with('.');
+        if is_prefix {
+            name.starts_with(config)
+        } else {
+            name == *config
+        }
+    })
+}
+
+fn unknown_config_error(name: &str, known: &BTreeSet<String>) -> ConfigError {
+    let advice = match most_similar(name, known) {
+        Some(similar) => format!("did you mean {similar}?"),
+        None => "remove it".to_owned(),
+    };
+    format!("{name} is unknown or does not apply to this store configuration: {advice}").into()
 }
 
 /// Returns the known name that differs from `name` in the fewest dot-separated words, if they share enough of them.
 fn most_similar<'k>(name: &str, known: &'k BTreeSet<String>) -> Option<&'k String> {
     let words: BTreeSet<&str> = name.split('.').collect();
-    let scored = known.iter().filter_map(|candidate| {
-        let other: BTreeSet<&str> = candidate.split('.').collect();
-        let differing = words.symmetric_difference(&other).count();
-        (differing <= words.intersection(&other).count()).then_some((differing, candidate))
-    });
-    scored.min().map(|(_, candidate)| candidate)
+
+    let mut similar = Vec::new();
+    for candidate in known {
+        let candidate_words: BTreeSet<&str> = candidate.split('.').collect();
+        let differing_count = words.symmetric_difference(&candidate_words).count();
+        let shared_count = words.intersection(&candidate_words).count();
+        if differing_count <= shared_count {
+            similar.push((differing_count, candidate));
+        }
+    }
+
+    let (_, closest) = similar.into_iter().min()?;
+    Some(closest)
 }

@@ -1,7 +1,9 @@
 //! The store check: tries every kind of request that tiered storage relies on, using one small object.
 
 use super::read_back::ensure_same;
-use super::{RemoteSegmentStore, RemoteStorageError, parse_object_path, with_timeout};
+use super::{
+    RemoteSegmentStore, RemoteStorageError, abort_upload, parse_object_path, with_timeout,
+};
 use bytes::Bytes;
 use object_store::{ObjectStoreExt, PutPayload};
 use std::fmt;
@@ -27,6 +29,13 @@ pub enum CheckStep {
     List,
     /// Deletes the object twice, and confirms that it is gone.
     Delete,
+}
+
+impl CheckStep {
+    /// Attributes the error in `result`, if any, to this step.
+    fn attribute(self, result: Result<(), RemoteStorageError>) -> Result<(), StoreCheckError> {
+        result.map_err(|cause| StoreCheckError { step: self, cause })
+    }
 }
 
 impl fmt::Display for CheckStep {
@@ -72,65 +81,58 @@ impl RemoteSegmentStore {
     ///
     /// Returns the first step that failed.
     pub async fn check(&self, owner: &str, seed: u64) -> Result<(), StoreCheckError> {
-        let dir = format!(
-            "{}{CHECK_DIR_PREFIX}{owner}/",
-            self.settings.prefix.trim_start_matches('/')
-        );
+        let prefix = self.settings.prefix.trim_start_matches('/');
+        let dir = format!("{prefix}{CHECK_DIR_PREFIX}{owner}/");
         let key = format!("{dir}probe");
+
         let mut rng = SeededRng::new(seed);
         let contents: Bytes = (0..CHECK_OBJECT_BYTES / 8)
             .flat_map(|_| rng.next_u64().to_be_bytes())
             .collect();
-        let failed = |step| move |cause| StoreCheckError { step, cause };
-        with_timeout(self.check_upload(&key, contents.clone()))
-            .await
-            .map_err(failed(CheckStep::Upload))?;
+
+        let uploaded = with_timeout(self.check_upload(&key, contents.clone())).await;
+        CheckStep::Upload.attribute(uploaded)?;
+
         // Run the remaining steps even if one fails, so that the object is deleted.
-        let read = self
-            .check_read(&key, &contents)
-            .await
-            .map_err(failed(CheckStep::Read));
-        let listed = with_timeout(self.check_list(&dir, &key))
-            .await
-            .map_err(failed(CheckStep::List));
-        let deleted = with_timeout(self.check_delete(&key))
-            .await
-            .map_err(failed(CheckStep::Delete));
+        let read = self.check_read(&key, &contents).await;
+        let listed = with_timeout(self.check_list(&dir, &key)).await;
+        let deleted = with_timeout(self.check_delete(&key)).await;
+
         // A failed deletion matters more than a failed listing.
-        read.and(deleted).and(listed)
+        CheckStep::Read.attribute(read)?;
+        CheckStep::Delete.attribute(deleted)?;
+        CheckStep::List.attribute(listed)
     }
 
     async fn check_upload(&self, key: &str, contents: Bytes) -> Result<(), RemoteStorageError> {
-        let mut upload = self
-            .backend
-            .objects
-            .put_multipart(&parse_object_path(key)?)
-            .await?;
-        let mut done = upload.put_part(PutPayload::from(contents)).await;
-        if done.is_ok() {
-            done = upload.complete().await.map(drop);
+        let path = parse_object_path(key)?;
+        let mut upload = self.backend.objects.put_multipart(&path).await?;
+
+        let mut result = upload.put_part(PutPayload::from(contents)).await;
+        if result.is_ok() {
+            result = upload.complete().await.map(drop);
         }
-        match done {
-            Ok(()) => Ok(()),
-            Err(error) => Err(self.warn_if_abort_failed(upload.abort().await, error.into())),
+
+        if result.is_err() {
+            abort_upload(upload.as_mut()).await;
         }
+        Ok(result?)
     }
 
     async fn check_read(&self, key: &str, contents: &[u8]) -> Result<(), RemoteStorageError> {
-        let (start, end) = (contents.len() / 4, contents.len() / 2);
+        let start = contents.len() / 4;
+        let end = contents.len() / 2;
+
         let read = self.fetch_range(key, start as u64..end as u64).await?;
         ensure_same(key, *read == contents[start..end])
     }
 
     async fn check_list(&self, dir: &str, key: &str) -> Result<(), RemoteStorageError> {
-        if self
-            .list_prefix(dir)
-            .await?
-            .iter()
-            .any(|(listed, _)| listed == key)
-        {
+        let objects = self.list_prefix(dir).await?;
+        if objects.iter().any(|(listed_key, _)| listed_key == key) {
             return Ok(());
         }
+
         Err(RemoteStorageError::Unavailable(format!(
             "{key} exists but is missing from the listing"
         )))
@@ -141,6 +143,7 @@ impl RemoteSegmentStore {
         for _ in 0..2 {
             self.delete_objects([key.to_owned()]).await?;
         }
+
         // Accept any error, because S3 reports a missing object as 403 unless the whole bucket may be listed.
         if self.fetch_range(key, 0..1).await.is_ok() {
             return Err(RemoteStorageError::Unavailable(format!(

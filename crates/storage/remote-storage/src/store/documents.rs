@@ -12,6 +12,9 @@ use remote_log::layout::{self, Encryption, Manifest, ObjectDecodeError};
 /// The maximum size of a document, both stored and decoded.
 pub const MAX_DOCUMENT_BYTES: usize = 256 << 20;
 
+/// The JSON array in a document's first line: the decoded size, the CRC-32C of the stored body, and the data key.
+type DocumentHeader = (usize, u32, Option<Encryption>);
+
 /// The decoded contents of a document. It does not implement `Debug`, because a backup contains credentials.
 pub struct Document {
     /// The bytes that were written.
@@ -51,22 +54,30 @@ impl RemoteSegmentStore {
         let failed = |reason: String| {
             RemoteStorageError::Unavailable(format!("cannot write {key}: {reason}"))
         };
+
         if contents.len() > MAX_DOCUMENT_BYTES {
             return Err(failed(format!(
                 "it has {} bytes, and the limit is {MAX_DOCUMENT_BYTES}",
                 contents.len()
             )));
         }
+
         let mut body =
             layout::compress_chunk(contents).map_err(|error| failed(error.to_string()))?;
-        if let Some((_, cipher)) = &data_key.0 {
-            body = cipher.encrypt(&body).map_err(failed)?;
+        let mut encryption = None;
+        if let Some((key_encryption, cipher)) = &data_key.0 {
+            body = cipher
+                .encrypt(&body)
+                .map_err(|error| failed(error.to_string()))?;
+            encryption = Some(key_encryption);
         }
-        let encryption = data_key.0.as_ref().map(|(encryption, _)| encryption);
+
         let header = serde_json::json!([contents.len(), record::crc32c(&body), encryption]);
         let object = [format!("{header}\n").into_bytes(), body].concat();
-        let bytes = object.len() as u64;
-        self.put_object(key, object.into()).await.map(|()| bytes)
+        let stored_bytes = object.len() as u64;
+
+        self.put_object(key, object.into()).await?;
+        Ok(stored_bytes)
     }
 
     /// Reads a document. `key` includes the key prefix.
@@ -75,7 +86,8 @@ impl RemoteSegmentStore {
     ///
     /// Fails on an object store error, if the document is missing or corrupt, or if this node lacks its key pair.
     pub async fn get_document(&self, key: &str) -> Result<Document, RemoteStorageError> {
-        let decoded = self.decode_document(&self.get_object(key).await?).await;
+        let object = self.get_object(key).await?;
+        let decoded = self.decode_document(&object).await;
         decoded.map_err(|source| RemoteStorageError::Corrupt {
             key: key.to_owned(),
             source,
@@ -94,33 +106,40 @@ impl RemoteSegmentStore {
 
     async fn get_object(&self, key: &str) -> Result<Bytes, RemoteStorageError> {
         with_timeout(async {
-            let found = self.backend.objects.get(&parse_object_path(key)?).await?;
-            if found.meta.size > MAX_DOCUMENT_BYTES as u64 {
+            let response = self.backend.objects.get(&parse_object_path(key)?).await?;
+            if response.meta.size > MAX_DOCUMENT_BYTES as u64 {
                 let source = ObjectDecodeError::Document("it is too large");
                 return Err(RemoteStorageError::Corrupt {
                     key: key.to_owned(),
                     source,
                 });
             }
-            Ok(found.bytes().await?)
+
+            Ok(response.bytes().await?)
         })
         .await
     }
 
     async fn decode_document(&self, object: &[u8]) -> Result<Document, ObjectDecodeError> {
         let mut parts = object.splitn(2, |byte| *byte == b'\n');
-        let header = serde_json::from_slice::<(usize, u32, Option<Encryption>)>(
-            parts.next().unwrap_or_default(),
-        );
-        let header = header.ok().filter(|(len, ..)| *len <= MAX_DOCUMENT_BYTES);
-        let (len, checksum, encryption) =
-            header.ok_or(ObjectDecodeError::Document("its header is invalid"))?;
-        let body = parts.next().filter(|body| record::crc32c(body) == checksum);
-        let body = body.ok_or(ObjectDecodeError::Document("its checksum does not match"))?;
+
+        let header = parts.next().unwrap_or_default();
+        let (len, checksum, encryption) = match serde_json::from_slice::<DocumentHeader>(header) {
+            Ok((len, checksum, encryption)) if len <= MAX_DOCUMENT_BYTES => {
+                (len, checksum, encryption)
+            }
+            _ => return Err(ObjectDecodeError::Document("its header is invalid")),
+        };
+
+        let body = match parts.next() {
+            Some(body) if record::crc32c(body) == checksum => body,
+            _ => return Err(ObjectDecodeError::Document("its checksum does not match")),
+        };
 
         let contents = match &encryption {
             Some(encryption) => {
-                layout::open_chunk(&self.cipher(encryption).await?.decrypt(body)?, len)?
+                let cipher = self.cipher(encryption).await?;
+                layout::open_chunk(&cipher.decrypt(body)?, len)?
             }
             None => layout::open_chunk(body, len)?,
         };

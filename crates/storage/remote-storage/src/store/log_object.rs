@@ -4,13 +4,17 @@
 //! reads of the disk, and the object soon becomes the only copy.
 
 use super::{
-    RemoteSegmentStore, RemoteStorageError, UploadSource, parse_object_path, read_exact_at,
+    RemoteSegmentStore, RemoteStorageError, UploadSource, abort_upload, parse_object_path,
+    read_exact_at,
 };
 use crate::cipher::{Cipher, ENCRYPTION_OVERHEAD_BYTES};
 use object_store::{MultipartUpload, ObjectStoreExt, PutPayload};
 use record::{BatchHeader, RunningCrc32c};
 use remote_log::layout::{self, ChunkIndex};
 use std::sync::Arc;
+
+/// The bits of a batch's attributes that name its compression codec.
+const COMPRESSION_CODEC_MASK: i16 = 0b111;
 
 /// How the chunks of one segment are stored.
 struct ChunkFormat {
@@ -48,7 +52,7 @@ impl ChunkFormat {
         }
 
         if let Some(cipher) = &self.cipher {
-            bytes = cipher.encrypt(&bytes).map_err(RemoteStorageError::Disk)?;
+            bytes = cipher.encrypt(&bytes)?;
         }
 
         Ok(StoredChunk { bytes, file_crc })
@@ -79,11 +83,14 @@ impl RemoteSegmentStore {
             .send_chunks(&format, len, file, &mut multipart, bytes_per_second)
             .await;
 
-        let chunk_sizes = match (sent, multipart) {
-            (Err(error), Some(mut upload)) => {
-                return Err(self.warn_if_abort_failed(upload.abort().await, error));
+        let chunk_sizes = match sent {
+            Ok(chunk_sizes) => chunk_sizes,
+            Err(error) => {
+                if let Some(mut upload) = multipart {
+                    abort_upload(upload.as_mut()).await;
+                }
+                return Err(error);
             }
-            (sent, _) => sent?,
         };
 
         let chunk_bytes = self.settings.chunk_bytes;
@@ -91,7 +98,11 @@ impl RemoteSegmentStore {
             return Ok(ChunkIndex::variable_size(chunk_bytes, len, &chunk_sizes));
         }
 
-        let overhead = cipher.map_or(0, |_| ENCRYPTION_OVERHEAD_BYTES);
+        let overhead = if cipher.is_some() {
+            ENCRYPTION_OVERHEAD_BYTES
+        } else {
+            0
+        };
         Ok(ChunkIndex::fixed_size(chunk_bytes, len, overhead))
     }
 
@@ -180,5 +191,5 @@ fn is_compressed(file: &dyn UploadSource) -> Result<bool, RemoteStorageError> {
     let head = read_exact_at(file, 0, record::BATCH_OVERHEAD)?;
     let header =
         BatchHeader::parse(&head).map_err(|error| RemoteStorageError::Disk(error.to_string()))?;
-    Ok(header.attributes & 7 != 0)
+    Ok(header.attributes & COMPRESSION_CODEC_MASK != 0)
 }

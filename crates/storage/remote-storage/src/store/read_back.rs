@@ -6,7 +6,6 @@
 use super::{RemoteSegmentStore, RemoteStorageError, UploadSource, read_exact_at};
 use remote_log::layout::{self, Manifest, ObjectDecodeError, object_key};
 use remote_log::{RemoteSegment, TopicIdPartition};
-use std::collections::BTreeSet;
 
 impl RemoteSegmentStore {
     /// Compares a segment's objects with the `file`, `indexes` object and `manifest` that were just uploaded.
@@ -18,39 +17,56 @@ impl RemoteSegmentStore {
         manifest: &Manifest,
     ) -> Result<(), RemoteStorageError> {
         let key = |suffix| object_key(&self.settings.prefix, tp, segment, suffix);
+
         let stored = self.fetch_manifest(tp, segment).await?;
-        let is_same = (&stored.indexes, &stored.encryption)
-            == (&manifest.indexes, &manifest.encryption)
+        let is_same_manifest = stored.indexes == manifest.indexes
+            && stored.encryption == manifest.encryption
             && stored.chunks.file_bytes == manifest.chunks.file_bytes;
-        ensure_same(&key(layout::MANIFEST_SUFFIX), is_same)?;
+        ensure_same(&key(layout::MANIFEST_SUFFIX), is_same_manifest)?;
+
+        let indexes_key = key(layout::INDEXES_SUFFIX);
         let stored_indexes = self
-            .fetch_range(&key(layout::INDEXES_SUFFIX), 0..indexes.len() as u64)
+            .fetch_range(&indexes_key, 0..indexes.len() as u64)
             .await?;
-        ensure_same(&key(layout::INDEXES_SUFFIX), *stored_indexes == *indexes)?;
-        let count = stored.chunks.chunk_count();
-        for at in BTreeSet::from([0, count.saturating_sub(1)])
-            .into_iter()
-            .filter(|at| *at < count)
-        {
-            let original = stored.chunks.original_range(at);
-            let len = usize::try_from(original.end - original.start).unwrap_or(usize::MAX);
-            let range = stored.chunks.stored_range(at);
-            let mut chunk = self
-                .fetch_part((tp, segment), &stored, layout::LOG_SUFFIX, range)
+        ensure_same(&indexes_key, *stored_indexes == *indexes)?;
+
+        let chunk_count = stored.chunks.chunk_count();
+        if chunk_count > 0 {
+            self.read_back_chunk((tp, segment), file, &stored, 0)
                 .await?;
-            if stored.is_compressed {
-                let corrupt = |source| RemoteStorageError::Corrupt {
-                    key: key(layout::LOG_SUFFIX),
-                    source,
-                };
-                chunk = layout::open_chunk(&chunk, len).map_err(corrupt)?.into();
-            }
-            ensure_same(
-                &key(layout::LOG_SUFFIX),
-                chunk == read_exact_at(file, original.start, len)?,
-            )?;
+        }
+        if chunk_count > 1 {
+            self.read_back_chunk((tp, segment), file, &stored, chunk_count - 1)
+                .await?;
         }
         Ok(())
+    }
+
+    /// Compares one chunk of a segment's log object with the same range of `file`.
+    async fn read_back_chunk(
+        &self,
+        (tp, segment): (&TopicIdPartition, &RemoteSegment),
+        file: &dyn UploadSource,
+        manifest: &Manifest,
+        chunk: u64,
+    ) -> Result<(), RemoteStorageError> {
+        let key = object_key(&self.settings.prefix, tp, segment, layout::LOG_SUFFIX);
+        let original = manifest.chunks.original_range(chunk);
+        let len = usize::try_from(original.end - original.start).unwrap_or(usize::MAX);
+
+        let stored_range = manifest.chunks.stored_range(chunk);
+        let mut remote_bytes = self
+            .fetch_part((tp, segment), manifest, layout::LOG_SUFFIX, stored_range)
+            .await?;
+        if manifest.is_compressed {
+            match layout::open_chunk(&remote_bytes, len) {
+                Ok(decompressed) => remote_bytes = decompressed.into(),
+                Err(source) => return Err(RemoteStorageError::Corrupt { key, source }),
+            }
+        }
+
+        let local_bytes = read_exact_at(file, original.start, len)?;
+        ensure_same(&key, remote_bytes == local_bytes)
     }
 }
 
@@ -59,6 +75,7 @@ pub(super) fn ensure_same(key: &str, is_same: bool) -> Result<(), RemoteStorageE
     if is_same {
         return Ok(());
     }
+
     let source = ObjectDecodeError::Chunk(
         "the store returned data that differs from what was uploaded".to_owned(),
     );
