@@ -107,20 +107,25 @@ impl Backup {
     /// deleted before it, or belong to another cluster.
     #[must_use]
     pub fn unknown_topics(&self, stored: &[StoredTopic]) -> Vec<StoredTopic> {
-        let mut known = BTreeSet::new();
+        let mut used_ids = BTreeSet::new();
 
         for topic in &self.topics {
-            known.insert(topic.id);
+            used_ids.insert(topic.id);
 
             // A restored topic has the segments of its predecessors.
-            let directories = topic.partitions.iter().flat_map(|one| &one.directories);
+            let directories = topic
+                .partitions
+                .iter()
+                .flat_map(|partition| &partition.directories);
             for directory in directories {
                 let topic_dir = directory.path.split('/').next().unwrap_or_default();
-                known.extend(parse_topic_dir(topic_dir).map(|(_, id)| id));
+                if let Some((_, id)) = parse_topic_dir(topic_dir) {
+                    used_ids.insert(id);
+                }
             }
         }
 
-        let unknown = stored.iter().filter(|topic| !known.contains(&topic.id));
+        let unknown = stored.iter().filter(|topic| !used_ids.contains(&topic.id));
         unknown.cloned().collect()
     }
 
@@ -153,6 +158,8 @@ impl TopicBackup {
         value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     }
 
+    /// Adds the tiered storage and the partitions that the topic has gained since the backup, according to its `stored`
+    /// segments. Describes in `changes` what it adds, and why it leaves segments out.
     fn extend_to_stored(&mut self, stored: &StoredTopic, changes: &mut Vec<String>) {
         let name = &self.name;
         let deletes_segments = self.is_enabled("remote.log.delete.on.disable");
@@ -229,6 +236,7 @@ impl SegmentKey<'_> {
 
 /// Splits `TOPIC-TOPIC_ID`. Both parts can contain dashes.
 fn parse_topic_dir(dir: &str) -> Option<(&str, Uuid)> {
-    let (name, id) = dir.split_at_checked(dir.len().checked_sub(TOPIC_ID_CHARS)?)?;
+    let id_start = dir.len().checked_sub(TOPIC_ID_CHARS)?;
+    let (name, id) = dir.split_at_checked(id_start)?;
     Some((name.strip_suffix('-')?, id.parse().ok()?))
 }

@@ -91,55 +91,24 @@ impl Backup {
         node_config: &dyn Fn(&str) -> Option<String>,
         copies_compacted: bool,
     ) -> Result<Backup, ConfigError> {
-        let by_resource = |kind| {
-            image
-                .config_resources(kind)
-                .map(|name| (name.to_owned(), configs_of(image, kind, name)))
-                .collect_map()
-        };
-        let topics = image
-            .topics()
-            .iter()
-            .filter(|topic| is_backed_up(topic.name()) && !is_being_restored(image, topic.name()));
-        let topics = topics.map(|topic| capture_topic(image, topic, node_config, copies_compacted));
-        let mut topics = topics.collect::<Result<Vec<_>, _>>()?;
+        let mut topics = Vec::new();
+        for topic in image.topics().iter() {
+            if is_backed_up(topic.name()) && !is_being_restored(image, topic.name()) {
+                topics.push(capture_topic(image, topic, node_config, copies_compacted)?);
+            }
+        }
         topics.sort_by(|a, b| a.name.cmp(&b.name));
-        let users = image.scram_credentials().map(|user| UserBackup {
-            name: user.name.to_string(),
-            mechanism: user.mechanism,
-            iterations: user.iterations,
-            salt: user.salt.to_vec(),
-            stored_key: user.stored_key.to_vec(),
-            server_key: user.server_key.to_vec(),
-        });
-        let acls = image.acls().map(|acl| AclBackup {
-            codes: [
-                acl.resource_type,
-                acl.pattern_type,
-                acl.operation,
-                acl.permission_type,
-            ],
-            resource: acl.resource_name.to_string(),
-            principal: acl.principal.to_string(),
-            host: acl.host.to_string(),
-        });
-        let quotas = image.quota_entities().map(|entity| QuotaBackup {
-            entity: entity.clone(),
-            values: image
-                .entity_quotas(entity)
-                .map(|(name, value)| (name.to_owned(), value.to_string()))
-                .collect_map(),
-        });
+
         Ok(Backup {
             version: FORMAT_VERSION,
             topics,
             cluster_configs: configs_of(image, BROKER_RESOURCE_TYPE, ""),
             retention_defaults: retention_defaults(node_config)?,
-            group_configs: by_resource(GROUP_RESOURCE_TYPE),
-            client_metrics: by_resource(CLIENT_METRICS_RESOURCE_TYPE),
-            users: users.collect(),
-            acls: acls.collect(),
-            quotas: quotas.collect(),
+            group_configs: configs_by_resource(image, GROUP_RESOURCE_TYPE),
+            client_metrics: configs_by_resource(image, CLIENT_METRICS_RESOURCE_TYPE),
+            users: capture_users(image),
+            acls: capture_acls(image),
+            quotas: capture_quotas(image),
             next_producer_id: image.next_producer_id(),
             ..Backup::default()
         })
@@ -148,38 +117,33 @@ impl Backup {
     /// Starts this backup with the partitions and groups of the previous one, so that whatever cannot be read now keeps
     /// its earlier state. Drops each log copy that has a chunk whose key is not in `stored_chunks`.
     pub fn inherit(&mut self, previous: Option<Backup>, stored_chunks: &BTreeSet<String>) {
-        let none = || Backup {
+        let previous = previous.unwrap_or_else(|| Backup {
             time_ms: self.time_ms,
             groups_complete_at_ms: self.time_ms,
             ..Backup::default()
-        };
-        let Backup {
-            time_ms,
-            topics,
-            groups,
-            groups_complete_at_ms,
-            losses,
-            ..
-        } = previous.unwrap_or_else(none);
-        self.losses = losses;
+        });
+
+        self.losses = previous.losses;
         self.losses
             .retain(|loss| self.time_ms.abs_diff(loss.time_ms) < LOSS_RETENTION_MS);
-        (self.groups, self.groups_complete_at_ms) = (groups, groups_complete_at_ms);
-        let mut earlier: BTreeMap<Uuid, TopicBackup> = topics
-            .into_iter()
-            .map(|topic| (topic.id, topic))
-            .collect_map();
+        self.groups = previous.groups;
+        self.groups_complete_at_ms = previous.groups_complete_at_ms;
+
+        let mut previous_partitions = BTreeMap::new();
+        for topic in previous.topics {
+            previous_partitions.insert(topic.id, topic.partitions);
+        }
+
         for topic in &mut self.topics {
-            let mut inherited = earlier
-                .remove(&topic.id)
-                .into_iter()
-                .flat_map(|topic| topic.partitions);
-            for partition in &mut topic.partitions {
-                let new = PartitionBackup {
-                    complete_at_ms: time_ms,
-                    ..PartitionBackup::default()
-                };
-                *partition = inherited.next().unwrap_or(new);
+            // A partition that is new had no records at the time of the previous backup.
+            let new_partition = PartitionBackup {
+                complete_at_ms: previous.time_ms,
+                ..PartitionBackup::default()
+            };
+            let mut partitions = previous_partitions.remove(&topic.id).unwrap_or_default();
+            partitions.resize(topic.partitions.len(), new_partition);
+
+            for partition in &mut partitions {
                 let is_stored = partition
                     .copy
                     .chunks
@@ -189,6 +153,7 @@ impl Backup {
                     partition.copy = LogCopy::default();
                 }
             }
+            topic.partitions = partitions;
         }
     }
 
@@ -218,46 +183,35 @@ impl Backup {
     /// their configs exclude.
     #[must_use]
     pub fn complete_at_ms(&self) -> i64 {
-        let included = self
-            .topics
-            .iter()
-            .filter(|topic| topic.coverage.exclusion_reason().is_none());
-        let times = included
-            .flat_map(|topic| &topic.partitions)
-            .map(|partition| partition.complete_at_ms);
-        let omitted = self
-            .omission
-            .iter()
-            .map(|omission| omission.last_complete.time_ms);
+        let mut complete_at_ms = self.groups_complete_at_ms;
+        if let Some(omission) = &self.omission {
+            complete_at_ms = complete_at_ms.min(omission.last_complete.time_ms);
+        }
 
-        times
-            .chain(omitted)
-            .fold(self.groups_complete_at_ms, i64::min)
+        for topic in &self.topics {
+            if topic.coverage.exclusion_reason().is_some() {
+                continue;
+            }
+            for partition in &topic.partitions {
+                complete_at_ms = complete_at_ms.min(partition.complete_at_ms);
+            }
+        }
+        complete_at_ms
     }
 
     /// Describes what this backup failed to store, with at most one line for omissions, the groups and each topic.
     #[must_use]
     pub fn problems(&self) -> Vec<String> {
-        let of_topics = self.topics.iter().filter_map(|topic| {
-            let partitions = topic.partitions.iter().enumerate();
-            let mut failed = partitions
-                .filter_map(|(index, partition)| Some((index, partition.problem.as_ref()?)));
-            let (index, problem) = failed.next()?;
-            Some(match failed.count() {
-                0 => format!("{}-{index}: {problem}", topic.name),
-                others => format!("{}-{index} and {others} more: {problem}", topic.name),
-            })
-        });
-        let omitted = self
-            .omission
-            .iter()
-            .map(|omission| omission.description.clone());
-        let of_groups = self
-            .groups_problem
-            .iter()
-            .map(|problem| format!("group offsets: {problem}"));
+        let mut problems = Vec::new();
+        if let Some(omission) = &self.omission {
+            problems.push(omission.description.clone());
+        }
+        if let Some(problem) = &self.groups_problem {
+            problems.push(format!("group offsets: {problem}"));
+        }
 
-        omitted.chain(of_groups).chain(of_topics).collect()
+        problems.extend(self.topics.iter().filter_map(TopicBackup::problem));
+        problems
     }
 
     /// Returns the chunks of all copied partitions.
@@ -266,6 +220,25 @@ impl Backup {
             .iter()
             .flat_map(|topic| &topic.partitions)
             .flat_map(|partition| &partition.copy.chunks)
+    }
+}
+
+impl TopicBackup {
+    /// Describes the problem of the first partition that has one, and counts the others.
+    fn problem(&self) -> Option<String> {
+        let mut failed = Vec::new();
+        for (index, partition) in self.partitions.iter().enumerate() {
+            if let Some(problem) = &partition.problem {
+                failed.push((index, problem));
+            }
+        }
+
+        let name = &self.name;
+        let ((index, problem), others) = failed.split_first()?;
+        match others.len() {
+            0 => Some(format!("{name}-{index}: {problem}")),
+            count => Some(format!("{name}-{index} and {count} more: {problem}")),
+        }
     }
 }
 
@@ -312,24 +285,32 @@ impl PartitionBackup {
     pub fn copy_resume_offset(&self, now_ms: i64, delete_retention_ms: i64) -> Option<i64> {
         let last = self.copy.chunks.last()?;
         let is_prefix = self.log_start < last.end_offset && self.is_copy_in_log();
+        let age_ms = now_ms.saturating_sub(self.copy.started_at_ms);
+        if !is_prefix || age_ms >= MAX_COPY_AGE_MS {
+            return None;
+        }
+
         let (full, increments) = self
             .copy
             .chunks
             .split_at_checked(self.copy.full_copy_chunks)?;
         let is_unchanged = increments.is_empty() && last.end_offset == self.high_watermark;
-        let age_ms = now_ms.saturating_sub(self.copy.started_at_ms);
+        if is_unchanged {
+            return Some(last.end_offset);
+        }
+
         // After this time, compaction may have removed a tombstone that the copy has not seen.
-        let is_recent = age_ms < delete_retention_ms;
-        let bytes = |chunks: &[RecordChunk]| {
-            chunks
-                .iter()
-                .map(|chunk| chunk.bytes)
-                .fold(0, u64::saturating_add)
-        };
-        let is_small = increments.len() < MAX_INCREMENTAL_CHUNKS
-            && bytes(increments) <= bytes(full).saturating_add(INCREMENT_ALLOWANCE_BYTES);
-        (is_prefix && age_ms < MAX_COPY_AGE_MS && (is_unchanged || (is_recent && is_small)))
-            .then_some(last.end_offset)
+        if age_ms >= delete_retention_ms {
+            return None;
+        }
+
+        let max_increment_bytes = total_bytes(full).saturating_add(INCREMENT_ALLOWANCE_BYTES);
+        if increments.len() >= MAX_INCREMENTAL_CHUNKS
+            || total_bytes(increments) > max_increment_bytes
+        {
+            return None;
+        }
+        Some(last.end_offset)
     }
 
     /// Removes the chunks of an earlier copy from the first one that has records which the log has lost since. The
@@ -350,6 +331,13 @@ impl PartitionBackup {
             self.copy.started_at_ms = 0;
         }
     }
+}
+
+fn total_bytes(chunks: &[RecordChunk]) -> u64 {
+    chunks
+        .iter()
+        .map(|chunk| chunk.bytes)
+        .fold(0, u64::saturating_add)
 }
 
 fn restore_origin(image: &MetadataImage, topic: &str) -> Option<RestoreOrigin> {
@@ -379,6 +367,53 @@ fn configs_of(image: &MetadataImage, kind: i8, resource: &str) -> Configs {
         .collect_map()
 }
 
+/// Returns the configs of each resource of the type `kind`, by resource name.
+fn configs_by_resource(image: &MetadataImage, kind: i8) -> BTreeMap<String, Configs> {
+    image
+        .config_resources(kind)
+        .map(|name| (name.to_owned(), configs_of(image, kind, name)))
+        .collect_map()
+}
+
+fn capture_users(image: &MetadataImage) -> Vec<UserBackup> {
+    let users = image.scram_credentials().map(|user| UserBackup {
+        name: user.name.to_string(),
+        mechanism: user.mechanism,
+        iterations: user.iterations,
+        salt: user.salt.to_vec(),
+        stored_key: user.stored_key.to_vec(),
+        server_key: user.server_key.to_vec(),
+    });
+    users.collect()
+}
+
+fn capture_acls(image: &MetadataImage) -> Vec<AclBackup> {
+    let acls = image.acls().map(|acl| AclBackup {
+        codes: [
+            acl.resource_type,
+            acl.pattern_type,
+            acl.operation,
+            acl.permission_type,
+        ],
+        resource: acl.resource_name.to_string(),
+        principal: acl.principal.to_string(),
+        host: acl.host.to_string(),
+    });
+    acls.collect()
+}
+
+fn capture_quotas(image: &MetadataImage) -> Vec<QuotaBackup> {
+    let quotas = image.quota_entities().map(|entity| QuotaBackup {
+        entity: entity.clone(),
+        values: image
+            .entity_quotas(entity)
+            .map(|(name, value)| (name.to_owned(), value.to_string()))
+            .collect_map(),
+    });
+    quotas.collect()
+}
+
+/// Captures the definition of a topic, and decides how its records are backed up. Its partitions have no state yet.
 fn capture_topic(
     image: &MetadataImage,
     topic: &TopicImage,
@@ -386,42 +421,55 @@ fn capture_topic(
     copies_compacted: bool,
 ) -> Result<TopicBackup, ConfigError> {
     let name = topic.name().to_string();
+
     let mut configs = configs_of(image, TOPIC_RESOURCE_TYPE, &name);
-    configs.retain(|key, _| {
-        key != RestoreSource::CONFIG_NAME
-            && !key.starts_with("thalweg.mirror.")
-            && !key.ends_with(".throttled.replicas")
-    });
+    configs.retain(|name, _| is_backed_up_config(name));
     let config = TopicConfig::resolve(node_config, &configs)
         .map_err(|error| format!("topic {name}: {error}"))?;
-    let coverage = match config.remote_log {
-        Some(remote)
-            if remote.copy_enabled && (remote.copy_lag_ms == 0 || remote.copy_lag_bytes == 0) =>
-        {
-            Coverage::Tiered
-        }
-        Some(_) => Coverage::TieredWithDelay,
-        None if name == SCHEMAS_TOPIC || (config.is_compacted && copies_compacted) => {
-            Coverage::Copied
-        }
-        None if config.is_compacted => Coverage::CopyDisabled,
-        None => Coverage::NotTiered,
-    };
+
     let partitions = || topic.partitions_from(0).map(|(_, partition)| partition);
-    let replicas = partitions()
+    let replica_count = partitions()
         .map(|partition| partition.replicas.len() - partition.adding.len())
-        .max();
+        .max()
+        .unwrap_or(1);
+    let leader_epoch = partitions()
+        .map(|partition| partition.leader_epoch.0)
+        .max()
+        .unwrap_or(0);
+
     Ok(TopicBackup {
+        coverage: coverage_of(&name, &config, copies_compacted),
         name,
         id: topic.id(),
-        replication_factor: i16::try_from(replicas.unwrap_or(1)).unwrap_or(i16::MAX),
-        leader_epoch: partitions()
-            .map(|partition| partition.leader_epoch.0)
-            .max()
-            .unwrap_or(0),
+        replication_factor: i16::try_from(replica_count).unwrap_or(i16::MAX),
+        leader_epoch,
         configs,
         delete_retention_ms: config.delete_retention_ms,
-        coverage,
         partitions: vec![PartitionBackup::default(); topic.partition_count()],
     })
+}
+
+/// Returns whether backups include a topic config. They omit the state of restores, mirrors and reassignments.
+fn is_backed_up_config(name: &str) -> bool {
+    name != RestoreSource::CONFIG_NAME
+        && !name.starts_with("thalweg.mirror.")
+        && !name.ends_with(".throttled.replicas")
+}
+
+fn coverage_of(topic: &str, config: &TopicConfig, copies_compacted: bool) -> Coverage {
+    if let Some(remote) = &config.remote_log {
+        let uploads_without_lag = remote.copy_lag_ms == 0 || remote.copy_lag_bytes == 0;
+        if remote.copy_enabled && uploads_without_lag {
+            return Coverage::Tiered;
+        }
+        return Coverage::TieredWithDelay;
+    }
+
+    if topic == SCHEMAS_TOPIC || (config.is_compacted && copies_compacted) {
+        Coverage::Copied
+    } else if config.is_compacted {
+        Coverage::CopyDisabled
+    } else {
+        Coverage::NotTiered
+    }
 }

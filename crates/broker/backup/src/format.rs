@@ -154,12 +154,11 @@ impl PartitionBackup {
     /// Returns the leader epochs as a history.
     #[must_use]
     pub fn epoch_history(&self) -> LeaderEpochHistory {
-        LeaderEpochHistory::new(
-            self.epochs
-                .iter()
-                .map(|(epoch, at)| (LeaderEpoch(*epoch), Offset(*at)))
-                .collect(),
-        )
+        let entries = self
+            .epochs
+            .iter()
+            .map(|&(epoch, start)| (LeaderEpoch(epoch), Offset(start)));
+        LeaderEpochHistory::new(entries.collect())
     }
 }
 

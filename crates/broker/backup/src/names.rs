@@ -36,9 +36,9 @@ impl BackupName {
             .strip_suffix(".backup")?
             .split_once('/')?;
         let (sequence, id) = file.split_once('-')?;
-        let instance = InstanceId(instance.parse().ok()?);
+
         Some(BackupName {
-            instance,
+            instance: InstanceId(instance.parse().ok()?),
             sequence: sequence.parse().ok()?,
             id: id.parse().ok()?,
         })
@@ -88,16 +88,20 @@ pub fn unused_chunks(
     used: &BTreeSet<String>,
 ) -> Vec<String> {
     let dir = records_dir(oldest.instance);
-    let sequence = |key: &str| {
-        key.strip_prefix(&dir)?
-            .split_once('-')?
-            .0
-            .parse::<u64>()
-            .ok()
-    };
-    stored
-        .difference(used)
-        .filter(|key| sequence(key).is_some_and(|at| at < oldest.sequence))
-        .cloned()
-        .collect()
+
+    let mut unused = Vec::new();
+    for key in stored.difference(used) {
+        if let Some(sequence) = chunk_sequence(&dir, key)
+            && sequence < oldest.sequence
+        {
+            unused.push(key.clone());
+        }
+    }
+    unused
+}
+
+/// Returns the sequence number of the backup that wrote a chunk, if `key` is that of a chunk under `records_dir`.
+fn chunk_sequence(records_dir: &str, key: &str) -> Option<u64> {
+    let (sequence, _) = key.strip_prefix(records_dir)?.split_once('-')?;
+    sequence.parse().ok()
 }

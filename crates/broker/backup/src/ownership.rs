@@ -95,14 +95,19 @@ impl Ownership {
     pub fn status(
         &self,
         former: InstanceId,
-        its_copy: Option<&Ownership>,
-        its_heartbeat: Option<Heartbeat>,
+        former_copy: Option<&Ownership>,
+        former_heartbeat: Option<Heartbeat>,
         now_ms: i64,
     ) -> OwnershipStatus {
-        let is_new = self.former.get(&former) != Some(&its_heartbeat);
-        if its_copy.is_some_and(|copy| copy.owner != self.owner) {
-            OwnershipStatus::Superseded
-        } else if is_new && its_heartbeat.is_some_and(|heartbeat| heartbeat.is_recent(now_ms)) {
+        let has_other_owner = former_copy.is_some_and(|copy| copy.owner != self.owner);
+        if has_other_owner {
+            return OwnershipStatus::Superseded;
+        }
+
+        let has_heartbeat_changed = self.former.get(&former) != Some(&former_heartbeat);
+        let is_heartbeat_recent =
+            former_heartbeat.is_some_and(|heartbeat| heartbeat.is_recent(now_ms));
+        if has_heartbeat_changed && is_heartbeat_recent {
             OwnershipStatus::FormerOwnerRunning
         } else {
             OwnershipStatus::Exclusive

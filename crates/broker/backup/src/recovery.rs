@@ -23,10 +23,16 @@ impl RecoveredLog {
     /// Returns the largest timestamp (ms) of the last segment or batch, or `None` if there is none.
     #[must_use]
     pub fn last_timestamp_ms(&self) -> Option<i64> {
-        let of_segment = self.segments.last().map(|segment| segment.max_timestamp.0);
-        of_segment
-            .or(self.chunks.last().map(|chunk| chunk.last_timestamp_ms))
-            .filter(|time| *time >= 0)
+        let timestamp_ms = match self.segments.last() {
+            Some(segment) => segment.max_timestamp.0,
+            None => self.chunks.last()?.last_timestamp_ms,
+        };
+
+        if timestamp_ms >= 0 {
+            Some(timestamp_ms)
+        } else {
+            None
+        }
     }
 
     /// Returns the offset at which a group that had reached `offset` continues.
@@ -76,9 +82,9 @@ impl PartitionBackup {
             return candidates;
         };
         for segment in truncated {
-            if segment.last_offset < latest.last_offset
-                && last_epoch(&segment) <= last_epoch(&latest)
-            {
+            let precedes_latest = segment.last_offset < latest.last_offset
+                && last_epoch(&segment) <= last_epoch(&latest);
+            if precedes_latest {
                 candidates.apply(RemoteLogMetadataEvent::SegmentAdded(segment));
             }
         }
@@ -99,6 +105,7 @@ impl PartitionBackup {
         let Some(latest) = candidates.latest_segment() else {
             return self.recover_nothing();
         };
+
         // A log drops the epochs of deleted records, so its history can show a deletion that followed the backup.
         let first_known = history
             .entries()
@@ -108,11 +115,9 @@ impl PartitionBackup {
         let end = latest.end_offset();
 
         // `history` says nothing about the records after `latest`.
-        let diverges_earlier = |segment: &&RemoteSegment| {
-            let divergence = history.matching_end(segment);
-            divergence.is_some_and(|offset| offset < segment.end_offset().min(end))
-        };
-        let divergent = stored.iter().filter(diverges_earlier);
+        let divergent = stored
+            .iter()
+            .filter(|segment| diverges_before(segment, history, end));
         let matching = candidates
             .segments()
             .filter(|segment| history.matches_segment(segment));
@@ -150,6 +155,7 @@ impl PartitionBackup {
         let Some(end) = chunks.last().map(|last| last.end_offset) else {
             return self.recover_nothing();
         };
+
         RecoveredLog {
             start: self.log_start,
             end,
@@ -171,14 +177,12 @@ impl PartitionBackup {
     /// Returns the number of offsets that existed at the time of the backup and are not in `log`.
     #[must_use]
     pub fn missing_offsets(&self, log: &RecoveredLog) -> i64 {
-        let restored = log
-            .end
-            .min(self.high_watermark)
-            .saturating_sub(log.start.max(self.log_start));
-        self.high_watermark
-            .saturating_sub(self.log_start)
-            .saturating_sub(restored.max(0))
-            .max(0)
+        let restored_start = log.start.max(self.log_start);
+        let restored_end = log.end.min(self.high_watermark);
+        let restored_count = restored_end.saturating_sub(restored_start).max(0);
+
+        let backed_up_count = self.high_watermark.saturating_sub(self.log_start);
+        backed_up_count.saturating_sub(restored_count).max(0)
     }
 }
 
@@ -200,11 +204,16 @@ impl TopicBackup {
     /// producers too.
     #[must_use]
     pub fn restored_epoch(&self) -> LeaderEpoch {
-        LeaderEpoch(
-            self.abort_marker_epoch()
-                .0
-                .saturating_add(LeaderEpoch::CLUSTER_GAP),
-        )
+        let marker_epoch = self.abort_marker_epoch();
+        LeaderEpoch(marker_epoch.0.saturating_add(LeaderEpoch::CLUSTER_GAP))
+    }
+}
+
+/// Returns whether `segment` starts with records of the log that has `history`, but has others before the offset `end`.
+fn diverges_before(segment: &RemoteSegment, history: &LeaderEpochHistory, end: Offset) -> bool {
+    match history.matching_end(segment) {
+        Some(divergence) => divergence < segment.end_offset().min(end),
+        None => false,
     }
 }
 

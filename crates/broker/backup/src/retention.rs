@@ -52,6 +52,8 @@ pub fn retention_defaults(node_config: NodeConfig<'_>) -> Result<Configs, Config
         (false, true) => "delete",
         (false, false) => "",
     };
+
+    // The values are in the order of `DEFAULTS`.
     let values = [
         policy.to_owned(),
         defaults.retention_bytes.max(-1).to_string(),
@@ -89,7 +91,12 @@ impl Expiry {
         for log in logs {
             expiry.add_log(log, config, now_ms);
         }
-        (expiry.offsets > 0).then_some(expiry)
+
+        if expiry.offsets > 0 {
+            Some(expiry)
+        } else {
+            None
+        }
     }
 
     /// Applies the rules of retention: whole segments are deleted from the start of the log.
@@ -223,9 +230,10 @@ impl TopicBackup {
         }
 
         let after = TopicConfig::resolve(node_config, &self.configs)?;
-        let Some((before, after)) = before.remote_log.zip(after.remote_log) else {
+        let (Some(before), Some(after)) = (before.remote_log, after.remote_log) else {
             return Ok(());
         };
+
         // Without uploads, the local log must have the same limits as the whole log.
         if !before.copy_enabled {
             self.configs
