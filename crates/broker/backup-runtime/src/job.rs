@@ -108,34 +108,25 @@ impl BackupJob<'_> {
         };
 
         let (previous_name, previous) = self.read_previous(&names).await?.unzip();
-        let last_complete = match &previous {
-            Some(Backup {
-                omission: Some(omission),
-                ..
-            }) => omission.last_complete,
-            _ => LastComplete {
-                time_ms: previous
-                    .as_ref()
-                    .map_or(self.time_ms, |previous| previous.time_ms),
-                backup_id: previous_name.unwrap_or(name).id,
-            },
-        };
+        let last_complete = self.last_complete(previous.as_ref(), previous_name.unwrap_or(name));
 
         if self.compacted_max_bytes > 0 {
-            backup.cover_application_topics(&self.known_group_ids(previous.as_ref()).await);
+            let group_ids = self.known_group_ids(previous.as_ref()).await;
+            backup.cover_application_topics(&group_ids);
         }
-        backup.inherit(
-            previous,
-            &self.store.list(&backup::records_dir(instance)).await?,
-        );
+        let stored_chunks = self.store.list(&backup::records_dir(instance)).await?;
+        backup.inherit(previous, &stored_chunks);
 
         self.read_groups(&mut backup).await;
         let truncated = self.store_records(name, &mut backup).await;
         self.mark_running_applications(&mut backup).await;
 
-        if let Some((partition, previous)) = truncated.zip(previous_name) {
-            backup.add_loss(partition, previous.id);
+        if let Some(partition) = truncated
+            && let Some(previous_name) = previous_name
+        {
+            backup.add_loss(partition, previous_name.id);
         }
+
         // Logs are read by name, so a topic that was deleted meanwhile may have the records of its successor.
         let image = (self.image)();
         backup
@@ -147,6 +138,24 @@ impl BackupJob<'_> {
             .write(&name.key(), &to_json(&backup), self.bytes_per_second)
             .await?;
         Ok((name, backup))
+    }
+
+    /// Returns the last backup that omitted nothing. `name` is that of `previous`, or else of this backup.
+    fn last_complete(&self, previous: Option<&Backup>, name: BackupName) -> LastComplete {
+        let Some(previous) = previous else {
+            return LastComplete {
+                time_ms: self.time_ms,
+                backup_id: name.id,
+            };
+        };
+
+        match &previous.omission {
+            Some(omission) => omission.last_complete,
+            None => LastComplete {
+                time_ms: previous.time_ms,
+                backup_id: name.id,
+            },
+        }
     }
 
     /// Stores the records of all partitions. Returns the name of a partition that has lost records, if there is one.
@@ -209,14 +218,15 @@ impl BackupJob<'_> {
         Ok(Some((name, references)))
     }
 
+    /// Starts a backup with the cluster's metadata. Fails if the cluster has been taken over, or is being restored.
     async fn capture_metadata(&self, instance: InstanceId) -> Result<Backup, BackupError> {
         let status = self.store.ownership_status(instance, self.time_ms).await?;
-        if let Some(problem) = status
-            .problem()
-            .filter(|_| status == OwnershipStatus::Superseded)
+        if status == OwnershipStatus::Superseded
+            && let Some(problem) = status.problem()
         {
             return Err(BackupError::Rejected(problem.to_owned()));
         }
+
         // A restore creates its topics before it takes over. Reading in the opposite order ensures that only the backup
         // of a completely restored cluster claims to replace its predecessors.
         let ownership = self.store.read_ownership(instance).await?;
@@ -225,47 +235,41 @@ impl BackupJob<'_> {
             let reason = "the cluster is being restored; if `thalweg cluster restore` was interrupted, run it again";
             return Err(BackupError::Rejected(reason.to_owned()));
         }
-        let captured = Backup::from_image(&image, self.node_config, self.compacted_max_bytes > 0);
+
+        let copies_compacted = self.compacted_max_bytes > 0;
+        let captured = Backup::from_image(&image, self.node_config, copies_compacted)?;
+
+        let cluster_id = self.admin.client().metadata().cluster_id.clone();
+        let predecessors = match ownership {
+            Some(ownership) => ownership.former.into_keys().collect(),
+            None => Vec::new(),
+        };
         Ok(Backup {
-            cluster_id: self
-                .admin
-                .client()
-                .metadata()
-                .cluster_id
-                .clone()
-                .unwrap_or_default(),
-            predecessors: ownership
-                .into_iter()
-                .flat_map(|ownership| ownership.former.into_keys())
-                .collect(),
+            cluster_id: cluster_id.unwrap_or_default(),
+            predecessors,
             time_ms: self.time_ms,
-            ..captured.map_err(|error| BackupError::Rejected(error.to_string()))?
+            ..captured
         })
     }
 }
 
-fn tasks(topics: &mut [TopicBackup]) -> impl Iterator<Item = PartitionTask<'_>> {
-    topics.iter_mut().flat_map(|topic| {
-        let TopicBackup {
-            ref name,
-            id,
-            coverage,
-            delete_retention_ms,
-            ref mut partitions,
-            ..
-        } = *topic;
-        partitions
-            .iter_mut()
-            .zip(0..)
-            .map(move |(backup, index)| PartitionTask {
-                topic: name,
-                topic_id: id,
+/// Returns a task for each partition of `topics`.
+fn tasks(topics: &mut [TopicBackup]) -> Vec<PartitionTask<'_>> {
+    let mut tasks = Vec::new();
+
+    for topic in topics {
+        for (index, backup) in (0..).zip(&mut topic.partitions) {
+            tasks.push(PartitionTask {
+                topic: &topic.name,
+                topic_id: topic.id,
                 index,
-                coverage,
-                delete_retention_ms,
+                coverage: topic.coverage,
+                delete_retention_ms: topic.delete_retention_ms,
                 local_bytes: None,
                 has_lost_records: false,
                 backup,
-            })
-    })
+            });
+        }
+    }
+    tasks
 }

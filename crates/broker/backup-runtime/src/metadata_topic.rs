@@ -18,17 +18,39 @@ pub async fn create_metadata_topic(
     client: &Client,
     tiering: &TieredStorageConfig,
 ) -> Result<TopicMetadata, Error> {
-    let is_missing = |error: &Error| error.code() == Some(ErrorCode::UnknownTopicOrPartition);
     match client.refresh_topic(METADATA_TOPIC, false).await {
-        Err(error) if is_missing(&error) => {}
+        Err(error) if is_unknown_topic(&error) => {}
         described => return described,
     }
+
+    let admin = Admin::new(client.clone());
+    let created = admin.create_topic(&topic_definition(tiering), false).await;
+    if let Err(error) = created
+        && error.code() != Some(ErrorCode::TopicAlreadyExists)
+    {
+        return Err(error);
+    }
+
+    // The broker that describes the topic may not know it yet.
+    let deadline = Instant::now() + client.options().api_timeout;
+    loop {
+        match client.refresh_topic(METADATA_TOPIC, false).await {
+            Err(error) if is_unknown_topic(&error) && Instant::now() < deadline => {
+                tokio::time::sleep(POLL_INTERVAL).await
+            }
+            described => return described,
+        }
+    }
+}
+
+fn topic_definition(tiering: &TieredStorageConfig) -> NewTopic {
     let configs = [
         ("cleanup.policy", "delete"),
         ("retention.ms", "-1"),
         ("retention.bytes", "-1"),
     ];
-    let topic = NewTopic {
+
+    NewTopic {
         name: METADATA_TOPIC.to_owned(),
         partitions: Some(tiering.metadata_partitions),
         replication_factor: Some(tiering.metadata_replicas),
@@ -36,19 +58,9 @@ pub async fn create_metadata_topic(
         configs: configs
             .map(|(name, value)| (name.to_owned(), value.to_owned()))
             .into(),
-    };
-    if let Err(error) = Admin::new(client.clone()).create_topic(&topic, false).await
-        && error.code() != Some(ErrorCode::TopicAlreadyExists)
-    {
-        return Err(error);
     }
-    let deadline = Instant::now() + client.options().api_timeout;
-    loop {
-        match client.refresh_topic(METADATA_TOPIC, false).await {
-            Err(error) if is_missing(&error) && Instant::now() < deadline => {
-                tokio::time::sleep(POLL_INTERVAL).await
-            }
-            described => return described,
-        }
-    }
+}
+
+fn is_unknown_topic(error: &Error) -> bool {
+    error.code() == Some(ErrorCode::UnknownTopicOrPartition)
 }

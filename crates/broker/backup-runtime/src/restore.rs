@@ -297,13 +297,16 @@ async fn open_store(
 ) -> Result<BackupStore, BackupError> {
     let invalid =
         |error| BackupError::Rejected(format!("failed to open the object store: {error}"));
+
     let mut settings = StoreSettings::from_config(&options.tiering.store).map_err(invalid)?;
     let own_prefix = settings.prefix.clone();
     if let BackupSource::Prefix(prefix) = &options.source {
         settings.prefix.clone_from(prefix);
     }
     let store = BackupStore::new(Arc::new(open(settings).map_err(invalid)?));
-    let (cluster, location) = (admin.cluster_backup(false).await?, store.objects.location());
+
+    let cluster = admin.cluster_backup(false).await?;
+    let location = store.objects.location();
     if cluster.store_location != location || cluster.key_prefix != own_prefix {
         return Err(BackupError::Rejected(format!(
             "the cluster uses {}/{}, but the configuration names {location}/{own_prefix}; pass the configuration of a \
@@ -311,6 +314,7 @@ async fn open_store(
             cluster.store_location, cluster.key_prefix
         )));
     }
+
     let names_prefix = matches!(options.source, BackupSource::Prefix(_));
     if names_prefix && store.prefix() == own_prefix.trim_start_matches('/') {
         let reason = "--from-prefix names this cluster's own prefix; give this cluster another rsm.config.key.prefix, \

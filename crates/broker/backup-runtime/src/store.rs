@@ -52,9 +52,12 @@ impl BackupStore {
         &self,
         instance: Option<InstanceId>,
     ) -> Result<Vec<BackupName>, BackupError> {
-        let keys = self
-            .list(&instance.map_or(CLUSTERS_DIR.to_owned(), cluster_dir))
-            .await?;
+        let dir = match instance {
+            Some(instance) => cluster_dir(instance),
+            None => CLUSTERS_DIR.to_owned(),
+        };
+
+        let keys = self.list(&dir).await?;
         Ok(keys
             .iter()
             .filter_map(|key| BackupName::parse(key))
@@ -73,10 +76,11 @@ impl BackupStore {
     ) -> Result<Option<(BackupName, Backup)>, BackupError> {
         for name in names.iter().rev() {
             match self.read_backup(*name).await {
+                Ok(backup) => return Ok(Some((*name, backup))),
                 Err(error) if error.is_damage() => {
                     skipped.push(format!("skipped backup {}: {error}", name.id))
                 }
-                read => return Ok(Some((*name, read?))),
+                Err(error) => return Err(error),
             }
         }
         Ok(None)
@@ -97,26 +101,39 @@ impl BackupStore {
         let Some(oldest) = retained.first() else {
             return Ok(());
         };
-        let mut used = BTreeSet::new();
-        let (kept, old): (Vec<&BackupName>, Vec<_>) =
+
+        let (kept, expired): (Vec<&BackupName>, Vec<_>) =
             old.iter().partition(|name| pinned.contains(&name.id));
-        for name in retained.iter().chain(kept) {
-            // A backup from before encryption was enabled keeps its chunks too.
-            match self.allowing_unencrypted().read_backup(*name).await {
+        let used_chunks = self.chunks_used_by(retained.iter().chain(kept)).await?;
+
+        let expired_keys = expired.iter().map(|name| self.full_key(&name.key()));
+        self.objects.delete_objects(expired_keys).await?;
+
+        let stored_chunks = self.list(&records_dir(instance)).await?;
+        let unused_chunks = backup::unused_chunks(&stored_chunks, *oldest, &used_chunks);
+        let unused_keys = unused_chunks.iter().map(|key| self.full_key(key));
+        self.objects.delete_objects(unused_keys).await?;
+        Ok(())
+    }
+
+    /// Returns the keys of the chunks that a restore of any of the backups `names` would read.
+    async fn chunks_used_by(
+        &self,
+        names: impl Iterator<Item = &BackupName>,
+    ) -> Result<BTreeSet<String>, BackupError> {
+        // A backup from before encryption was enabled keeps its chunks too.
+        let store = self.allowing_unencrypted();
+
+        let mut keys = BTreeSet::new();
+        for name in names {
+            match store.read_backup(*name).await {
+                Ok(backup) => keys.extend(backup.chunks().map(|chunk| chunk.key.clone())),
                 // A damaged backup cannot be restored, so it needs no chunks.
                 Err(error) if error.is_damage() => {}
-                read => used.extend(read?.chunks().map(|chunk| chunk.key.clone())),
+                Err(error) => return Err(error),
             }
         }
-        self.objects
-            .delete_objects(old.iter().map(|name| self.full_key(&name.key())))
-            .await?;
-        let unused =
-            backup::unused_chunks(&self.list(&records_dir(instance)).await?, *oldest, &used);
-        Ok(self
-            .objects
-            .delete_objects(unused.iter().map(|key| self.full_key(key)))
-            .await?)
+        Ok(keys)
     }
 
     /// Returns whether a cluster has a backup, a heartbeat or an ownership object.
@@ -155,12 +172,11 @@ impl BackupStore {
         if ownership.owner != instance {
             return Ok(OwnershipStatus::Superseded);
         }
+
         let mut status = OwnershipStatus::Exclusive;
         for former in ownership.former.keys().copied() {
-            let (copy, heartbeat) = (
-                self.read_ownership(former).await?,
-                self.read_heartbeat(former).await?,
-            );
+            let copy = self.read_ownership(former).await?;
+            let heartbeat = self.read_heartbeat(former).await?;
             status = status.max(ownership.status(former, copy.as_ref(), heartbeat, now_ms));
         }
         Ok(status)
@@ -194,7 +210,10 @@ impl BackupStore {
         struct Versioned {
             version: u32,
         }
-        let (key, json) = (name.key(), self.read(&name.key()).await?);
+
+        let key = name.key();
+        let json = self.read(&key).await?;
+
         match from_json::<Versioned>(&key, &json)?.version {
             FORMAT_VERSION => from_json(&key, &json),
             other => Err(BackupError::Rejected(format!(
@@ -214,13 +233,19 @@ impl BackupStore {
     }
 
     async fn read_document(&self, key: &str) -> Result<Document, BackupError> {
-        match self.objects.get_document(&self.full_key(key)).await {
-            // S3 reports a missing object as 403 unless the whole bucket may be listed.
-            Err(RemoteStorageError::Unavailable(_)) if !self.list(key).await?.contains(key) => {
-                Err(RemoteStorageError::NotFound(self.full_key(key)).into())
+        let error = match self.objects.get_document(&self.full_key(key)).await {
+            Ok(document) => return Ok(document),
+            Err(error) => error,
+        };
+
+        // S3 reports a missing object as 403 unless the whole bucket may be listed.
+        if let RemoteStorageError::Unavailable(_) = error {
+            let is_listed = self.list(key).await?.contains(key);
+            if !is_listed {
+                return Err(RemoteStorageError::NotFound(self.full_key(key)).into());
             }
-            read => Ok(read?),
         }
+        Err(error.into())
     }
 
     /// Writes an object with the store's encryption and upload rate limit, and reads it back.
@@ -230,26 +255,21 @@ impl BackupStore {
         contents: &[u8],
         bytes_per_second: u64,
     ) -> Result<(), BackupError> {
-        let stored = self
+        let data_key = self.objects.generate_data_key()?;
+        let stored_bytes = self
             .objects
-            .put_document(
-                &self.full_key(key),
-                contents,
-                &self.objects.generate_data_key()?,
-            )
+            .put_document(&self.full_key(key), contents, &data_key)
             .await?;
-        self.objects
-            .throttle(
-                stored,
-                bytes_per_second.min(self.objects.settings().upload_bytes_per_second),
-            )
-            .await;
-        match self.read(key).await? == contents {
-            true => Ok(()),
-            false => Err(BackupError::Rejected(format!(
-                "the object store returned other data for {key}"
-            ))),
+
+        let rate_limit = bytes_per_second.min(self.objects.settings().upload_bytes_per_second);
+        self.objects.throttle(stored_bytes, rate_limit).await;
+
+        let read_back = self.read(key).await?;
+        if read_back != contents {
+            let reason = format!("the object store returned other data for {key}");
+            return Err(BackupError::Rejected(reason));
         }
+        Ok(())
     }
 
     pub(crate) async fn list(&self, dir: &str) -> Result<BTreeSet<String>, BackupError> {
@@ -272,23 +292,24 @@ impl BackupStore {
 
     async fn read_optional<T: DeserializeOwned>(
         &self,
-        of: InstanceId,
+        instance: InstanceId,
         file: &str,
     ) -> Result<Option<T>, BackupError> {
-        let key = cluster_dir(of) + file;
+        let key = cluster_dir(instance) + file;
         match self.read_document(&key).await {
+            Ok(document) => from_json(&key, &document.contents).map(Some),
             Err(BackupError::Store(RemoteStorageError::NotFound(_))) => Ok(None),
-            read => from_json(&key, &read?.contents).map(Some),
+            Err(error) => Err(error),
         }
     }
 
     async fn write_unencrypted(
         &self,
-        of: InstanceId,
+        instance: InstanceId,
         file: &str,
         value: &impl Serialize,
     ) -> Result<(), BackupError> {
-        let key = self.full_key(&(cluster_dir(of) + file));
+        let key = self.full_key(&(cluster_dir(instance) + file));
         self.objects
             .put_document(&key, &to_json(value), &DataKey::UNENCRYPTED)
             .await?;

@@ -5,6 +5,7 @@ use crate::error::BackupError;
 use backup::{Backup, GroupBackup, GroupOffset};
 use client::{Isolation, ListedGroup};
 use futures_util::{StreamExt, stream};
+use metadata::MetadataImage;
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 use types::{LeaderEpoch, NodeId};
@@ -36,14 +37,18 @@ impl GroupKind {
 impl BackupJob<'_> {
     /// Updates the groups that `backup` has inherited.
     pub(super) async fn read_groups(&self, backup: &mut Backup) {
-        backup.groups_problem = self
-            .try_read_groups(backup)
-            .await
-            .err()
-            .map(|error| error.to_string().chars().take(MAX_PROBLEM_CHARS).collect());
+        let result = self.try_read_groups(backup).await;
         backup.groups.retain(|_, group| !group.offsets.is_empty());
-        if backup.groups_problem.is_none() {
-            backup.groups_complete_at_ms = self.time_ms;
+
+        match result {
+            Ok(()) => {
+                backup.groups_problem = None;
+                backup.groups_complete_at_ms = self.time_ms;
+            }
+            Err(error) => {
+                let problem = error.to_string().chars().take(MAX_PROBLEM_CHARS).collect();
+                backup.groups_problem = Some(problem);
+            }
         }
     }
 
@@ -85,18 +90,22 @@ impl BackupJob<'_> {
         }
     }
 
+    /// Reads as many groups as possible into `backup`, and returns the first error.
     async fn try_read_groups(&self, backup: &mut Backup) -> Result<(), BackupError> {
-        let before = self.coordinators();
+        let coordinators = self.coordinators();
         let listed = self.admin.list_groups(&[], &[]).await?;
+
         // ListGroups silently omits the groups of a coordinator that is offline or moving.
-        let is_complete = before == self.coordinators()
-            && before.iter().all(|(leader, _)| *leader != NodeId::NONE);
-        let mut result = Ok(());
+        let is_complete = coordinators == self.coordinators()
+            && coordinators
+                .iter()
+                .all(|(leader, _)| *leader != NodeId::NONE);
+        let mut first_error = None;
         if is_complete {
             let existing: BTreeSet<&String> = listed.iter().map(|group| &group.id).collect();
             backup.groups.retain(|id, _| existing.contains(id));
         } else {
-            result = Err(BackupError::Rejected(format!(
+            first_error = Some(BackupError::Rejected(format!(
                 "a partition of {OFFSETS_TOPIC} was offline or changed leaders"
             )));
         }
@@ -107,21 +116,30 @@ impl BackupJob<'_> {
             (group, self.read_group(&group.id, kind, deadline).await)
         });
         let mut reads = reads.buffer_unordered(MAX_CONCURRENT_GROUPS);
+
         while let Some((group, read)) = reads.next().await {
-            result = result
-                .and(read.map(|offsets| drop(backup.groups.insert(group.id.clone(), offsets))));
+            match read {
+                Ok(offsets) => {
+                    backup.groups.insert(group.id.clone(), offsets);
+                }
+                Err(error) => {
+                    first_error.get_or_insert(error);
+                }
+            }
         }
-        result
+
+        first_error.map_or(Ok(()), Err)
     }
 
+    /// Returns the leader of each partition of `__consumer_offsets`, with its epoch.
     fn coordinators(&self) -> Vec<(NodeId, LeaderEpoch)> {
         let image = (self.image)();
-        let partitions = image
-            .topics()
-            .by_name(OFFSETS_TOPIC)
-            .into_iter()
-            .flat_map(|topic| topic.partitions_from(0));
-        partitions
+        let Some(topic) = image.topics().by_name(OFFSETS_TOPIC) else {
+            return Vec::new();
+        };
+
+        topic
+            .partitions_from(0)
             .map(|(_, partition)| (partition.leader, partition.leader_epoch))
             .collect()
     }
@@ -139,37 +157,64 @@ impl BackupJob<'_> {
         }
 
         let image = (self.image)();
-        let is_share_group = kind == GroupKind::Share;
+        let offsets = match kind {
+            GroupKind::Share => self.read_start_offsets(id, &image).await?,
+            GroupKind::Consumer => self.read_committed_offsets(id, &image).await?,
+        };
 
-        let entry = |(topic, partition): (String, i32), offset, metadata| {
-            Some(GroupOffset {
-                topic_id: image.topics().by_name(&topic)?.id(),
-                partition,
-                offset,
-                metadata,
-            })
-        };
-        let offsets = if is_share_group {
-            let offsets = self.admin.share_progress(id).await?;
-            offsets
-                .into_iter()
-                .filter_map(|(tp, position)| entry(tp, position.start?, String::new()))
-                .collect()
-        } else {
-            // This isolation returns the last committed offsets without waiting for open transactions.
-            let offsets = self
-                .admin
-                .group_offsets(id, Isolation::ReadUncommitted)
-                .await?;
-            offsets
-                .into_iter()
-                .filter_map(|(tp, committed)| entry(tp, committed.offset, committed.metadata))
-                .collect()
-        };
         Ok(GroupBackup {
-            is_share_group,
+            is_share_group: kind == GroupKind::Share,
             offsets,
             has_later_state: false,
         })
+    }
+
+    /// Reads a share group's start offsets in the topics that `image` has.
+    async fn read_start_offsets(
+        &self,
+        id: &str,
+        image: &MetadataImage,
+    ) -> Result<Vec<GroupOffset>, BackupError> {
+        let mut offsets = Vec::new();
+
+        for ((topic, partition), progress) in self.admin.share_progress(id).await? {
+            if let Some(offset) = progress.start
+                && let Some(topic) = image.topics().by_name(&topic)
+            {
+                offsets.push(GroupOffset {
+                    topic_id: topic.id(),
+                    partition,
+                    offset,
+                    metadata: String::new(),
+                });
+            }
+        }
+        Ok(offsets)
+    }
+
+    /// Reads a group's committed offsets in the topics that `image` has.
+    async fn read_committed_offsets(
+        &self,
+        id: &str,
+        image: &MetadataImage,
+    ) -> Result<Vec<GroupOffset>, BackupError> {
+        // This isolation returns the last committed offsets without waiting for open transactions.
+        let commits = self
+            .admin
+            .group_offsets(id, Isolation::ReadUncommitted)
+            .await?;
+
+        let mut offsets = Vec::new();
+        for ((topic, partition), committed) in commits {
+            if let Some(topic) = image.topics().by_name(&topic) {
+                offsets.push(GroupOffset {
+                    topic_id: topic.id(),
+                    partition,
+                    offset: committed.offset,
+                    metadata: committed.metadata,
+                });
+            }
+        }
+        Ok(offsets)
     }
 }

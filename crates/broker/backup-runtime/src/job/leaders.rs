@@ -5,6 +5,7 @@ use crate::error::{BackupError, check_response};
 use backup::{Coverage, SegmentId};
 use client::PoolId;
 use futures_util::future::join_all;
+use metadata::MetadataImage;
 use protocol::messages::prepare_backup_request::{BackupPartition, PrepareBackupRequest};
 use protocol::messages::prepare_backup_response::PreparedPartition;
 use remote_log::layout::SegmentDirectory;
@@ -19,50 +20,59 @@ pub const MAX_PARTITIONS_PER_REQUEST: usize = 200;
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(15);
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The upload offset of a request that only describes a partition.
+const NO_UPLOAD: i64 = -1;
 
 impl BackupJob<'_> {
     /// Updates each partition from its leader. A partition has a problem afterward if that did not succeed in time.
     pub(super) async fn prepare_partitions(&self, mut tasks: Vec<&mut PartitionTask<'_>>) {
-        tasks
-            .iter_mut()
-            .for_each(|task| task.backup.problem = Some("the partition has no leader".to_owned()));
-        let (started, mut pause) = (Instant::now(), Duration::ZERO);
+        for task in &mut tasks {
+            task.backup.problem = Some("the partition has no leader".to_owned());
+        }
+
+        let started = Instant::now();
+        let mut pause = Duration::ZERO;
         while started.elapsed() < self.upload_timeout {
-            let (image, mut by_leader) = ((self.image)(), BTreeMap::<NodeId, Vec<_>>::new());
+            let image = (self.image)();
             let may_describe = started.elapsed() < DESCRIBE_TIMEOUT;
+
+            let mut by_leader = BTreeMap::<NodeId, Vec<_>>::new();
             for task in &mut tasks {
                 let is_pending =
-                    task.backup.problem.is_some() && (may_describe || task.local_bytes.is_some());
-                let partition = image
-                    .topics()
-                    .by_id(task.topic_id)
-                    .and_then(|topic| topic.partition(task.index));
-                if let Some(partition) = partition.filter(|_| is_pending) {
-                    by_leader
-                        .entry(partition.leader)
-                        .or_default()
-                        .push(&mut **task);
+                    task.backup.problem.is_some() && (may_describe || task.is_described());
+                if is_pending && let Some(leader) = task.leader(&image) {
+                    by_leader.entry(leader).or_default().push(&mut **task);
                 }
             }
             if by_leader.is_empty() {
                 return;
             }
             by_leader.remove(&NodeId::NONE);
+
             tokio::time::sleep(pause).await;
             pause = (2 * pause).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
-            join_all(by_leader.into_iter().map(async |(leader, mut tasks)| {
-                if let Err(error) = self.poll_leader(leader, &mut tasks).await {
-                    let problems = tasks
-                        .iter_mut()
-                        .filter_map(|task| task.backup.problem.as_mut());
-                    problems.for_each(|problem| *problem = error.to_string());
-                }
-            }))
-            .await;
+
+            let polls = by_leader
+                .into_iter()
+                .map(|(leader, tasks)| self.poll_leader(leader, tasks));
+            join_all(polls).await;
         }
     }
 
-    async fn poll_leader(
+    /// Updates partitions from their leader. If a request fails, its error replaces the problems that remain.
+    async fn poll_leader(&self, leader: NodeId, mut tasks: Vec<&mut PartitionTask<'_>>) {
+        let Err(error) = self.try_poll_leader(leader, &mut tasks).await else {
+            return;
+        };
+
+        for task in tasks {
+            if let Some(problem) = &mut task.backup.problem {
+                *problem = error.to_string();
+            }
+        }
+    }
+
+    async fn try_poll_leader(
         &self,
         leader: NodeId,
         tasks: &mut [&mut PartitionTask<'_>],
@@ -81,16 +91,11 @@ impl BackupJob<'_> {
         };
 
         for tasks in tasks.chunks_mut(MAX_PARTITIONS_PER_REQUEST) {
-            let partitions = tasks.iter().map(|task| BackupPartition {
-                topic_id: task.topic_id,
-                partition_index: task.index,
-                upload_offset: task.local_bytes.map_or(-1, |_| task.backup.high_watermark),
-                ..BackupPartition::default()
-            });
             let request = PrepareBackupRequest {
-                partitions: partitions.collect(),
+                partitions: tasks.iter().map(|task| task.to_request()).collect(),
                 ..PrepareBackupRequest::default()
             };
+
             let frame = client.send(&channel, &request).await?;
             let response = frame.decode()?;
             check_response(
@@ -98,6 +103,7 @@ impl BackupJob<'_> {
                 response.error_code,
                 response.error_message.as_deref(),
             )?;
+
             for (task, result) in tasks.iter_mut().zip(response.results) {
                 match check_response(&context, result.error_code, result.error_message.as_deref()) {
                     Ok(()) => task.update(result),
@@ -110,6 +116,32 @@ impl BackupJob<'_> {
 }
 
 impl PartitionTask<'_> {
+    fn is_described(&self) -> bool {
+        self.local_bytes.is_some()
+    }
+
+    /// Returns the partition's leader, which may be [`NodeId::NONE`]. Returns `None` if its topic has been deleted.
+    fn leader(&self, image: &MetadataImage) -> Option<NodeId> {
+        let topic = image.topics().by_id(self.topic_id)?;
+        Some(topic.partition(self.index)?.leader)
+    }
+
+    fn to_request(&self) -> BackupPartition {
+        let upload_offset = if self.is_described() {
+            self.backup.high_watermark
+        } else {
+            NO_UPLOAD
+        };
+
+        BackupPartition {
+            topic_id: self.topic_id,
+            partition_index: self.index,
+            upload_offset,
+            ..BackupPartition::default()
+        }
+    }
+
+    /// Applies the leader's description of the log. The partition keeps a problem until its records are uploaded.
     fn update(&mut self, log: PreparedPartition<'_>) {
         let epochs = log
             .epochs
@@ -119,16 +151,17 @@ impl PartitionTask<'_> {
             self.coverage,
             Coverage::Tiered | Coverage::TieredWithDelay | Coverage::Copied
         );
-        self.has_lost_records |=
-            has_records && self.backup.truncation_offset(epochs.clone()).is_some();
+        if has_records && self.backup.truncation_offset(epochs.clone()).is_some() {
+            self.has_lost_records = true;
+        }
+
         // The first response fixes the target, or the backup of a busy partition would never finish.
-        let target = self
-            .local_bytes
-            .map_or(i64::MAX, |_| self.backup.high_watermark);
-        let target = target.min(log.high_watermark).max(log.log_start_offset);
-        self.local_bytes = Some(log.local_bytes.unsigned_abs());
-        (self.backup.log_start, self.backup.high_watermark) = (log.log_start_offset, target);
-        self.backup.epochs = epochs.collect();
+        let mut target = log.high_watermark;
+        if self.is_described() {
+            target = target.min(self.backup.high_watermark);
+        }
+        target = target.max(log.log_start_offset);
+
         let directories = log
             .directories
             .into_iter()
@@ -137,14 +170,23 @@ impl PartitionTask<'_> {
                 path: directory.path.into(),
                 is_read_only: directory.is_read_only,
             });
+        self.local_bytes = Some(log.local_bytes.unsigned_abs());
+        self.backup.log_start = log.log_start_offset;
+        self.backup.high_watermark = target;
+        self.backup.epochs = epochs.collect();
         self.backup.directories = directories.collect();
         self.backup.truncated_segments =
             log.truncated_segments.into_iter().map(SegmentId).collect();
-        self.backup.problem = (self.coverage == Coverage::Tiered && log.uploaded_end_offset < target).then(|| {
-            let from = log.uploaded_end_offset;
-            format!(
-                "records from offset {from} were not uploaded in time; check for slow uploads and open transactions"
-            )
-        });
+
+        let uploaded_end = log.uploaded_end_offset;
+        let awaits_upload = self.coverage == Coverage::Tiered && uploaded_end < target;
+        self.backup.problem = if awaits_upload {
+            Some(format!(
+                "records from offset {uploaded_end} were not uploaded in time; check for slow \
+                 uploads and open transactions"
+            ))
+        } else {
+            None
+        };
     }
 }

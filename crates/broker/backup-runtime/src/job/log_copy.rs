@@ -38,6 +38,7 @@ impl BackupJob<'_> {
             .await;
     }
 
+    /// Returns the partition's copy up to its high watermark. Continues the previous backup's copy if that is possible.
     pub(super) async fn copy_log(
         &self,
         name: BackupName,
@@ -50,30 +51,30 @@ impl BackupJob<'_> {
         }
 
         self.check_size(task, task.local_bytes.unwrap_or(0))?;
-        let key_pair = self
-            .store
-            .objects
-            .settings()
-            .encryption
-            .as_ref()
-            .and_then(|keys| keys.active.clone());
-        let from = task
+
+        let encryption = self.store.objects.settings().encryption.as_ref();
+        let key_pair = encryption.and_then(|keys| keys.active.clone());
+        let has_same_key_pair = task.backup.copy.key_pair == key_pair;
+
+        let resume_offset = task
             .backup
             .copy_resume_offset(self.time_ms, task.delete_retention_ms);
-        let Some(from) = from.filter(|_| task.backup.copy.key_pair == key_pair) else {
-            let chunks = self.copy_from(name, task, task.backup.log_start).await?;
-            return Ok(LogCopy {
-                started_at_ms: self.time_ms,
-                key_pair,
-                full_copy_chunks: chunks.len(),
-                chunks,
-            });
-        };
-        let mut copy = task.backup.copy.clone();
-        copy.chunks.extend(self.copy_from(name, task, from).await?);
-        Ok(copy)
+        if has_same_key_pair && let Some(from) = resume_offset {
+            let mut copy = task.backup.copy.clone();
+            copy.chunks.extend(self.copy_from(name, task, from).await?);
+            return Ok(copy);
+        }
+
+        let chunks = self.copy_from(name, task, task.backup.log_start).await?;
+        Ok(LogCopy {
+            started_at_ms: self.time_ms,
+            key_pair,
+            full_copy_chunks: chunks.len(),
+            chunks,
+        })
     }
 
+    /// Stores the batches from the offset `from` to the high watermark, and returns their chunks.
     pub(super) async fn copy_from(
         &self,
         name: BackupName,
@@ -99,7 +100,8 @@ impl BackupJob<'_> {
             // A producer that is faster than the copy would otherwise keep it running forever.
             if position >= task.backup.high_watermark {
                 let now = Instant::now();
-                if now >= *catch_up_deadline.get_or_insert(now + self.copy_timeout) {
+                let deadline = *catch_up_deadline.get_or_insert(now + self.copy_timeout);
+                if now >= deadline {
                     let reason = "the log grows faster than it can be copied";
                     return Err(BackupError::Rejected(reason.to_owned()));
                 }
@@ -116,7 +118,8 @@ impl BackupJob<'_> {
                 batches.extend_from_slice(records.bytes());
                 if batches.len() >= CHUNK_BYTES || position >= end {
                     let key = name.chunk_key(task.topic_id, task.index, position);
-                    chunks.push(self.write_chunk(key, &std::mem::take(&mut batches)).await?);
+                    let chunk_batches = std::mem::take(&mut batches);
+                    chunks.push(self.write_chunk(key, &chunk_batches).await?);
                 }
             }
         }
@@ -146,7 +149,9 @@ impl BackupJob<'_> {
             // The consumer notices only a truncation below its position.
             let log_end = consumer.end(task.topic, task.index);
             let has_waited = started_at.elapsed() >= TRUNCATION_CHECK_INTERVAL;
-            if has_waited && log_end.is_some_and(|end| (0..=position).contains(&end)) {
+            let ends_at_or_before_position =
+                log_end.is_some_and(|end| (0..=position).contains(&end));
+            if has_waited && ends_at_or_before_position {
                 return Err(BackupError::Rejected(format!(
                     "the log was truncated to offset {position} while it was being copied"
                 )));
@@ -159,19 +164,24 @@ impl BackupJob<'_> {
         }
     }
 
+    /// Verifies the checksums of `batches`, and stores them under `key`.
     async fn write_chunk(&self, key: String, batches: &[u8]) -> Result<RecordChunk, BackupError> {
         let mut chunk = RecordChunk {
             key,
             bytes: batches.len() as u64,
             ..RecordChunk::default()
         };
+
+        let corrupt = |error| BackupError::Rejected(format!("the log is corrupt: {error}"));
         for batch in Batches::new(batches) {
-            let header = batch.and_then(|batch| batch.verify_crc().map(|()| batch.header));
-            let header = header
-                .map_err(|error| BackupError::Rejected(format!("the log is corrupt: {error}")))?;
-            (chunk.end_offset, chunk.last_epoch) = (header.next_offset().0, header.leader_epoch.0);
-            chunk.last_timestamp_ms = header.max_timestamp.0;
+            let batch = batch.map_err(corrupt)?;
+            batch.verify_crc().map_err(corrupt)?;
+
+            chunk.end_offset = batch.header.next_offset().0;
+            chunk.last_epoch = batch.header.leader_epoch.0;
+            chunk.last_timestamp_ms = batch.header.max_timestamp.0;
         }
+
         self.store
             .write(&chunk.key, batches, self.bytes_per_second)
             .await?;

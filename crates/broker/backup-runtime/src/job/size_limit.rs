@@ -74,21 +74,15 @@ pub(super) fn fit(backup: &mut Backup, max_bytes: usize, last_complete: LastComp
     let budget = max_bytes.saturating_sub(json_bytes(backup) + OMISSION_BYTES);
 
     let mut entries = Vec::new();
-    entries.extend(
-        topics
-            .iter()
-            .map(|topic| Entry::new(Section::Topics, &topic.name, topic)),
-    );
-    entries.extend(
-        groups
-            .iter()
-            .map(|(id, group)| Entry::new(Section::GroupOffsets, id, group)),
-    );
-    entries.extend(
-        group_configs
-            .iter()
-            .map(|(id, configs)| Entry::new(Section::GroupConfigs, id, configs)),
-    );
+    for topic in &topics {
+        entries.push(Entry::new(Section::Topics, &topic.name, topic));
+    }
+    for (id, group) in &groups {
+        entries.push(Entry::new(Section::GroupOffsets, id, group));
+    }
+    for (id, configs) in &group_configs {
+        entries.push(Entry::new(Section::GroupConfigs, id, configs));
+    }
     entries.sort();
 
     let mut omitted = Vec::new();
@@ -98,14 +92,7 @@ pub(super) fn fit(backup: &mut Backup, max_bytes: usize, last_complete: LastComp
         "{used_bytes} bytes exceed the budget of {budget}"
     );
 
-    backup.omission = omitted.iter().max_by_key(|entry| entry.bytes).map(|largest| Omission {
-        description: format!(
-            "the metadata exceeds {max_bytes} bytes, so {} topics and groups are omitted, such as {}; delete some",
-            omitted.len(),
-            largest.describe()
-        ),
-        last_complete,
-    });
+    backup.omission = describe_omission(&omitted, max_bytes, last_complete);
 
     let omitted: BTreeSet<_> = omitted
         .iter()
@@ -119,6 +106,26 @@ pub(super) fn fit(backup: &mut Backup, max_bytes: usize, last_complete: LastComp
     backup.topics = topics;
     backup.groups = groups;
     backup.group_configs = group_configs;
+}
+
+/// Describes the `omitted` entries, with the largest as an example. Returns `None` if there are none.
+fn describe_omission(
+    omitted: &[&Entry<'_>],
+    max_bytes: usize,
+    last_complete: LastComplete,
+) -> Option<Omission> {
+    let largest = omitted.iter().max_by_key(|entry| entry.bytes)?;
+    let description = format!(
+        "the metadata exceeds {max_bytes} bytes, so {} topics and groups are omitted, such as {}; \
+         delete some",
+        omitted.len(),
+        largest.describe()
+    );
+
+    Some(Omission {
+        description,
+        last_complete,
+    })
 }
 
 /// Shares `budget` bytes among sorted `entries` that have the same branches before `depth`. Adds those that do not fit

@@ -42,8 +42,9 @@ impl RestorePlan {
 
         // A mirror can give a topic the ID of its source, so an ID says nothing about another prefix.
         if !matches!(self.options.source, BackupSource::Prefix(_)) {
-            let own: BTreeSet<Uuid> = self.target.topics.values().map(|topic| topic.id).collect();
-            topics.retain(|topic| !own.contains(&topic.id));
+            let own_ids: BTreeSet<Uuid> =
+                self.target.topics.values().map(|topic| topic.id).collect();
+            topics.retain(|topic| !own_ids.contains(&topic.id));
         }
         Ok(topics)
     }
@@ -104,7 +105,10 @@ impl RestorePlan {
             } else {
                 restored_names.contains(&*topic.name)
             };
-            let chunks = topic.partitions.iter().flat_map(|one| &one.copy.chunks);
+            let chunks = topic
+                .partitions
+                .iter()
+                .flat_map(|partition| &partition.copy.chunks);
             let bytes = chunks.map(|chunk| chunk.bytes).fold(0, u64::saturating_add);
             if is_restored || bytes == 0 {
                 continue;

@@ -5,7 +5,7 @@ use crate::error::BackupError;
 use backup::{Coverage, PartitionBackup, RecoveredLog, SCHEMAS_TOPIC, TopicBackup};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use remote_log::layout::{self, IndexKind, SegmentDirectory};
-use remote_log::{LeaderEpochHistory, RemoteSegment, TopicIdPartition};
+use remote_log::{LeaderEpochHistory, RemoteLog, RemoteSegment, TopicIdPartition};
 use remote_storage::{RemoteSegmentReader, RemoteSegmentRef, RemoteStorageError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,6 +13,14 @@ use types::Uuid;
 
 /// The number of manifests that are read concurrently for each partition.
 const MAX_CONCURRENT_MANIFESTS: usize = 8;
+
+/// What can be restored of one partition.
+struct RecoveredPartition {
+    tp: TopicIdPartition,
+    log: RecoveredLog,
+    /// The reasons why the log may lack records.
+    damage: Vec<String>,
+}
 
 impl RestorePlan {
     /// Returns each partition of the backup, with its topic and index.
@@ -25,55 +33,83 @@ impl RestorePlan {
         })
     }
 
+    /// Determines the records that can be restored for each partition, and warns about damage.
     pub(super) async fn recover_logs(&mut self) -> Result<(), BackupError> {
-        let recoveries = stream::iter(self.partitions()).map(async |(topic, index, partition)| {
-            let tp = TopicIdPartition {
-                topic: topic.name.clone(),
-                topic_id: topic.id,
-                partition: index,
-            };
-            let mut damage = Vec::new();
-            let log = match topic.coverage {
-                Coverage::Tiered | Coverage::TieredWithDelay => {
-                    self.recover_tiered(&tp, partition, &mut damage).await?
-                }
-                Coverage::Copied => {
-                    self.recover_copied_or_tiered(topic, &tp, partition, &mut damage)
-                        .await?
-                }
-                Coverage::CopyDisabled | Coverage::NotTiered => partition.recover_nothing(),
-            };
-            Ok::<_, BackupError>((tp, log, damage))
-        });
-        for (tp, log, damage) in recoveries
+        let recovered: Vec<RecoveredPartition> = stream::iter(self.partitions())
+            .map(|(topic, index, partition)| self.recover_partition(topic, index, partition))
             .buffered(MAX_CONCURRENCY)
-            .try_collect::<Vec<_>>()
-            .await?
-        {
-            self.warnings.extend(
-                damage
-                    .iter()
-                    .map(|reason| format!("{}-{} is damaged: {reason}", tp.topic, tp.partition)),
-            );
+            .try_collect()
+            .await?;
+
+        for RecoveredPartition { tp, log, damage } in recovered {
+            for reason in damage {
+                self.warnings.push(format!(
+                    "{}-{} is damaged: {reason}",
+                    tp.topic, tp.partition
+                ));
+            }
             self.logs.insert((tp.topic_id, tp.partition), log);
         }
-        for topic in &mut self.backup.topics {
-            let logs = self.logs.range((topic.id, 0)..=(topic.id, i32::MAX));
-            let last_epochs = logs.filter_map(|(_, log)| log.segments.last()?.epochs.last());
-            last_epochs.for_each(|(epoch, _)| topic.allow_for_epoch(*epoch));
-        }
-        let has_schemas = self
-            .partitions()
-            .any(|(topic, _, log)| topic.name == SCHEMAS_TOPIC && log.high_watermark > 0);
-        let has_newer_records = self.partitions().any(|(topic, index, partition)| {
-            let last = self.logs[&(topic.id, index)].segments.last();
-            last.is_some_and(|last| last.first_offset.0 >= partition.high_watermark)
-        });
-        if has_schemas && has_newer_records {
+
+        self.allow_for_recovered_epochs();
+
+        if self.may_have_lost_schemas() {
             let warning = "some records are newer than the backup, but schemas that were registered after it are lost";
             self.warnings.push(warning.to_owned());
         }
         Ok(())
+    }
+
+    async fn recover_partition(
+        &self,
+        topic: &TopicBackup,
+        index: i32,
+        partition: &PartitionBackup,
+    ) -> Result<RecoveredPartition, BackupError> {
+        let tp = TopicIdPartition {
+            topic: topic.name.clone(),
+            topic_id: topic.id,
+            partition: index,
+        };
+
+        let mut damage = Vec::new();
+        let log = match topic.coverage {
+            Coverage::Tiered | Coverage::TieredWithDelay => {
+                self.recover_tiered(&tp, partition, &mut damage).await?
+            }
+            Coverage::Copied => {
+                self.recover_copied_or_tiered(topic, &tp, partition, &mut damage)
+                    .await?
+            }
+            Coverage::CopyDisabled | Coverage::NotTiered => partition.recover_nothing(),
+        };
+        Ok(RecoveredPartition { tp, log, damage })
+    }
+
+    /// Raises the leader epoch of each topic whose recovered records have a much higher one than its backup.
+    fn allow_for_recovered_epochs(&mut self) {
+        for topic in &mut self.backup.topics {
+            for (_, log) in self.logs.range((topic.id, 0)..=(topic.id, i32::MAX)) {
+                if let Some(segment) = log.segments.last()
+                    && let Some((epoch, _)) = segment.epochs.last()
+                {
+                    topic.allow_for_epoch(*epoch);
+                }
+            }
+        }
+    }
+
+    /// Returns whether the old cluster had schemas, and a segment that is newer than the backup is restored.
+    fn may_have_lost_schemas(&self) -> bool {
+        let has_schemas = self.partitions().any(|(topic, _, partition)| {
+            topic.name == SCHEMAS_TOPIC && partition.high_watermark > 0
+        });
+        let has_newer_records = self.partitions().any(|(topic, index, partition)| {
+            let last = self.logs[&(topic.id, index)].segments.last();
+            last.is_some_and(|last| last.first_offset.0 >= partition.high_watermark)
+        });
+
+        has_schemas && has_newer_records
     }
 
     /// Returns whether the new cluster may delete the segments of a topic. A topic that is in no backup may be that of
@@ -124,36 +160,27 @@ impl RestorePlan {
         Ok(partition.recover_chunks(partition.copy.chunks.len()))
     }
 
+    /// Recovers a partition from its remote segments.
     async fn recover_tiered(
         &self,
         tp: &TopicIdPartition,
         partition: &PartitionBackup,
         damage: &mut Vec<String>,
     ) -> Result<RecoveredLog, BackupError> {
-        let mut stored = Vec::new();
-        for mut directory in partition
-            .directories
-            .iter()
-            .cloned()
-            .chain([SegmentDirectory::for_uploads(tp)])
-        {
-            if let BackupSource::Prefix(prefix) = &self.options.source {
-                directory.prefix.get_or_insert_with(|| prefix.clone());
-            }
-            directory.is_read_only |= !self.takes_over_segments(tp.topic_id);
-            stored.extend(self.read_directory(&directory, damage).await?);
-        }
+        let mut stored = self.read_stored_segments(tp, partition, damage).await?;
         let newest = self
             .recover_latest(tp, partition, stored.clone(), damage)
             .await?;
+
         let epochs = newest
             .segments
             .iter()
             .flat_map(|segment| &segment.epochs)
-            .map(|(epoch, at)| (epoch.0, at.0));
+            .map(|(epoch, start)| (epoch.0, start.0));
         let Some(truncated_at) = partition.truncation_offset(epochs) else {
             return Ok(newest);
         };
+
         // Restore the version of the log that has more of the backup's records.
         let history = partition.epoch_history();
         stored.retain(|segment| history.matches_segment(segment));
@@ -163,16 +190,43 @@ impl RestorePlan {
             end: truncated_at,
             ..RecoveredLog::default()
         };
-        let is_intact =
+        let prefers_original =
             partition.missing_offsets(&original) < partition.missing_offsets(&unchanged);
-        let (log, which) = if is_intact {
+        let (log, version) = if prefers_original {
             (original, "original")
         } else {
             (newest, "newer")
         };
-        damage
-            .push(format!("it was truncated to offset {truncated_at} after the backup; restoring the {which} records"));
+
+        damage.push(format!(
+            "it was truncated to offset {truncated_at} after the backup; restoring the {version} \
+             records"
+        ));
         Ok(log)
+    }
+
+    /// Returns the complete segments in all directories of a partition.
+    async fn read_stored_segments(
+        &self,
+        tp: &TopicIdPartition,
+        partition: &PartitionBackup,
+        damage: &mut Vec<String>,
+    ) -> Result<Vec<RemoteSegment>, BackupError> {
+        let mut directories = partition.directories.clone();
+        directories.push(SegmentDirectory::for_uploads(tp));
+
+        let mut segments = Vec::new();
+        for mut directory in directories {
+            if let BackupSource::Prefix(prefix) = &self.options.source {
+                directory.prefix.get_or_insert_with(|| prefix.clone());
+            }
+            if !self.takes_over_segments(tp.topic_id) {
+                directory.is_read_only = true;
+            }
+
+            segments.extend(self.read_directory(&directory, damage).await?);
+        }
+        Ok(segments)
     }
 
     /// Recovers the log that ends with the latest of the `stored` segments whose leader epochs are intact.
@@ -184,32 +238,32 @@ impl RestorePlan {
         damage: &mut Vec<String>,
     ) -> Result<RecoveredLog, BackupError> {
         let reader = RemoteSegmentReader::new(Arc::clone(&self.store.objects));
+
         loop {
             let candidates = partition.candidate_segments(stored.clone());
             let Some(latest) = candidates.latest_segment() else {
                 return Ok(partition.recover_nothing());
             };
+
             let source = RemoteSegmentRef {
                 topic_partition: Arc::new(tp.clone()),
                 segment: Arc::new(latest.clone()),
             };
-            let history = LeaderEpochHistory::from_checkpoint(
-                &reader.read_index(&source, IndexKind::Epochs).await?,
-            );
-            let Some(history) = history.filter(|history| history.matches_segment(latest)) else {
-                damage.push(format!(
-                    "the leader epochs of the segment at offset {} are corrupt",
-                    latest.first_offset
-                ));
-                stored.retain(|segment| segment.id != latest.id);
-                continue;
+            let checkpoint = reader.read_index(&source, IndexKind::Epochs).await?;
+            let history = match LeaderEpochHistory::from_checkpoint(&checkpoint) {
+                Some(history) if history.matches_segment(latest) => history,
+                Some(_) | None => {
+                    damage.push(format!(
+                        "the leader epochs of the segment at offset {} are corrupt",
+                        latest.first_offset
+                    ));
+                    stored.retain(|segment| segment.id != latest.id);
+                    continue;
+                }
             };
+
             let log = partition.recover_segments(&candidates, &stored, &history);
-            let ends = candidates
-                .segments()
-                .filter(|one| history.matches_segment(one))
-                .map(|one| one.end_offset().0);
-            if let Some(gap) = ends.filter(|end| *end < log.start).max() {
+            if let Some(gap) = last_gap_before(log.start, &candidates, &history) {
                 damage.push(format!(
                     "no segment has offset {gap}, so the segments before it are not restored"
                 ));
@@ -225,28 +279,18 @@ impl RestorePlan {
         damage: &mut Vec<String>,
     ) -> Result<Vec<RemoteSegment>, BackupError> {
         let prefix = directory.prefix.as_deref().unwrap_or(self.store.prefix());
-        let listed = self
-            .store
-            .objects
-            .list_prefix(&format!("{prefix}{}", directory.path))
-            .await?;
-        let keys: BTreeSet<String> = listed.into_iter().map(|(key, _)| key).collect();
-        let is_complete = |stem: &str| {
-            layout::SUFFIXES
-                .iter()
-                .all(|suffix| keys.contains(&format!("{stem}{suffix}")))
-        };
-        let manifests = keys.iter().filter(|key| {
-            key.strip_suffix(layout::MANIFEST_SUFFIX)
-                .is_some_and(is_complete)
+        let path = format!("{prefix}{}", directory.path);
+        let objects = self.store.objects.list_prefix(&path).await?;
+        let keys: BTreeSet<String> = objects.into_iter().map(|(key, _)| key).collect();
+
+        let manifest_keys = keys.iter().filter(|key| is_complete_manifest(key, &keys));
+        let reads = stream::iter(manifest_keys).map(async |key| {
+            let manifest = self.store.objects.fetch_manifest_by_key(key.clone()).await;
+            (key, manifest)
         });
-        let reads = stream::iter(manifests).map(async |key| {
-            (
-                key,
-                self.store.objects.fetch_manifest_by_key(key.clone()).await,
-            )
-        });
-        let (mut reads, mut segments) = (reads.buffered(MAX_CONCURRENT_MANIFESTS), Vec::new());
+        let mut reads = reads.buffered(MAX_CONCURRENT_MANIFESTS);
+
+        let mut segments = Vec::new();
         while let Some((key, read)) = reads.next().await {
             match read.map(|manifest| manifest.segment()) {
                 Ok(Some(segment)) => {
@@ -264,4 +308,28 @@ impl RestorePlan {
         }
         Ok(segments)
     }
+}
+
+/// Returns the highest end offset below `log_start` among the `candidates` that match `history`.
+fn last_gap_before(
+    log_start: i64,
+    candidates: &RemoteLog,
+    history: &LeaderEpochHistory,
+) -> Option<i64> {
+    let matching = candidates
+        .segments()
+        .filter(|segment| history.matches_segment(segment));
+    let ends = matching.map(|segment| segment.end_offset().0);
+    ends.filter(|end| *end < log_start).max()
+}
+
+/// Returns whether `key` is the manifest of a segment that has all of its objects among `keys`.
+fn is_complete_manifest(key: &str, keys: &BTreeSet<String>) -> bool {
+    let Some(stem) = key.strip_suffix(layout::MANIFEST_SUFFIX) else {
+        return false;
+    };
+
+    layout::SUFFIXES
+        .iter()
+        .all(|suffix| keys.contains(&format!("{stem}{suffix}")))
 }

@@ -30,6 +30,22 @@ struct PartitionRestore<'a> {
     progress: RestorePartitionResponse<'static>,
 }
 
+/// The point up to which [`PartitionRestore::run`] drives a partition.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Goal {
+    /// The leader has all records.
+    Appended,
+    /// The followers have them too.
+    Replicated,
+}
+
+/// The leader of a partition.
+#[derive(Clone, Copy)]
+struct Leader {
+    id: i32,
+    epoch: i32,
+}
+
 impl RestorePlan {
     /// Restores all partitions, and returns once they are replicated. `topic_ids` maps old topic IDs to new ones.
     pub(super) async fn restore_logs(
@@ -47,39 +63,53 @@ impl RestorePlan {
             progress: RestorePartitionResponse::default(),
         });
         let mut partitions: Vec<_> = partitions.collect();
-        self.adopt_segments(
-            &partitions,
-            metadata_topic
-                .partitions
-                .len()
-                .try_into()
-                .unwrap_or(i32::MAX),
-        )
-        .await?;
+
+        let metadata_partitions = metadata_topic
+            .partitions
+            .len()
+            .try_into()
+            .unwrap_or(i32::MAX);
+        self.adopt_segments(&partitions, metadata_partitions)
+            .await?;
         self.admin.client().refresh_all().await?;
+
         // Wait for the followers in a second pass, so that they replicate all partitions concurrently.
-        for awaits_replication in [false, true] {
-            let runs =
-                stream::iter(&mut partitions).map(|partition| partition.run(awaits_replication));
+        for goal in [Goal::Appended, Goal::Replicated] {
+            let runs = stream::iter(&mut partitions).map(|partition| partition.run(goal));
             runs.buffer_unordered(MAX_CONCURRENCY)
                 .try_collect::<()>()
                 .await?;
         }
-        // A log differs from the plan if an earlier run restored it, and a running source has uploaded more since.
+
         let results: Vec<_> = partitions
             .into_iter()
-            .map(|one| ((one.topic.id, one.index), one.progress))
+            .map(|restore| (restore.topic.id, restore.index, restore.progress))
             .collect();
-        for (key, restored) in results {
-            self.logs.entry(key).and_modify(|log| {
-                (log.start, log.end) = (restored.log_start_offset, restored.recovery_offset);
-                log.segments
-                    .retain(|segment| segment.first_offset.0 < restored.recovery_offset);
-            });
+        for (topic_id, index, progress) in results {
+            self.update_recovered_log(topic_id, index, &progress);
         }
         Ok(())
     }
 
+    /// Replaces the planned offsets of a partition with those that its leader has restored. They differ if an earlier
+    /// run restored the log, and a running source has uploaded more since.
+    fn update_recovered_log(
+        &mut self,
+        topic_id: Uuid,
+        index: i32,
+        progress: &RestorePartitionResponse<'_>,
+    ) {
+        let Some(log) = self.logs.get_mut(&(topic_id, index)) else {
+            return;
+        };
+
+        log.start = progress.log_start_offset;
+        log.end = progress.recovery_offset;
+        log.segments
+            .retain(|segment| segment.first_offset.0 < progress.recovery_offset);
+    }
+
+    /// Records the remote segments of `partitions` in `__remote_log_metadata`, under the IDs of the new topics.
     async fn adopt_segments(
         &self,
         partitions: &[PartitionRestore<'_>],
@@ -92,46 +122,48 @@ impl RestorePlan {
         };
         let producer = Producer::new(self.admin.client().clone(), options).await?;
 
-        let timestamp_ms = self.options.time_ms;
+        let now = Timestamp(self.options.time_ms);
         for restore in partitions {
-            let (topic, topic_id) = (restore.topic.name.clone(), restore.new_topic_id);
             let tp = TopicIdPartition {
-                topic,
-                topic_id,
+                topic: restore.topic.name.clone(),
+                topic_id: restore.new_topic_id,
                 partition: restore.index,
             };
-            let partition = Some(remote_log::metadata_partition(
-                topic_id,
-                restore.index,
-                metadata_partitions,
-            ));
+            let metadata_partition =
+                remote_log::metadata_partition(tp.topic_id, tp.partition, metadata_partitions);
+
             let segments = restore.log.segments.iter().cloned();
-            for event in segments.flat_map(|segment| {
-                RemoteLogMetadataEvent::adoption(segment, Timestamp(timestamp_ms))
-            }) {
+            let events =
+                segments.flat_map(|segment| RemoteLogMetadataEvent::adoption(segment, now));
+            for event in events {
                 let value = remote_log::encode(&tp, &event);
                 let record = ProducerRecord {
-                    partition,
+                    partition: Some(metadata_partition),
                     value: Some(&value),
-                    timestamp_ms: Some(timestamp_ms),
+                    timestamp_ms: Some(now.0),
                     ..ProducerRecord::default()
                 };
                 producer.send(METADATA_TOPIC, &record).await?;
             }
         }
+
         Ok(producer.flush().await?)
     }
 }
 
 impl PartitionRestore<'_> {
-    async fn run(&mut self, awaits_replication: bool) -> Result<(), BackupError> {
-        let (mut deadline, mut is_leader_stale) = (Instant::now() + STALL_TIMEOUT, false);
+    /// Retries until the partition has reached `goal`. Fails if it makes no progress for [`STALL_TIMEOUT`].
+    async fn run(&mut self, goal: Goal) -> Result<(), BackupError> {
+        let mut deadline = Instant::now() + STALL_TIMEOUT;
+        let mut is_leader_stale = false;
+
         loop {
-            let before = (self.progress.log_end_offset, self.progress.high_watermark);
+            let offsets_before = (self.progress.log_end_offset, self.progress.high_watermark);
             let result = self.attempt(is_leader_stale).await;
             is_leader_stale = result.is_err();
+
             let error = match result {
-                Ok(()) if self.progress.is_replicated || !awaits_replication => return Ok(()),
+                Ok(()) if goal == Goal::Appended || self.progress.is_replicated => return Ok(()),
                 Ok(()) => BackupError::Rejected(format!(
                     "{}: its followers are not catching up",
                     self.context()
@@ -139,7 +171,9 @@ impl PartitionRestore<'_> {
                 Err(BackupError::Cluster(error)) if error.is_retriable() => error.into(),
                 Err(error) => return Err(error),
             };
-            if (self.progress.log_end_offset, self.progress.high_watermark) > before {
+
+            let offsets = (self.progress.log_end_offset, self.progress.high_watermark);
+            if offsets > offsets_before {
                 deadline = Instant::now() + STALL_TIMEOUT;
             } else if Instant::now() >= deadline {
                 return Err(error);
@@ -148,87 +182,89 @@ impl PartitionRestore<'_> {
         }
     }
 
+    /// Appends the records unless the current leader has them, and then has it abort the open transactions.
     async fn attempt(&mut self, is_leader_stale: bool) -> Result<(), BackupError> {
-        let (leader, epoch) = self.find_leader(is_leader_stale).await?;
-        let request = RestorePartitionRequest {
-            topic_id: self.new_topic_id,
-            partition_index: self.index,
-            current_leader_epoch: epoch,
-            ..RestorePartitionRequest::default()
-        };
-        if self.appended_in_epoch != Some(epoch) {
-            let (log_start_offset, last) = (self.log.start, self.log.segments.last());
-            let last_segment_id = last.map_or(Uuid::ZERO, |segment| segment.id);
-            self.send(
-                leader,
-                &RestorePartitionRequest {
-                    log_start_offset,
-                    last_segment_id,
-                    ..request.clone()
-                },
-            )
-            .await?;
-            let log_end = self.progress.log_end_offset;
-            for chunk in self
-                .log
-                .chunks
-                .iter()
-                .filter(|chunk| chunk.end_offset > log_end)
-            {
-                let batches = self.plan.store.read(&chunk.key).await?.into();
-                self.send(
-                    leader,
-                    &RestorePartitionRequest {
-                        batches,
-                        ..request.clone()
-                    },
-                )
-                .await?;
-            }
-            self.appended_in_epoch = Some(epoch);
+        let leader = self.find_leader(is_leader_stale).await?;
+
+        if self.appended_in_epoch != Some(leader.epoch) {
+            self.append_records(leader).await?;
+            self.appended_in_epoch = Some(leader.epoch);
         }
-        let (marker_epoch, marker_time) =
-            (self.topic.abort_marker_epoch().0, self.plan.backup.time_ms);
-        self.send(
-            leader,
-            &RestorePartitionRequest {
-                marker_epoch,
-                marker_time,
-                ..request
-            },
-        )
-        .await
+
+        let request = RestorePartitionRequest {
+            marker_epoch: self.topic.abort_marker_epoch().0,
+            marker_time: self.plan.backup.time_ms,
+            ..self.empty_request(leader)
+        };
+        self.send(leader, &request).await
     }
 
-    /// Returns the leader and its epoch.
-    async fn find_leader(&self, refresh: bool) -> Result<(i32, i32), client::Error> {
+    /// Starts the leader's log, and appends the chunks that it lacks.
+    async fn append_records(&mut self, leader: Leader) -> Result<(), BackupError> {
+        let last_segment = self.log.segments.last();
+        let start_request = RestorePartitionRequest {
+            log_start_offset: self.log.start,
+            last_segment_id: last_segment.map_or(Uuid::ZERO, |segment| segment.id),
+            ..self.empty_request(leader)
+        };
+        self.send(leader, &start_request).await?;
+
+        let log_end = self.progress.log_end_offset;
+        for chunk in &self.log.chunks {
+            if chunk.end_offset <= log_end {
+                continue;
+            }
+
+            let batches = self.plan.store.read(&chunk.key).await?.into();
+            let append_request = RestorePartitionRequest {
+                batches,
+                ..self.empty_request(leader)
+            };
+            self.send(leader, &append_request).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns a request that only identifies the partition and its leader epoch.
+    fn empty_request(&self, leader: Leader) -> RestorePartitionRequest<'static> {
+        RestorePartitionRequest {
+            topic_id: self.new_topic_id,
+            partition_index: self.index,
+            current_leader_epoch: leader.epoch,
+            ..RestorePartitionRequest::default()
+        }
+    }
+
+    /// Looks the leader up in the client's metadata, after refreshing that if `refresh` is set.
+    async fn find_leader(&self, refresh: bool) -> Result<Leader, client::Error> {
         let client = self.plan.admin.client();
         if refresh {
             client.refresh_topic(&self.topic.name, false).await?;
         }
+
         let cluster = client.metadata();
-        let partition = cluster
-            .partition(&self.topic.name, self.index)
-            .filter(|partition| partition.leader >= 0);
-        let none = || client::Error::Broker {
-            context: self.context(),
-            code: ErrorCode::LeaderNotAvailable,
-            message: None,
-        };
-        partition
-            .map(|partition| (partition.leader, partition.leader_epoch))
-            .ok_or_else(none)
+        match cluster.partition(&self.topic.name, self.index) {
+            Some(partition) if partition.leader >= 0 => Ok(Leader {
+                id: partition.leader,
+                epoch: partition.leader_epoch,
+            }),
+            Some(_) | None => Err(client::Error::Broker {
+                context: self.context(),
+                code: ErrorCode::LeaderNotAvailable,
+                message: None,
+            }),
+        }
     }
 
     async fn send(
         &mut self,
-        leader: i32,
+        leader: Leader,
         request: &RestorePartitionRequest<'_>,
     ) -> Result<(), BackupError> {
         let client = self.plan.admin.client();
-        let frame = client
-            .send(&client.channel(PoolId::SHARED, leader).await?, request)
-            .await?;
+        let channel = client.channel(PoolId::SHARED, leader.id).await?;
+        let frame = client.send(&channel, request).await?;
+
         let response = frame.decode()?;
         check_response(
             &self.context(),

@@ -87,19 +87,21 @@ impl RestorePlan {
             // A cluster-wide config would also change the other topics of a running cluster.
             let can_be_cluster_wide =
                 self.options.selection.is_none() && !broker.own.contains(name);
-            let place = if can_be_cluster_wide {
+            let scope = if can_be_cluster_wide {
                 self.backup
                     .cluster_configs
                     .insert(name.clone(), old.clone());
                 "a cluster-wide config"
-            } else if pin_default(&mut self.backup.topics, name, old) > 0 {
-                "a config of the restored topics"
             } else {
-                continue;
+                let pinned_count = pin_default(&mut self.backup.topics, name, old);
+                if pinned_count == 0 {
+                    continue;
+                }
+                "a config of the restored topics"
             };
 
             self.warnings.push(format!(
-                "the old cluster's {name}={old} becomes {place}, because broker {} has another value",
+"the old cluster's {name}={old} becomes {scope}, because broker {} has another value",
                 broker.id
             ));
         }
@@ -134,10 +136,14 @@ impl RestorePlan {
 
 /// Gives each topic that has no value of its own the `value` of the broker config `default`. Returns how many had none.
 fn pin_default(topics: &mut [TopicBackup], default: &str, value: &str) -> usize {
-    let pinned = topics
-        .iter_mut()
-        .filter_map(|topic| topic.pin_default(default, value));
-    pinned.count()
+    let mut pinned_count = 0;
+    for topic in topics {
+        let pinned_config = topic.pin_default(default, value);
+        if pinned_config.is_some() {
+            pinned_count += 1;
+        }
+    }
+    pinned_count
 }
 
 /// Returns the command that gives `topic` the retention configs in `before`.

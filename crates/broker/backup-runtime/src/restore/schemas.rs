@@ -3,7 +3,7 @@
 use super::RestorePlan;
 use crate::error::BackupError;
 use backup::{SCHEMAS_TOPIC, TopicBackup};
-use client::{Isolation, read_to_end};
+use client::{Isolation, PartitionRecords, read_to_end};
 use record::{Batches, RecordView};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -111,8 +111,13 @@ impl RestorePlan {
         }
 
         let mut old = Schemas::default();
-        for chunk in backed_up.partitions.iter().flat_map(|one| &one.copy.chunks) {
-            old.apply_chunk(&self.store.read(&chunk.key).await?)?;
+        for chunk in backed_up
+            .partitions
+            .iter()
+            .flat_map(|partition| &partition.copy.chunks)
+        {
+            let batches = self.store.read(&chunk.key).await?;
+            old.apply_chunk(&batches)?;
         }
         let existing = self.read_existing_schemas().await?;
 
@@ -134,19 +139,15 @@ impl RestorePlan {
             return Ok(schemas);
         }
 
+        let mut apply_records = |records: &PartitionRecords| {
+            records.for_each(&mut |record| {
+                schemas.apply(record);
+                ControlFlow::Continue(())
+            })
+        };
+        let client = self.admin.client();
         let tp = (SCHEMAS_TOPIC, 0);
-        read_to_end(
-            self.admin.client(),
-            tp,
-            Isolation::ReadCommitted,
-            &mut |records| {
-                records.for_each(&mut |record| {
-                    schemas.apply(record);
-                    ControlFlow::Continue(())
-                })
-            },
-        )
-        .await?;
+        read_to_end(client, tp, Isolation::ReadCommitted, &mut apply_records).await?;
         Ok(schemas)
     }
 }

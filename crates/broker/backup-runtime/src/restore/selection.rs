@@ -31,10 +31,11 @@ impl SegmentUsers {
         match event {
             RemoteLogMetadataEvent::SegmentAdded(segment) => {
                 // Topics can share a segment only if neither ever deletes it.
-                if let Some(only_reads) = self.planned.get(&segment.id)
-                    && !(*only_reads && is_read_only(&segment))
-                {
-                    self.conflicts.insert((tp.topic_id, segment.id), tp.topic);
+                if let Some(&is_planned_read_only) = self.planned.get(&segment.id) {
+                    let can_share = is_planned_read_only && is_read_only(&segment);
+                    if !can_share {
+                        self.conflicts.insert((tp.topic_id, segment.id), tp.topic);
+                    }
                 }
             }
             RemoteLogMetadataEvent::SegmentUpdated {
@@ -113,21 +114,7 @@ impl RestorePlan {
             return Ok(());
         }
 
-        let client = self.admin.client();
-        for partition in client
-            .refresh_topic(METADATA_TOPIC, false)
-            .await?
-            .partitions
-        {
-            let tp = (METADATA_TOPIC, partition.partition);
-            read_to_end(client, tp, Isolation::ReadUncommitted, &mut |records| {
-                records.for_each(&mut |record| {
-                    users.apply(record);
-                    ControlFlow::Continue(())
-                })
-            })
-            .await?;
-        }
+        self.find_segment_users(&mut users).await?;
 
         // An interrupted run has already added the segments to the topics that this one continues.
         let continued = self.selected.iter();
@@ -145,7 +132,7 @@ impl RestorePlan {
             .topics
             .values()
             .any(|topic| topic.id == topic_id);
-        Err(BackupError::Rejected(if exists {
+        let reason = if exists {
             format!(
                 "topic {name} of this cluster uses the same remote segments, and one topic would delete those of the \
                  other; read the records there"
@@ -155,7 +142,26 @@ impl RestorePlan {
                 "the remote segments belong to the deleted topic {name} of this cluster, and are deleted with it; \
                  run `thalweg topic undelete {name}`"
             )
-        }))
+        };
+        Err(BackupError::Rejected(reason))
+    }
+
+    /// Applies all records of `__remote_log_metadata` to `users`.
+    async fn find_segment_users(&self, users: &mut SegmentUsers) -> Result<(), BackupError> {
+        let client = self.admin.client();
+        let metadata_topic = client.refresh_topic(METADATA_TOPIC, false).await?;
+
+        for partition in metadata_topic.partitions {
+            let tp = (METADATA_TOPIC, partition.partition);
+            read_to_end(client, tp, Isolation::ReadUncommitted, &mut |records| {
+                records.for_each(&mut |record| {
+                    users.apply(record);
+                    ControlFlow::Continue(())
+                })
+            })
+            .await?;
+        }
+        Ok(())
     }
 
     /// Fails if a group whose offsets are to be restored has members, or is of another kind in this cluster.

@@ -2,7 +2,7 @@
 
 use super::{MAX_CONCURRENCY, RestorePlan};
 use crate::error::BackupError;
-use backup::{Configs, GroupBackup};
+use backup::{Configs, GroupBackup, QuotaBackup};
 use client::acl::{Acl, AclFilter};
 use client::{CommittedOffset, ConfigResource};
 use config::{DLQ_AUTHOR_CONFIG, TOPIC_POLICY_PREFIX};
@@ -11,7 +11,7 @@ use protocol::messages::restore_metadata_request::{
     RestoreMetadataRequest, RestoredCredential, RestoredDeadLetterAuthor,
 };
 use std::collections::BTreeMap;
-use types::{ErrorCode, ProducerId, Uuid};
+use types::{ErrorCode, LeaderEpoch, ProducerId, Uuid};
 
 const MAX_ITEMS_PER_REQUEST: usize = 500;
 
@@ -21,11 +21,14 @@ impl RestorePlan {
         if self.backup.acls.is_empty() {
             return Ok(());
         }
+
         match self.admin.acls(&AclFilter::MATCH_ALL).await {
-            Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Err(BackupError::Rejected(
-                "the backup has ACLs, but the cluster has no authorizer; set authorizer.class.name".to_owned(),
-            )),
-            listed => Ok(listed.map(drop)?),
+            Ok(_) => Ok(()),
+            Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => {
+                let reason = "the backup has ACLs, but the cluster has no authorizer; set authorizer.class.name";
+                Err(BackupError::Rejected(reason.to_owned()))
+            }
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -41,38 +44,51 @@ impl RestorePlan {
             ..Default::default()
         })
         .await?;
+
         let mut configs = self.backup.cluster_configs.clone();
         configs.retain(|name, _| !name.starts_with(TOPIC_POLICY_PREFIX));
         self.restore_configs(&ConfigResource::Broker(None), configs)
             .await
     }
 
+    /// Restores the topic policy, the client metrics subscriptions and the group configs.
     pub(super) async fn restore_remaining_configs(&mut self) -> Result<(), BackupError> {
         let mut policy = self.backup.cluster_configs.clone();
         policy.retain(|name, _| name.starts_with(TOPIC_POLICY_PREFIX));
         self.restore_configs(&ConfigResource::Broker(None), policy)
             .await?;
+
         for (name, configs) in self.backup.client_metrics.clone() {
             self.restore_configs(&ConfigResource::ClientMetrics(name), configs)
                 .await?;
         }
-        for (group, mut configs) in self.backup.group_configs.clone() {
-            let author = configs.remove(DLQ_AUTHOR_CONFIG).map(Into::into);
-            self.restore_configs(&ConfigResource::Group(group.clone()), configs)
-                .await?;
-            // Otherwise dead-letter records would be written with the permissions of the user who runs the restore.
-            let dead_letter_authors = vec![RestoredDeadLetterAuthor {
-                group_id: group.into(),
-                author,
-                ..Default::default()
-            }];
-            self.restore_metadata(&RestoreMetadataRequest {
-                dead_letter_authors,
-                ..Default::default()
-            })
-            .await?;
+
+        for (group, configs) in self.backup.group_configs.clone() {
+            self.restore_group_configs(group, configs).await?;
         }
         Ok(())
+    }
+
+    async fn restore_group_configs(
+        &mut self,
+        group: String,
+        mut configs: Configs,
+    ) -> Result<(), BackupError> {
+        let author = configs.remove(DLQ_AUTHOR_CONFIG).map(Into::into);
+        self.restore_configs(&ConfigResource::Group(group.clone()), configs)
+            .await?;
+
+        // Otherwise dead-letter records would be written with the permissions of the user who runs the restore.
+        let dead_letter_authors = vec![RestoredDeadLetterAuthor {
+            group_id: group.into(),
+            author,
+            ..Default::default()
+        }];
+        self.restore_metadata(&RestoreMetadataRequest {
+            dead_letter_authors,
+            ..Default::default()
+        })
+        .await
     }
 
     pub(super) async fn restore_groups(&mut self) -> Result<(), BackupError> {
@@ -95,6 +111,12 @@ impl RestorePlan {
 
     /// Restores users, quotas and ACLs. The ACLs come last, because they may restrict the user who runs the restore.
     pub(super) async fn restore_security(&mut self) -> Result<(), BackupError> {
+        self.restore_users().await?;
+        self.restore_quotas().await?;
+        self.restore_acls().await
+    }
+
+    async fn restore_users(&mut self) -> Result<(), BackupError> {
         for users in self.backup.users.clone().chunks(MAX_ITEMS_PER_REQUEST) {
             let credentials = users.iter().map(|user| RestoredCredential {
                 name: user.name.as_str().into(),
@@ -105,38 +127,38 @@ impl RestorePlan {
                 server_key: user.server_key.as_slice().into(),
                 ..RestoredCredential::default()
             });
-            self.restore_metadata(&RestoreMetadataRequest {
+
+            let request = RestoreMetadataRequest {
                 credentials: credentials.collect(),
                 ..Default::default()
-            })
-            .await?;
+            };
+            self.restore_metadata(&request).await?;
         }
-        let invalid = |kind| BackupError::Rejected(format!("the backup has an invalid {kind}"));
-        for quota in &self.backup.quotas {
-            let values = quota
-                .values
-                .iter()
-                .map(|(name, value)| Some((name.clone(), Some(value.parse().ok()?))));
-            self.admin
-                .alter_quotas(
-                    &quota.entity,
-                    &values
-                        .collect::<Option<_>>()
-                        .ok_or_else(|| invalid("quota"))?,
-                )
-                .await?;
+        Ok(())
+    }
+
+    async fn restore_quotas(&self) -> Result<(), BackupError> {
+        for QuotaBackup { entity, values } in &self.backup.quotas {
+            let mut changes = BTreeMap::new();
+            for (name, text) in values {
+                let value = text.parse().map_err(|_| invalid_backup("quota"))?;
+                changes.insert(name.clone(), Some(value));
+            }
+
+            self.admin.alter_quotas(entity, &changes).await?;
         }
-        for acls in self.backup.acls.chunks(MAX_ITEMS_PER_REQUEST) {
-            let acls = acls
-                .iter()
-                .map(|acl| Acl::from_codes(acl.codes, &acl.resource, &acl.principal, &acl.host));
-            self.admin
-                .create_acls(
-                    &acls
-                        .collect::<Option<Vec<_>>>()
-                        .ok_or_else(|| invalid("ACL"))?,
-                )
-                .await?;
+        Ok(())
+    }
+
+    async fn restore_acls(&self) -> Result<(), BackupError> {
+        for backed_up in self.backup.acls.chunks(MAX_ITEMS_PER_REQUEST) {
+            let mut acls = Vec::new();
+            for acl in backed_up {
+                let acl = Acl::from_codes(acl.codes, &acl.resource, &acl.principal, &acl.host);
+                acls.push(acl.ok_or_else(|| invalid_backup("ACL"))?);
+            }
+
+            self.admin.create_acls(&acls).await?;
         }
         Ok(())
     }
@@ -148,31 +170,17 @@ impl RestorePlan {
         group: &GroupBackup,
         names: &BTreeMap<Uuid, &String>,
     ) -> Result<Option<String>, BackupError> {
-        let offsets = group.offsets.iter().filter_map(|entry| {
-            let offset = self
-                .logs
-                .get(&(entry.topic_id, entry.partition))?
-                .clamp(entry.offset);
-            let committed = CommittedOffset {
-                offset,
-                leader_epoch: -1,
-                metadata: entry.metadata.clone(),
-            };
-            Some(((names[&entry.topic_id].clone(), entry.partition), committed))
-        });
-        let offsets: BTreeMap<_, _> = offsets.collect();
-        let restored = if offsets.is_empty() {
-            Ok(())
-        } else if group.is_share_group {
-            self.admin
-                .alter_share_offsets(
-                    id,
-                    &offsets
-                        .into_iter()
-                        .map(|(tp, at)| (tp, at.offset))
-                        .collect(),
-                )
-                .await
+        let offsets = self.restored_offsets(group, names);
+        if offsets.is_empty() {
+            return Ok(None);
+        }
+
+        let restored = if group.is_share_group {
+            let start_offsets = offsets
+                .into_iter()
+                .map(|(tp, committed)| (tp, committed.offset))
+                .collect();
+            self.admin.alter_share_offsets(id, &start_offsets).await
         } else {
             self.admin.commit_group_offsets(id, &offsets).await
         };
@@ -197,6 +205,31 @@ impl RestorePlan {
         }
     }
 
+    /// Returns a group's offsets in the restored partitions, by topic name and partition index. Moves each offset into
+    /// the range of the recovered log.
+    fn restored_offsets(
+        &self,
+        group: &GroupBackup,
+        names: &BTreeMap<Uuid, &String>,
+    ) -> BTreeMap<(String, i32), CommittedOffset> {
+        let mut offsets = BTreeMap::new();
+
+        for entry in &group.offsets {
+            let Some(log) = self.logs.get(&(entry.topic_id, entry.partition)) else {
+                continue;
+            };
+
+            let committed = CommittedOffset {
+                offset: log.clamp(entry.offset),
+                leader_epoch: LeaderEpoch::NONE.0,
+                metadata: entry.metadata.clone(),
+            };
+            let topic = names[&entry.topic_id].clone();
+            offsets.insert((topic, entry.partition), committed);
+        }
+        offsets
+    }
+
     async fn restore_metadata(
         &mut self,
         request: &RestoreMetadataRequest<'_>,
@@ -216,32 +249,38 @@ impl RestorePlan {
             return Ok(());
         }
 
-        let is_invalid = |error: &client::Error| {
-            matches!(
-                error.code(),
-                Some(ErrorCode::InvalidConfig | ErrorCode::InvalidRequest)
-            )
-        };
         let changes: BTreeMap<_, _> = configs
             .into_iter()
             .map(|(name, value)| (name, Some(value)))
             .collect();
         match self.admin.alter_configs(resource, &changes).await {
-            Err(error) if is_invalid(&error) => {}
-            altered => return Ok(altered?),
+            Ok(()) => return Ok(()),
+            Err(error) if is_rejected_config(&error) => {}
+            Err(error) => return Err(error.into()),
         }
+
         for (name, value) in changes {
-            match self
-                .admin
-                .alter_configs(resource, &BTreeMap::from([(name.clone(), value)]))
-                .await
-            {
-                Err(error) if is_invalid(&error) => self
-                    .warnings
-                    .push(format!("{name} was not restored: {error}")),
-                altered => altered?,
+            let change = BTreeMap::from([(name.clone(), value)]);
+            match self.admin.alter_configs(resource, &change).await {
+                Ok(()) => {}
+                Err(error) if is_rejected_config(&error) => {
+                    self.warnings
+                        .push(format!("{name} was not restored: {error}"));
+                }
+                Err(error) => return Err(error.into()),
             }
         }
         Ok(())
     }
+}
+
+fn is_rejected_config(error: &client::Error) -> bool {
+    matches!(
+        error.code(),
+        Some(ErrorCode::InvalidConfig | ErrorCode::InvalidRequest)
+    )
+}
+
+fn invalid_backup(item: &str) -> BackupError {
+    BackupError::Rejected(format!("the backup has an invalid {item}"))
 }

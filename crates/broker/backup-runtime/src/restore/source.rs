@@ -27,7 +27,10 @@ pub(super) async fn select_backup(
     }
 
     let mut names = store.list_backups(None).await?;
-    names.retain(|name| (Some(name.instance) == target) == is_own);
+    names.retain(|name| {
+        let is_of_target = Some(name.instance) == target;
+        is_of_target == is_own
+    });
     if let Some(id) = id {
         names.retain(|name| name.id == id);
     }
@@ -73,57 +76,88 @@ async fn read_current(
     id: Option<Uuid>,
     warnings: &mut Vec<String>,
 ) -> Result<(BackupName, Backup), BackupError> {
-    let (mut latest, mut unreadable) = (Vec::new(), BTreeMap::new());
-    for of_cluster in names.chunk_by(|a, b| a.instance == b.instance) {
-        match store.read_latest(of_cluster, warnings).await {
-            Ok(read) => latest.extend(read),
-            Err(error) => drop(unreadable.insert(of_cluster[0].instance, error)),
-        }
-    }
-    // The backups of a replaced cluster remain in the store, and may need a key pair that was retired long ago.
-    unreadable.retain(|instance, _| {
-        !latest
-            .iter()
-            .any(|(_, backup)| backup.predecessors.contains(instance))
-    });
-    if let Some((_, error)) = unreadable.pop_first() {
-        return Err(error);
-    }
+    let mut latest = read_latest_of_each_cluster(store, names, warnings).await?;
+    latest = backup::current_backups(latest);
+
     let location = format!("{}/{}", store.objects.location(), store.prefix());
-    let (summary, details) = match <[_; 1]>::try_from(backup::current_backups(latest)) {
-        Ok([only]) => return Ok(only),
-        Err(none) if none.is_empty() => {
-            let which = id.map_or("backup".to_owned(), |id| format!("backup {id}"));
-            let whose = match source {
-                BackupSource::Own => "this",
-                BackupSource::TakeOver | BackupSource::Prefix(_) => "another",
-            };
-            (
-                format!("found no intact {which} of {whose} cluster in {location}"),
-                warnings.clone(),
-            )
+    match latest.len() {
+        0 => Err(no_backup_error(&location, source, id, warnings)),
+        1 => Ok(latest.remove(0)),
+        _ => Err(several_clusters_error(&location, latest)),
+    }
+}
+
+/// Reads each cluster's latest intact backup among `names`. Fails if that cannot be read for a cluster that no other
+/// one has replaced.
+async fn read_latest_of_each_cluster(
+    store: &BackupStore,
+    names: &[BackupName],
+    warnings: &mut Vec<String>,
+) -> Result<Vec<(BackupName, Backup)>, BackupError> {
+    let mut latest = Vec::new();
+    let mut unreadable = BTreeMap::new();
+
+    for cluster_names in names.chunk_by(|a, b| a.instance == b.instance) {
+        match store.read_latest(cluster_names, warnings).await {
+            Ok(Some(backup)) => latest.push(backup),
+            Ok(None) => {}
+            Err(error) => {
+                unreadable.insert(cluster_names[0].instance, error);
+            }
         }
-        Err(mut several) => {
-            several.sort_by_key(|(_, backup)| std::cmp::Reverse(backup.time_ms));
-            let lines = several.iter().map(|(name, backup)| {
-                format!(
-                    "--backup={} (cluster {}, {} topics)",
-                    name.id,
-                    backup.cluster_id,
-                    backup.topics.len()
-                )
-            });
-            (
-                format!(
-                    "{location} has backups of several clusters; choose one of these, newest first:"
-                ),
-                lines.collect(),
-            )
+    }
+
+    // The backups of a replaced cluster remain in the store, and may need a key pair that was retired long ago.
+    for (instance, error) in unreadable {
+        let is_replaced = latest
+            .iter()
+            .any(|(_, backup)| backup.predecessors.contains(&instance));
+        if !is_replaced {
+            return Err(error);
         }
+    }
+    Ok(latest)
+}
+
+/// Creates the error for a store without a usable backup. It includes the `warnings` about skipped backups.
+fn no_backup_error(
+    location: &str,
+    source: &BackupSource,
+    id: Option<Uuid>,
+    warnings: &[String],
+) -> BackupError {
+    let which = match id {
+        Some(id) => format!("backup {id}"),
+        None => "backup".to_owned(),
     };
-    Err(BackupError::Rejected(
-        [vec![summary], details].concat().join("\n  "),
-    ))
+    let whose = match source {
+        BackupSource::Own => "this",
+        BackupSource::TakeOver | BackupSource::Prefix(_) => "another",
+    };
+
+    let mut lines = vec![format!(
+        "found no intact {which} of {whose} cluster in {location}"
+    )];
+    lines.extend_from_slice(warnings);
+    BackupError::Rejected(lines.join("\n  "))
+}
+
+/// Creates the error that asks the user to choose among the `latest` backups of unrelated clusters.
+fn several_clusters_error(location: &str, mut latest: Vec<(BackupName, Backup)>) -> BackupError {
+    latest.sort_by_key(|(_, backup)| std::cmp::Reverse(backup.time_ms));
+
+    let mut lines = vec![format!(
+        "{location} has backups of several clusters; choose one of these, newest first:"
+    )];
+    for (name, backup) in latest {
+        lines.push(format!(
+            "--backup={} (cluster {}, {} topics)",
+            name.id,
+            backup.cluster_id,
+            backup.topics.len()
+        ));
+    }
+    BackupError::Rejected(lines.join("\n  "))
 }
 
 /// Returns `source` and every cluster that shares segments with it through a takeover, once their heartbeats show that
@@ -135,33 +169,51 @@ pub(super) async fn stopped_owners(
     now_ms: i64,
     progress: &dyn Fn(&str),
 ) -> Result<BTreeMap<InstanceId, Option<Heartbeat>>, BackupError> {
-    let (ownership, mut owners) = (store.read_ownership(source).await?, BTreeMap::new());
-    if let Some(ours) = ownership
-        .as_ref()
-        .filter(|ownership| Some(ownership.owner) == target)
-        && store.read_ownership(ours.owner).await?.as_ref() == Some(ours)
+    let source_ownership = store.read_ownership(source).await?;
+
+    // The owner's copy is written last, so its presence shows that the takeover is complete.
+    if let Some(ownership) = &source_ownership
+        && Some(ownership.owner) == target
     {
-        return Ok(owners);
+        let target_copy = store.read_ownership(ownership.owner).await?;
+        if target_copy.as_ref() == Some(ownership) {
+            return Ok(BTreeMap::new());
+        }
     }
 
     // A running cluster may have taken over from others before.
-    let earlier = match target {
+    let target_ownership = match target {
         Some(target) => store.read_ownership(target).await?,
         None => None,
     };
-    let related = ownership
-        .into_iter()
-        .chain(earlier)
-        .flat_map(|ownership| ownership.former.into_keys().chain([ownership.owner]));
-    for instance in related
-        .chain([source])
-        .filter(|instance| Some(*instance) != target)
-    {
-        owners.insert(instance, store.read_heartbeat(instance).await?);
+
+    let mut related = Vec::new();
+    for ownership in source_ownership.into_iter().chain(target_ownership) {
+        related.extend(ownership.former.into_keys());
+        related.push(ownership.owner);
     }
-    let wait_ms = owners
-        .values()
-        .flatten()
+    related.push(source);
+
+    let mut owners = BTreeMap::new();
+    for instance in related {
+        if Some(instance) != target {
+            owners.insert(instance, store.read_heartbeat(instance).await?);
+        }
+    }
+
+    check_heartbeats_have_stopped(store, &owners, now_ms, progress).await?;
+    Ok(owners)
+}
+
+/// Fails if the heartbeat of one of the `owners` changes while they are observed.
+async fn check_heartbeats_have_stopped(
+    store: &BackupStore,
+    owners: &BTreeMap<InstanceId, Option<Heartbeat>>,
+    now_ms: i64,
+    progress: &dyn Fn(&str),
+) -> Result<(), BackupError> {
+    let heartbeats = owners.values().flatten();
+    let wait_ms = heartbeats
         .map(|heartbeat| heartbeat.observation_ms(now_ms))
         .max()
         .unwrap_or(0);
@@ -171,16 +223,19 @@ pub(super) async fn stopped_owners(
             wait_ms / 1_000
         ));
     }
+
     let deadline = Instant::now() + Duration::from_millis(wait_ms);
     while Instant::now() < deadline {
         tokio::time::sleep(HEARTBEAT_POLL_INTERVAL).await;
-        for (instance, last) in &owners {
-            if store.read_heartbeat(*instance).await? != *last {
+
+        for (instance, last_heartbeat) in owners {
+            let heartbeat = store.read_heartbeat(*instance).await?;
+            if heartbeat != *last_heartbeat {
                 let reason = "another cluster is still running with this key prefix; stop it, or give the new cluster \
                               another rsm.config.key.prefix and use --from-prefix";
                 return Err(BackupError::Rejected(reason.to_owned()));
             }
         }
     }
-    Ok(owners)
+    Ok(())
 }

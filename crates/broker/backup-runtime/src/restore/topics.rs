@@ -12,7 +12,7 @@
 use super::{MAX_CONCURRENCY, RestorePlan, TopicSelection};
 use crate::error::BackupError;
 use backup::{InstanceId, RETENTION_CONFIGS, TopicBackup};
-use client::{Admin, ConfigResource, Isolation, NewTopic, TopicMetadata};
+use client::{Admin, ConfigResource, CreatedTopic, Isolation, NewTopic, TopicMetadata};
 use config::{RestoreOrigin, RestoreSource};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use std::cell::RefCell;
@@ -94,12 +94,13 @@ impl TargetTopics {
                     "topic {topic} is being restored with --topics; run that command again to finish it"
                 )));
             };
-            if *selected.get_or_insert(id) != id {
+            if selected.is_some_and(|selected_id| selected_id != id) {
                 return Err(BackupError::Rejected(format!(
                     "topic {topic} is being restored from backup {id}; to restore another one, start with an empty \
                      cluster"
                 )));
             }
+            selected = Some(id);
         }
         Ok(selected)
     }
@@ -151,12 +152,16 @@ impl TargetTopics {
         }
     }
 
+    /// Returns whether an earlier run, which was interrupted while it opened the topics, has opened `topic`.
     fn is_opened(&self, topic: &TopicBackup) -> bool {
-        let first = self
-            .topics
-            .get(&topic.name)
-            .and_then(|existing| existing.partitions.first());
-        let is_restored = first.is_some_and(|first| first.leader_epoch >= topic.restored_epoch().0);
+        let Some(existing) = self.topics.get(&topic.name) else {
+            return false;
+        };
+        let Some(first_partition) = existing.partitions.first() else {
+            return false;
+        };
+
+        let is_restored = first_partition.leader_epoch >= topic.restored_epoch().0;
         is_restored && !self.marked.is_empty() && !self.marked.contains_key(&topic.name)
     }
 }
@@ -164,12 +169,37 @@ impl TargetTopics {
 impl RestorePlan {
     /// Checks that the cluster accepts the topics, and warns about those that are not restored as they were.
     pub(super) async fn check_topics(&mut self) -> Result<(), BackupError> {
-        let (topics, brokers) = (&self.backup.topics, self.target.broker_count);
-        let excluded = topics
-            .iter()
-            .filter_map(|topic| Some((&topic.name, topic.coverage.exclusion_reason()?)));
-        self.warnings
-            .extend(excluded.map(|(name, reason)| format!("topic {name}: {reason}")));
+        self.warn_about_topics();
+
+        for topic in &self.backup.topics {
+            if self.target.topics.contains_key(&topic.name) {
+                continue;
+            }
+
+            let Err(error) = self.admin.create_topic(&self.new_topic(topic), true).await else {
+                continue;
+            };
+            match error.code() {
+                // The validity of a config can depend on cluster-wide defaults that are not restored yet.
+                Some(ErrorCode::InvalidConfig) => {}
+                Some(ErrorCode::TopicAlreadyExists) => {}
+                _ => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Warns about the topics that lack records, or get fewer replicas than they had.
+    fn warn_about_topics(&mut self) {
+        let topics = &self.backup.topics;
+        for topic in topics {
+            if let Some(reason) = topic.coverage.exclusion_reason() {
+                self.warnings
+                    .push(format!("topic {}: {reason}", topic.name));
+            }
+        }
+
+        let brokers = self.target.broker_count;
         let reduced = topics
             .iter()
             .filter(|topic| topic.replication_factor > brokers)
@@ -180,21 +210,6 @@ impl RestorePlan {
                 topics.len()
             ));
         }
-        for topic in topics
-            .iter()
-            .filter(|topic| !self.target.topics.contains_key(&topic.name))
-        {
-            // The validity of a config can depend on cluster-wide defaults that are not restored yet.
-            if let Err(error) = self.admin.create_topic(&self.new_topic(topic), true).await
-                && !matches!(
-                    error.code(),
-                    Some(ErrorCode::InvalidConfig | ErrorCode::TopicAlreadyExists)
-                )
-            {
-                return Err(error.into());
-            }
-        }
-        Ok(())
     }
 
     pub(super) fn has_opened_topics(&self) -> bool {
@@ -230,17 +245,15 @@ impl RestorePlan {
             .await?)
     }
 
+    /// Creates a topic, or continues one from an earlier run, and returns its ID.
     async fn create_topic(
         &self,
         topic: &TopicBackup,
         warnings: &RefCell<BTreeSet<String>>,
     ) -> Result<Uuid, BackupError> {
         let name = &topic.name;
-        if let Some(existing) = self
-            .target
-            .topics
-            .get(name)
-            .filter(|_| self.target.marked.contains_key(name))
+        if self.target.marked.contains_key(name)
+            && let Some(existing) = self.target.topics.get(name)
         {
             let count = existing.partitions.len().try_into().unwrap_or(i32::MAX);
             self.add_missing_partitions(topic, count).await?;
@@ -249,24 +262,10 @@ impl RestorePlan {
         }
 
         for _ in 0..MAX_CREATE_ATTEMPTS {
-            let mut created = self.admin.create_topic(&self.new_topic(topic), false).await;
-            if created
-                .as_ref()
-                .is_err_and(|error| error.code() == Some(ErrorCode::InvalidConfig))
-            {
-                created = self
-                    .admin
-                    .create_topic(&self.omit_invalid_configs(topic, warnings).await?, false)
-                    .await;
-            }
-            match created {
-                Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
-                created => {
-                    let id = created?.id;
-                    let count = partition_count(topic).min(MAX_PARTITIONS_PER_REQUEST);
-                    self.add_missing_partitions(topic, count).await?;
-                    return Ok(id);
-                }
+            if let Some(created) = self.try_create_topic(topic, warnings).await? {
+                let count = partition_count(topic).min(MAX_PARTITIONS_PER_REQUEST);
+                self.add_missing_partitions(topic, count).await?;
+                return Ok(created.id);
             }
 
             if self.options.selection.is_some() {
@@ -280,9 +279,32 @@ impl RestorePlan {
                 Err(error) => return Err(error),
             }
         }
+
         Err(BackupError::Rejected(format!(
             "a client keeps creating topic {name}; stop all clients"
         )))
+    }
+
+    /// Creates a topic, without the configs that this cluster rejects. Returns `None` if the topic already exists.
+    async fn try_create_topic(
+        &self,
+        topic: &TopicBackup,
+        warnings: &RefCell<BTreeSet<String>>,
+    ) -> Result<Option<CreatedTopic>, BackupError> {
+        let mut result = self.admin.create_topic(&self.new_topic(topic), false).await;
+
+        if let Err(error) = &result
+            && error.code() == Some(ErrorCode::InvalidConfig)
+        {
+            let valid_topic = self.omit_invalid_configs(topic, warnings).await?;
+            result = self.admin.create_topic(&valid_topic, false).await;
+        }
+
+        match result {
+            Ok(created) => Ok(Some(created)),
+            Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Gives a topic from an earlier run the planned retention. More of its records may have expired since, and a
@@ -327,9 +349,11 @@ impl RestorePlan {
         valid
             .configs
             .retain(|name, _| ESSENTIAL_CONFIGS.contains(&name.as_str()));
+
         for (name, value) in &topic.configs {
             let mut extended = valid.clone();
             extended.configs.insert(name.clone(), value.clone());
+
             match self.admin.create_topic(&extended, true).await {
                 Ok(_) => valid = extended,
                 Err(error) if error.code() == Some(ErrorCode::InvalidConfig) => {
@@ -353,8 +377,10 @@ impl RestorePlan {
             origin,
             leader_epoch: topic.restored_epoch(),
         };
+
         let mut configs = topic.configs.clone();
         configs.insert(RestoreSource::CONFIG_NAME.to_owned(), source.to_string());
+
         NewTopic {
             name: topic.name.clone(),
             partitions: Some(partition_count(topic).min(MAX_PARTITIONS_PER_REQUEST)),
@@ -378,13 +404,11 @@ fn partition_count(topic: &TopicBackup) -> i32 {
 
 async fn check_empty(admin: &Admin, topic: &str) -> Result<(), BackupError> {
     for partition in admin.describe_topic(topic).await?.partitions {
-        if admin
+        let (_, end_offset) = admin
             .client()
             .offset_range(topic, partition.partition, Isolation::ReadUncommitted)
-            .await?
-            .1
-            > 0
-        {
+            .await?;
+        if end_offset > 0 {
             return Err(BackupError::Rejected(format!(
                 "the cluster is not empty: topic {topic} has been written to or restored already; restore into a new \
                  cluster, or select topics with --topics"
