@@ -60,22 +60,24 @@ impl Backoffs {
         reason: TieringError,
         now: Instant,
     ) {
-        let before = self.failures(key);
+        let earlier_failures = self.failures(key);
         let delay = MIN_BACKOFF
-            .saturating_mul(2_u32.saturating_pow(before))
+            .saturating_mul(2_u32.saturating_pow(earlier_failures))
             .min(MAX_BACKOFF);
-        let failing_partitions = self.partitions.len() + usize::from(before == 0);
+
+        let mut failing_partitions = self.partitions.len();
+        if earlier_failures == 0 {
+            failing_partitions += 1;
+        }
         tracing::warn!(task = %self.task, %partition, %reason, retry_in_s = delay.as_secs(), failing_partitions, "tiered storage task failed; retrying after a backoff");
-        let failures = before.saturating_add(1);
-        self.partitions.insert(
-            key,
-            Backoff {
-                retry_at: now + delay,
-                failures,
-                partition,
-                reason,
-            },
-        );
+
+        let backoff = Backoff {
+            retry_at: now + delay,
+            failures: earlier_failures.saturating_add(1),
+            partition,
+            reason,
+        };
+        self.partitions.insert(key, backoff);
     }
 
     /// Forgets the partitions for which this node no longer has the task.
@@ -90,13 +92,18 @@ impl Backoffs {
             partition,
             reason,
             ..
-        } = self.partitions.values().max_by_key(|one| one.failures)?;
-        (*failures >= MIN_FAILURES_TO_REPORT).then(|| {
-            format!(
-                "the {} task of {partition} has failed {failures} times in a row: {reason}",
-                self.task
-            )
-        })
+        } = self
+            .partitions
+            .values()
+            .max_by_key(|backoff| backoff.failures)?;
+        if *failures < MIN_FAILURES_TO_REPORT {
+            return None;
+        }
+
+        Some(format!(
+            "the {} task of {partition} has failed {failures} times in a row: {reason}",
+            self.task
+        ))
     }
 }
 
@@ -109,7 +116,8 @@ mod tests {
 
     #[test]
     fn backoff_doubles_up_to_a_limit_and_only_repeated_failures_are_reported() {
-        let (mut backoffs, key, now) = (Backoffs::new("upload"), (Uuid(1), 0), Instant::now());
+        let key = crate::partition_key(Uuid(1), 0);
+        let (mut backoffs, now) = (Backoffs::new("upload"), Instant::now());
         for (failures, seconds) in (1..=40).zip(
             [1, 2, 4, 8, 16, 32, 64, 128, 256]
                 .into_iter()

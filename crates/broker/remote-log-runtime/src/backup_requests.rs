@@ -1,7 +1,7 @@
 //! Handles the requests that partition leaders receive during a cluster backup or restore. They create and sync files,
 //! so they run on the tiered storage read thread rather than on an event loop.
 
-use super::{PartitionKey, RemoteLogManager};
+use super::{PartitionKey, RemoteLogAuxState, RemoteLogManager, partition_key};
 use partition::ReplicaManager;
 use partition::partition::{Isolation, Partition, RemoteLogEnd};
 use partition::truncation::checkpoint_recovery_point;
@@ -42,31 +42,11 @@ impl RemoteLogManager {
                 "the request has too many partitions",
             ));
         }
+
         let remote_logs = Arc::clone(&self);
-        self.run_on_read_thread(async move {
-            let results = request.partitions.iter().map(|requested| {
-                remote_logs
-                    .prepare_partition(&manager, requested)
-                    .unwrap_or_else(|error| PreparedPartition {
-                        error_code: error.code.code(),
-                        error_message: Some(error.message),
-                        ..PreparedPartition::default()
-                    })
-            });
-            let response = PrepareBackupResponse {
-                results: results.collect(),
-                ..PrepareBackupResponse::default()
-            };
-            if request
-                .partitions
-                .iter()
-                .any(|requested| requested.upload_offset >= 0)
-            {
-                remote_logs.upload_requested.notify_one();
-            }
-            Ok(response)
-        })
-        .await
+        let prepare =
+            async move { Ok(remote_logs.prepare_partitions(&manager, &request.partitions)) };
+        self.run_on_read_thread(prepare).await
     }
 
     /// Handles RestorePartition.
@@ -79,41 +59,68 @@ impl RemoteLogManager {
         request: RestorePartitionRequest<'static>,
     ) -> Result<RestorePartitionResponse<'static>, ApiError> {
         let partition = manager.partition_by_id(request.topic_id, request.partition_index)?;
-        let (epoch, marker_epoch) = (
-            LeaderEpoch(request.current_leader_epoch),
-            LeaderEpoch(request.marker_epoch),
-        );
+        let epoch = LeaderEpoch(request.current_leader_epoch);
+        let marker_epoch = LeaderEpoch(request.marker_epoch);
+
         let remote_logs = Arc::clone(&self);
         self.run_on_read_thread(async move {
-            if request.log_start_offset >= 0 {
+            let starts_log = request.log_start_offset >= 0;
+            if starts_log {
                 remote_logs
                     .start_restored_log(&manager, &partition, &request)
                     .await?;
             }
-            partition.append_restored(
-                epoch,
-                &request.batches,
-                manager.context.clock.wall_time(),
-            )?;
-            if marker_epoch.0 >= 0 {
-                partition.abort_restored_transactions(
-                    epoch,
-                    marker_epoch,
-                    Timestamp(request.marker_time),
-                )?;
+
+            let now = manager.context.clock.wall_time();
+            partition.append_restored(epoch, &request.batches, now)?;
+
+            let ends_log = marker_epoch.0 >= 0;
+            if ends_log {
+                let marker_time = Timestamp(request.marker_time);
+                partition.abort_restored_transactions(epoch, marker_epoch, marker_time)?;
             }
+
             partition.restore_progress(epoch, marker_epoch)
         })
         .await
     }
 
+    fn prepare_partitions(
+        &self,
+        manager: &ReplicaManager,
+        partitions: &[BackupPartition],
+    ) -> PrepareBackupResponse<'static> {
+        let mut results = Vec::with_capacity(partitions.len());
+        for requested in partitions {
+            let result = self.prepare_partition(manager, requested);
+            results.push(result.unwrap_or_else(|error| PreparedPartition {
+                error_code: error.code.code(),
+                error_message: Some(error.message),
+                ..PreparedPartition::default()
+            }));
+        }
+
+        let awaits_uploads = partitions
+            .iter()
+            .any(|requested| requested.upload_offset >= 0);
+        if awaits_uploads {
+            self.upload_requested.notify_one();
+        }
+
+        PrepareBackupResponse {
+            results,
+            ..PrepareBackupResponse::default()
+        }
+    }
+
+    /// Describes a partition's log, and rolls its active segment if the backup needs records from it uploaded.
     fn prepare_partition(
         &self,
         manager: &ReplicaManager,
         requested: &BackupPartition,
     ) -> Result<PreparedPartition<'static>, ApiError> {
-        let key = (requested.topic_id, requested.partition_index);
-        let partition = manager.partition_by_id(key.0, key.1)?;
+        let key = partition_key(requested.topic_id, requested.partition_index);
+        let partition = manager.partition_by_id(requested.topic_id, requested.partition_index)?;
         if partition.is_awaiting_remote_state() {
             self.upload_requested.notify_one();
         }
@@ -165,11 +172,11 @@ impl RemoteLogManager {
     }
 
     fn summarize_segments(&self, key: PartitionKey) -> Result<SegmentSummary, ApiError> {
-        let known = self.metadata_cache.lock();
-        if !known.is_complete(key) {
+        let cache = self.metadata_cache.lock();
+        if !cache.is_complete(key) {
             return Err(metadata_not_loaded());
         }
-        let Some((tp, log)) = known.logs.get(&key) else {
+        let Some((tp, log)) = cache.logs.get(&key) else {
             return Ok(SegmentSummary::default());
         };
 
@@ -184,61 +191,75 @@ impl RemoteLogManager {
         })
     }
 
+    /// Starts the log of a partition that is being restored, after its last remote segment if it has one.
     async fn start_restored_log(
         &self,
         manager: &ReplicaManager,
         partition: &Partition,
         request: &RestorePartitionRequest<'_>,
     ) -> Result<(), ApiError> {
-        let mut state = None;
-        if request.last_segment_id != Uuid::ZERO {
-            let last = self.uploaded_segment(
-                (request.topic_id, request.partition_index),
-                request.last_segment_id,
-            );
-            let last = last.ok_or_else(metadata_not_loaded)?;
-            let read = self
-                .read_state_at_segment_end(&last)
-                .await
-                .map_err(|error| {
-                    let is_permanent = matches!(error, RemoteStorageError::Corrupt { .. });
-                    let code = if is_permanent {
-                        ErrorCode::InvalidRecord
-                    } else {
-                        ErrorCode::KafkaStorageError
-                    };
-                    ApiError::new(code, error.to_string())
-                })?;
-            state = Some((last.segment.end_offset(), read));
-        }
-        let remote = state.as_ref().map(|(offset, read)| RemoteLogEnd {
+        let last_segment = self.read_last_segment(request).await?;
+        let remote_end = last_segment.as_ref().map(|(offset, state)| RemoteLogEnd {
             offset: *offset,
-            epochs: &read.epochs,
-            producers: &read.producers,
+            epochs: &state.epochs,
+            producers: &state.producers,
         });
-        let (epoch, log_start) = (
-            LeaderEpoch(request.current_leader_epoch),
-            Offset(request.log_start_offset),
-        );
-        partition.start_restored_log(epoch, log_start, remote, || {
+
+        let epoch = LeaderEpoch(request.current_leader_epoch);
+        let log_start = Offset(request.log_start_offset);
+        partition.start_restored_log(epoch, log_start, remote_end, || {
             checkpoint_recovery_point(manager, partition)
         })?;
-        let flusher = &manager.log_dirs[partition.log_dir_index()].flusher;
-        if log_start > Offset::ZERO && flusher.request_log_start_checkpoint().await != Ok(true) {
-            return Err(ApiError::new(
-                ErrorCode::KafkaStorageError,
-                "failed to checkpoint the log start offset",
-            ));
+
+        if log_start > Offset::ZERO {
+            let flusher = &manager.log_dirs[partition.log_dir_index()].flusher;
+            let is_checkpointed = flusher.request_log_start_checkpoint().await == Ok(true);
+            if !is_checkpointed {
+                return Err(ApiError::new(
+                    ErrorCode::KafkaStorageError,
+                    "failed to checkpoint the log start offset",
+                ));
+            }
         }
         Ok(())
     }
 
+    /// Returns the end offset of the last remote segment that `request` names, and the log's state at that offset.
+    /// Returns `None` if it names no segment.
+    async fn read_last_segment(
+        &self,
+        request: &RestorePartitionRequest<'_>,
+    ) -> Result<Option<(Offset, RemoteLogAuxState)>, ApiError> {
+        if request.last_segment_id == Uuid::ZERO {
+            return Ok(None);
+        }
+
+        let key = partition_key(request.topic_id, request.partition_index);
+        let Some(source) = self.uploaded_segment(key, request.last_segment_id) else {
+            return Err(metadata_not_loaded());
+        };
+
+        match self.read_state_at_segment_end(&source).await {
+            Ok(state) => Ok(Some((source.segment.end_offset(), state))),
+            Err(error) => {
+                let is_permanent = matches!(error, RemoteStorageError::Corrupt { .. });
+                let code = if is_permanent {
+                    ErrorCode::InvalidRecord
+                } else {
+                    ErrorCode::KafkaStorageError
+                };
+                Err(ApiError::new(code, error.to_string()))
+            }
+        }
+    }
+
     fn uploaded_segment(&self, key: PartitionKey, id: Uuid) -> Option<RemoteSegmentRef> {
-        let known = self.metadata_cache.lock();
-        let (tp, log) = known.logs.get(&key)?;
-        let segment = log
-            .get(id)
-            .filter(|segment| segment.state == SegmentState::CopyFinished)?;
+        let cache = self.metadata_cache.lock();
+        let (tp, log) = cache.logs.get(&key)?;
+        let segment = log.get(id)?;
+        if segment.state != SegmentState::CopyFinished {
+            return None;
+        }
         Some(RemoteSegmentRef {
             topic_partition: Arc::clone(tp),
             segment: Arc::new(segment.clone()),

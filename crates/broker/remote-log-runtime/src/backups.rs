@@ -67,26 +67,28 @@ impl RemoteLogManager {
         context: &NodeContext,
         start: bool,
     ) -> Result<ClusterBackupResponse<'static>, ApiError> {
-        let loading = || {
-            ApiError::new(
-                ErrorCode::CoordinatorLoadInProgress,
-                "the latest backup is still being read",
-            )
+        let Some(coordinator) = coordinator_id(context) else {
+            return Err(loading_error());
         };
-        let (coordinator, mut status) = (
-            coordinator_id(context).ok_or_else(loading)?,
-            self.backup_status.lock(),
-        );
+
+        let mut status = self.backup_status.lock();
         if coordinator == context.node_id {
+            let is_loading = status.active_since_ms.is_none();
+
             // A caller waits until no backup runs. If its polls woke the schedule, backups that take longer than their
             // interval would follow each other without a pause.
-            if start || status.active_since_ms.is_none() {
+            if start || is_loading {
                 self.backup_requested.notify_one();
             }
 
-            status.active_since_ms.ok_or_else(loading)?;
-            status.is_requested |= start;
+            if is_loading {
+                return Err(loading_error());
+            }
+            if start {
+                status.is_requested = true;
+            }
         }
+
         Ok(ClusterBackupResponse {
             coordinator_id: coordinator.0,
             store_location: self.store.location().into(),
@@ -106,14 +108,17 @@ impl RemoteLogManager {
 
         let instance =
             instance_id(context).ok_or("the remote log metadata topic is not known yet")?;
+        let now_ms = context.clock.wall_time().0;
         let status = self
             .backup_store()
-            .ownership_status(instance, context.clock.wall_time().0)
-            .await;
-        status
-            .map_err(|error| error.to_string())?
-            .problem()
-            .map_or(Ok(()), |problem| Err(problem.into()))
+            .ownership_status(instance, now_ms)
+            .await
+            .map_err(|error| error.to_string())?;
+
+        match status.problem() {
+            Some(problem) => Err(problem.into()),
+            None => Ok(()),
+        }
     }
 
     fn backup_store(&self) -> BackupStore {
@@ -137,35 +142,45 @@ impl Coordinator {
         self.context.clock.wall_time().0
     }
 
+    /// Reads the latest backup when this broker becomes the coordinator, and then takes each backup that is due.
     async fn run_schedule(self: Rc<Self>) {
         let mut last_attempt = Instant::now();
+
         loop {
             // A request and the timeout both lead to the next check.
             let _timed_out =
                 tokio::time::timeout(POLL_INTERVAL, self.remote_logs.backup_requested.notified())
                     .await;
+
             if !self.is_active() {
                 *self.remote_logs.backup_status.lock() = BackupStatus::default();
-            } else if self
+                continue;
+            }
+
+            let has_read_latest = self
                 .remote_logs
                 .backup_status
                 .lock()
                 .active_since_ms
-                .is_none()
-            {
+                .is_some();
+            if !has_read_latest {
                 self.record(self.read_latest().await);
-            } else if self.start_if_due(last_attempt.elapsed()) {
+                continue;
+            }
+
+            let has_started = self.start_if_due(last_attempt.elapsed());
+            if has_started {
                 last_attempt = Instant::now();
                 self.record(self.take_backup().await.map(Some));
             }
         }
     }
 
+    /// Marks a backup as running if one is requested or scheduled, and returns whether it did.
     fn start_if_due(&self, since_last_attempt: Duration) -> bool {
-        let (interval_ms, mut status) = (
-            interval_ms(&self.context),
-            self.remote_logs.backup_status.lock(),
-        );
+        let interval_ms = interval_ms(&self.context);
+        let mut status = self.remote_logs.backup_status.lock();
+
         // A backup from the future counts as old too, so that a wrong clock does not stop the backups.
         let is_old = status
             .latest
@@ -174,8 +189,10 @@ impl Coordinator {
         let is_needed = is_old || status.failure.is_some();
         let may_retry =
             since_last_attempt >= Duration::from_millis(interval_ms).min(MAX_RETRY_DELAY);
-        status.is_running =
-            std::mem::take(&mut status.is_requested) || (interval_ms > 0 && is_needed && may_retry);
+        let is_scheduled = interval_ms > 0 && is_needed && may_retry;
+
+        status.is_running = status.is_requested || is_scheduled;
+        status.is_requested = false;
         status.is_running
     }
 
@@ -183,8 +200,12 @@ impl Coordinator {
         let mut status = self.remote_logs.backup_status.lock();
         status.active_since_ms.get_or_insert(self.now_ms());
         status.is_running = false;
+
         match result {
-            Ok(latest) => (status.latest, status.failure) = (latest, None),
+            Ok(latest) => {
+                status.latest = latest;
+                status.failure = None;
+            }
             Err(reason) => {
                 tracing::warn!(%reason, "cluster backup failed");
                 status.failure = Some(reason.to_string());
@@ -196,40 +217,35 @@ impl Coordinator {
         let Some(instance) = instance_id(&self.context) else {
             return Ok(None);
         };
-        let (names, mut skipped) = (self.store.list_backups(Some(instance)).await?, Vec::new());
+        let names = self.store.list_backups(Some(instance)).await?;
+
+        let mut skipped = Vec::new();
         let latest = self.store.read_latest(&names, &mut skipped).await?;
-        skipped
-            .iter()
-            .for_each(|warning| tracing::warn!("{warning}"));
+        for warning in skipped {
+            tracing::warn!("{warning}");
+        }
+
         Ok(latest.map(|(name, backup)| summarize(name, &backup)))
     }
 
+    /// Takes a backup, and then deletes the old ones that are no longer needed.
     async fn take_backup(&self) -> Result<BackupSummary<'static>, BackupError> {
         if backup::is_restore_in_progress(&self.context.image()) {
             // A restore requests a backup right after its last change, which may not have reached this broker yet.
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        let (context, image) = (&self.context, self.context.image());
-        let admin = Admin::new(
-            Client::connect(
-                &self.cluster.bootstrap,
-                client_options(context, &self.cluster),
-            )
-            .await?,
-        );
-        let tiering = context
-            .config
-            .tiered_storage
-            .as_ref()
-            .expect("a node with a store should have its config");
-        let instance = InstanceId(create_metadata_topic(admin.client(), tiering).await?.id);
+
+        let context = &self.context;
+        let options = client_options(context, &self.cluster);
+        let image = context.image();
+        let admin = Admin::new(Client::connect(&self.cluster.bootstrap, options).await?);
+        let instance = self.create_instance(&admin).await?;
+
         let config = DynamicConfig::new(&context.config, &image);
-        self.store
-            .write_heartbeat(
-                instance,
-                Heartbeat::new(self.now_ms(), config.backup_interval_ms()),
-            )
-            .await?;
+        let interval_ms = config.backup_interval_ms();
+        let heartbeat = Heartbeat::new(self.now_ms(), interval_ms);
+        self.store.write_heartbeat(instance, heartbeat).await?;
+
         let id = Uuid::random(&mut context.secret_rng.lock());
         let job = BackupJob {
             admin: &admin,
@@ -237,100 +253,157 @@ impl Coordinator {
             image: &|| context.image(),
             node_config: &|name| broker_config(&context.config, &image, name),
             time_ms: self.now_ms(),
-            upload_timeout: match config.backup_interval_ms() {
-                0 => MAX_UPLOAD_TIMEOUT,
-                interval_ms => {
-                    Duration::from_millis(interval_ms).clamp(MIN_UPLOAD_TIMEOUT, MAX_UPLOAD_TIMEOUT)
-                }
-            },
-            copy_timeout: Duration::from_millis(config.backup_interval_ms()).max(MIN_COPY_TIMEOUT),
+            upload_timeout: upload_timeout(interval_ms),
+            copy_timeout: Duration::from_millis(interval_ms).max(MIN_COPY_TIMEOUT),
             compacted_max_bytes: config.backup_compacted_max_bytes(),
             bytes_per_second: config.remote_copy_bytes_per_second(),
         };
         let (name, backup) = job.run(instance, id).await?;
+
         let summary = summarize(name, &backup);
-        let losses = backup.losses.clone();
+        log_backup(&summary, &backup.losses);
+
         let mut pinned = backup.pinned_backups();
         pinned.extend(backup::backups_being_restored(&context.image()));
         drop(backup);
-        for DataLoss {
-            partition,
-            backup_id,
-            ..
-        } in &losses
-        {
-            tracing::warn!(%partition, %backup_id, "a partition has lost records; retaining the last backup that has them");
-        }
-        let (topics, excluded_topics) = (summary.topic_count, summary.excluded_topics.len());
-        match summary.problems.first() {
-            None => tracing::info!(%id, topics, excluded_topics, "backed up the cluster"),
-            Some(problem) => {
-                tracing::warn!(%id, %problem, "cluster backup is incomplete; run `thalweg cluster backup`")
-            }
-        }
-        if let Err(reason) = self.store.delete_old_backups(instance, &pinned).await {
-            context
-                .metrics
-                .tiered_storage
-                .upload_or_delete_failures
-                .add(1);
+        self.delete_old_backups(instance, &pinned).await;
+        Ok(summary)
+    }
+
+    /// Returns the cluster's instance ID. Creates the metadata topic, whose ID that is, unless it exists.
+    async fn create_instance(&self, admin: &Admin) -> Result<InstanceId, BackupError> {
+        let tiering = self
+            .context
+            .config
+            .tiered_storage
+            .as_ref()
+            .expect("a node with a store should have its config");
+
+        let topic = create_metadata_topic(admin.client(), tiering).await?;
+        Ok(InstanceId(topic.id))
+    }
+
+    /// Deletes the old backups other than those in `pinned`. A failure is only reported.
+    async fn delete_old_backups(&self, instance: InstanceId, pinned: &[Uuid]) {
+        if let Err(reason) = self.store.delete_old_backups(instance, pinned).await {
+            let metrics = &self.context.metrics.tiered_storage;
+            metrics.upload_or_delete_failures.add(1);
             tracing::warn!(%reason, "failed to delete old cluster backups; retrying after the next backup");
         }
-        Ok(summary)
     }
 
     /// Writes heartbeats once the cluster has a backup or has taken over a prefix, even if backups are disabled.
     async fn run_heartbeats(self: Rc<Self>) {
-        let (mut is_registered, mut next_at) = (false, Instant::now());
+        let mut is_registered = false;
+        let mut next_at = Instant::now();
+
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let Some(instance) = instance_id(&self.context).filter(|_| self.is_active()) else {
+            let Some(instance) = instance_id(&self.context) else {
                 continue;
             };
+            if !self.is_active() {
+                continue;
+            }
+
             let heartbeat = Heartbeat::new(self.now_ms(), interval_ms(&self.context));
-            let (now, period) = (Instant::now(), Duration::from_millis(heartbeat.period_ms));
-            if (now..now + period).contains(&next_at) {
+            let now = Instant::now();
+            let period = Duration::from_millis(heartbeat.period_ms);
+
+            // The next heartbeat is more than a period away if the period has been shortened.
+            let is_due = next_at < now || next_at >= now + period;
+            if !is_due {
                 continue;
             }
             next_at = now + period;
-            let written = async {
-                is_registered = is_registered || self.store.has_objects(instance).await?;
-                if is_registered {
-                    self.store.write_heartbeat(instance, heartbeat).await
-                } else {
-                    Ok(())
-                }
-            };
-            if let Err(reason) = written.await {
+
+            let result = self
+                .write_heartbeat(instance, heartbeat, &mut is_registered)
+                .await;
+            if let Err(reason) = result {
                 tracing::warn!(%reason, "failed to write the cluster's heartbeat to the object store");
             }
         }
     }
 
+    /// Writes a heartbeat if the cluster has objects in the store. `is_registered` remembers that it has.
+    async fn write_heartbeat(
+        &self,
+        instance: InstanceId,
+        heartbeat: Heartbeat,
+        is_registered: &mut bool,
+    ) -> Result<(), BackupError> {
+        if !*is_registered {
+            *is_registered = self.store.has_objects(instance).await?;
+        }
+
+        if *is_registered {
+            self.store.write_heartbeat(instance, heartbeat).await?;
+        }
+        Ok(())
+    }
+
     /// Updates the metrics in a task of its own, so that the backup's age keeps growing if backups hang or panic.
     async fn run_metrics(self: Rc<Self>) {
         let metrics = &self.context.metrics.tiered_storage;
+
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
+
             let status = self.remote_logs.backup_status.lock();
-            let complete_at = status
-                .latest
-                .as_ref()
-                .map(|latest| latest.complete_time)
-                .or(status.active_since_ms);
-            let excluded = status
-                .latest
-                .as_ref()
-                .map_or(0, |latest| latest.excluded_topics.len());
-            metrics.backup_age_seconds.set(
-                complete_at.map_or(0, |time| self.now_ms().saturating_sub(time).max(0) / 1_000),
-            );
+            let (complete_at_ms, excluded_count) = match &status.latest {
+                Some(latest) => (Some(latest.complete_time), latest.excluded_topics.len()),
+                None => (status.active_since_ms, 0),
+            };
+            let age_ms = match complete_at_ms {
+                Some(time_ms) => self.now_ms().saturating_sub(time_ms).max(0),
+                None => 0,
+            };
+            let interval_seconds = interval_ms(&self.context).div_ceil(1_000);
+
+            metrics.backup_age_seconds.set(age_ms / 1_000);
             metrics
                 .backup_interval_seconds
-                .set(interval_ms(&self.context).div_ceil(1_000).cast_signed());
+                .set(interval_seconds.cast_signed());
             metrics
                 .backup_excluded_topics
-                .set(i64::try_from(excluded).unwrap_or(i64::MAX));
+                .set(i64::try_from(excluded_count).unwrap_or(i64::MAX));
+        }
+    }
+}
+
+fn loading_error() -> ApiError {
+    ApiError::new(
+        ErrorCode::CoordinatorLoadInProgress,
+        "the latest backup is still being read",
+    )
+}
+
+/// Returns how long a backup waits for uploads. An `interval_ms` of 0 means that backups are not scheduled.
+fn upload_timeout(interval_ms: u64) -> Duration {
+    if interval_ms == 0 {
+        return MAX_UPLOAD_TIMEOUT;
+    }
+    Duration::from_millis(interval_ms).clamp(MIN_UPLOAD_TIMEOUT, MAX_UPLOAD_TIMEOUT)
+}
+
+fn log_backup(summary: &BackupSummary<'_>, losses: &[DataLoss]) {
+    for DataLoss {
+        partition,
+        backup_id,
+        ..
+    } in losses
+    {
+        tracing::warn!(%partition, %backup_id, "a partition has lost records; retaining the last backup that has them");
+    }
+
+    let id = summary.backup_id;
+    let topics = summary.topic_count;
+    let excluded_topics = summary.excluded_topics.len();
+    match summary.problems.first() {
+        None => tracing::info!(%id, topics, excluded_topics, "backed up the cluster"),
+        Some(problem) => {
+            tracing::warn!(%id, %problem, "cluster backup is incomplete; run `thalweg cluster backup`")
         }
     }
 }
@@ -356,14 +429,17 @@ fn interval_ms(context: &NodeContext) -> u64 {
 }
 
 fn summarize(name: BackupName, backup: &Backup) -> BackupSummary<'static> {
-    let excluded = backup.topics.iter().filter_map(|topic| {
-        let reason = topic.coverage.exclusion_reason()?.into();
-        Some(ExcludedTopic {
-            name: topic.name.clone().into(),
-            reason,
-            ..ExcludedTopic::default()
-        })
-    });
+    let mut excluded_topics = Vec::new();
+    for topic in &backup.topics {
+        if let Some(reason) = topic.coverage.exclusion_reason() {
+            excluded_topics.push(ExcludedTopic {
+                name: topic.name.clone().into(),
+                reason: reason.into(),
+                ..ExcludedTopic::default()
+            });
+        }
+    }
+
     BackupSummary {
         backup_id: name.id,
         time: backup.time_ms,
@@ -371,7 +447,7 @@ fn summarize(name: BackupName, backup: &Backup) -> BackupSummary<'static> {
         topic_count: i32::try_from(backup.topics.len()).unwrap_or(i32::MAX),
         group_count: i32::try_from(backup.groups.len()).unwrap_or(i32::MAX),
         problems: backup.problems().into_iter().map(Into::into).collect(),
-        excluded_topics: excluded.collect(),
+        excluded_topics,
         ..BackupSummary::default()
     }
 }

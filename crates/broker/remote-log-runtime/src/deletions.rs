@@ -8,13 +8,13 @@ use super::metadata_topic::leads_metadata_partition;
 use super::{PartitionKey, RemoteMetadataCache};
 use crate::error::TieringError;
 use crate::orphan_schedule::{self, OrphanScanSchedule, ScanOutcome};
-use client::{Isolation, read_to_end};
+use client::{Isolation, PartitionRecords, read_to_end};
 use config::RestoreSource;
 use partition_log::{RemovalReason, log_remote_removal};
 use raft_runtime::recoveries_before;
 use remote_log::{
-    DeletionState, METADATA_TOPIC, OrphanDetector, RemoteLogMetadataEvent, RemoteSegment,
-    SegmentState, TopicIdPartition,
+    DeletionState, METADATA_TOPIC, OrphanDetector, RemoteLog, RemoteLogMetadataEvent,
+    RemoteSegment, SegmentState, TopicIdPartition,
 };
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -32,39 +32,43 @@ impl TieringWorker {
     pub(super) async fn run_deletions(self: Rc<Self>, interval: Duration) {
         loop {
             // Run each pass as a separate task, so that a panic, which the panic hook logs, does not end all deletions.
-            if tokio::task::spawn_local(Rc::clone(&self).run_deletion_pass())
-                .await
-                .is_err()
-            {
+            let pass = tokio::task::spawn_local(Rc::clone(&self).run_deletion_pass());
+            let has_panicked = pass.await.is_err();
+            if has_panicked {
                 self.count_failure();
             }
+
             tokio::time::sleep(interval).await;
         }
     }
 
     async fn run_deletion_pass(self: Rc<Self>) {
         self.delete_abandoned_uploads().await;
-        let keys: Vec<PartitionKey> = self
-            .partitions_with_deletions
-            .borrow()
-            .iter()
-            .copied()
-            .collect();
+
+        let keys = self.partitions_with_deletions.borrow().clone();
         for key in keys {
-            if self.is_deletion_due(key) {
-                let done = self.delete_unneeded_segments(key).await;
-                if done.is_ok() {
-                    self.partitions_with_deletions.borrow_mut().remove(&key);
-                }
-                self.record_deletion_result(key, done);
+            if !self.is_deletion_due(key) {
+                continue;
             }
+
+            let result = self.delete_unneeded_segments(key).await;
+            if result.is_ok() {
+                self.partitions_with_deletions.borrow_mut().remove(&key);
+            }
+            self.record_deletion_result(key, result);
         }
+
         self.purge_deleted_topics().await;
-        let (mut backoffs, image) = (
-            self.deletion_backoffs.borrow_mut(),
-            self.replica_manager.context.image(),
-        );
-        backoffs.retain(|key| match image.topics().by_id(key.0) {
+        self.report_deletion_status();
+    }
+
+    /// Forgets the failures of partitions for which this node has nothing left to delete, and updates the failure that
+    /// `thalweg doctor` reports.
+    fn report_deletion_status(&self) {
+        let mut backoffs = self.deletion_backoffs.borrow_mut();
+        let image = self.replica_manager.context.image();
+
+        backoffs.retain(|key| match image.topics().by_id(key.topic_id) {
             Some(_) => self.partitions_with_deletions.borrow().contains(&key),
             None => self.is_purged_here(&self.remote_logs.metadata_cache.lock(), key),
         });
@@ -75,19 +79,18 @@ impl TieringWorker {
         self.deletion_backoffs.borrow().is_due(key, Instant::now())
     }
 
-    fn record_deletion_result(&self, key: PartitionKey, done: Result<(), TieringError>) {
-        let Err(reason) = done else {
-            return self.deletion_backoffs.borrow_mut().on_success(key);
+    fn record_deletion_result(&self, key: PartitionKey, result: Result<(), TieringError>) {
+        let Err(reason) = result else {
+            self.deletion_backoffs.borrow_mut().on_success(key);
+            return;
         };
         self.count_failure();
-        let topic = self
-            .remote_logs
-            .metadata_cache
-            .lock()
-            .logs
-            .get(&key)
-            .map(|(tp, _)| tp.topic.clone());
-        let partition = format!("{}-{}", topic.unwrap_or_else(|| key.0.to_string()), key.1);
+
+        let tp = self.remote_logs.metadata_cache.lock().topic_partition(key);
+        let partition = match tp {
+            Some(tp) => format!("{}-{}", tp.topic, key.partition),
+            None => format!("{}-{}", key.topic_id, key.partition),
+        };
         self.deletion_backoffs
             .borrow_mut()
             .on_failure(key, partition, reason, Instant::now());
@@ -101,11 +104,12 @@ impl TieringWorker {
             .pending_uploads
             .borrow_mut()
             .take_abandoned(|key| self.led_partition(key).is_some());
+
         for upload in abandoned {
             let deleted =
                 self.delete_segment(&upload.tp, upload.segment.id, RemovalReason::UnneededUpload);
             if let Err(reason) = deleted.await {
-                self.record_deletion_result((upload.tp.topic_id, upload.tp.partition), Err(reason));
+                self.record_deletion_result(upload.tp.key(), Err(reason));
             }
         }
     }
@@ -118,21 +122,24 @@ impl TieringWorker {
         if partition.is_awaiting_remote_state() {
             return Ok(());
         }
+
         if partition.should_delete_remote() {
+            let is_still_disabled = || partition.should_delete_remote();
             return self
-                .delete_all_segments(key, RemovalReason::TieringDisabled, &|| {
-                    partition.should_delete_remote()
-                })
+                .delete_all_segments(key, RemovalReason::TieringDisabled, &is_still_disabled)
                 .await;
         }
+
         let Some((_, plan)) = self.plan(key, &partition)? else {
             return Ok(());
         };
+        let tp = self.topic_partition(key, &partition);
+        let is_still_leader = || partition.is_leader();
         self.delete_segments(
-            &self.topic_partition(key, &partition),
+            &tp,
             plan.deletions,
             RemovalReason::UnneededUpload,
-            &|| partition.is_leader(),
+            &is_still_leader,
         )
         .await
     }
@@ -147,24 +154,34 @@ impl TieringWorker {
         reason: RemovalReason,
         should_continue: &dyn Fn() -> bool,
     ) -> Result<(), TieringError> {
-        let key = (tp.topic_id, tp.partition);
-        let attempt = self.deletion_backoffs.borrow().failures(key) as usize;
-        let start = attempt
-            .saturating_mul(MAX_FAILED_DELETIONS_PER_ATTEMPT)
-            .checked_rem(ids.len())
-            .unwrap_or(0);
-        ids.rotate_left(start);
+        let key = tp.key();
+        if !ids.is_empty() {
+            let failed_attempts = self.deletion_backoffs.borrow().failures(key) as usize;
+            let start =
+                failed_attempts.saturating_mul(MAX_FAILED_DELETIONS_PER_ATTEMPT) % ids.len();
+            ids.rotate_left(start);
+        }
+
         let mut errors = Vec::new();
-        for id in ids.into_iter().take_while(|_| should_continue()) {
-            // An upload in progress would re-create the objects. A later pass deletes its segment.
-            if !self.pending_uploads.borrow().is_in_progress(key, id) {
-                errors.extend(self.delete_segment(tp, id, reason).await.err());
-            }
-            if errors.len() == MAX_FAILED_DELETIONS_PER_ATTEMPT {
+        for id in ids {
+            if errors.len() == MAX_FAILED_DELETIONS_PER_ATTEMPT || !should_continue() {
                 break;
             }
+
+            // An upload in progress would re-create the objects. A later pass deletes its segment.
+            if self.pending_uploads.borrow().is_in_progress(key, id) {
+                continue;
+            }
+
+            if let Err(error) = self.delete_segment(tp, id, reason).await {
+                errors.push(error);
+            }
         }
-        errors.into_iter().next().map_or(Ok(()), Err)
+
+        match errors.into_iter().next() {
+            Some(first_error) => Err(first_error),
+            None => Ok(()),
+        }
     }
 
     /// Deletes a remote segment, whether or not its upload completed. The deletion is recorded in the remote log
@@ -175,45 +192,33 @@ impl TieringWorker {
         id: Uuid,
         reason: RemovalReason,
     ) -> Result<(), TieringError> {
-        let segment = {
-            let known = self.remote_logs.metadata_cache.lock();
-            known
-                .logs
-                .get(&(tp.topic_id, tp.partition))
-                .and_then(|(_, log)| log.get(id))
-                .cloned()
-        };
+        let segment = self
+            .remote_logs
+            .metadata_cache
+            .lock()
+            .segment(tp.key(), id)
+            .cloned();
         let Some(segment) = segment else {
             return Ok(());
         };
-        self.remote_logs
-            .check_may_delete(&self.replica_manager.context)
-            .await?;
+
+        let context = &self.replica_manager.context;
+        self.remote_logs.check_may_delete(context).await?;
+
         if segment.state < SegmentState::DeleteStarted {
             let partition = TopicPartition::new(tp.topic.as_str(), tp.partition);
-            log_remote_removal(
-                &partition,
-                id,
-                segment.first_offset..segment.end_offset(),
-                reason,
-            );
+            let offsets = segment.first_offset..segment.end_offset();
+            log_remote_removal(&partition, id, offsets, reason);
 
             self.write_segment_state(tp, &segment, SegmentState::DeleteStarted)
                 .await?;
         }
-        self.remote_logs
-            .store
-            .delete_segment(tp, &segment)
-            .await
-            .map_err(|error| error.to_string())?;
+
+        self.remote_logs.store.delete_segment(tp, &segment).await?;
         self.write_segment_state(tp, &segment, SegmentState::DeleteFinished)
             .await?;
-        self.replica_manager
-            .context
-            .metrics
-            .tiered_storage
-            .deleted_segments
-            .add(1);
+
+        context.metrics.tiered_storage.deleted_segments.add(1);
         Ok(())
     }
 
@@ -223,26 +228,18 @@ impl TieringWorker {
         segment: &RemoteSegment,
         state: SegmentState,
     ) -> Result<(), TieringError> {
-        let (id, broker, event_time) = (
-            segment.id,
-            self.replica_manager.context.node_id,
-            self.replica_manager.context.clock.wall_time(),
-        );
-        // Include the custom metadata, which holds the location of the segment's objects, in every update. Kafka
-        // discards the stored custom metadata if an update omits it.
-        let custom_metadata = segment.custom_metadata.clone();
-        self.write_events(
-            tp,
-            &[RemoteLogMetadataEvent::SegmentUpdated {
-                id,
-                broker,
-                event_time,
-                custom_metadata,
-                state,
-            }],
-            None,
-        )
-        .await
+        let context = &self.replica_manager.context;
+        let event = RemoteLogMetadataEvent::SegmentUpdated {
+            id: segment.id,
+            broker: context.node_id,
+            event_time: context.clock.wall_time(),
+            // Include the custom metadata, which holds the location of the segment's objects, in every update. Kafka
+            // discards the stored custom metadata if an update omits it.
+            custom_metadata: segment.custom_metadata.clone(),
+            state,
+        };
+
+        self.write_events(tp, &[event], None).await
     }
 
     /// Deletes all remote segments of a partition, while `should_continue` returns true.
@@ -252,24 +249,21 @@ impl TieringWorker {
         reason: RemovalReason,
         should_continue: &dyn Fn() -> bool,
     ) -> Result<(), TieringError> {
-        let all = self
-            .remote_logs
-            .metadata_cache
-            .lock()
-            .logs
-            .get(&key)
-            .map(|(tp, log)| {
-                let ids: Vec<Uuid> = log.segments().map(|segment| segment.id).collect();
-                (Arc::clone(tp), ids, log.topic_deleted_at().is_some())
-            });
-        let Some((tp, ids, is_marked)) = all else {
-            return Ok(());
+        let (tp, ids, is_marked_deleted) = {
+            let cache = self.remote_logs.metadata_cache.lock();
+            let Some((tp, log)) = cache.logs.get(&key) else {
+                return Ok(());
+            };
+            let ids: Vec<Uuid> = log.segments().map(|segment| segment.id).collect();
+            (Arc::clone(tp), ids, log.topic_deleted_at().is_some())
         };
+
         self.delete_segments(&tp, ids, reason, should_continue)
             .await?;
-        if is_marked {
-            self.write_events(&tp, &[self.deletion_event(DeletionState::Finished)], None)
-                .await?;
+
+        if is_marked_deleted {
+            let finished = self.deletion_event(DeletionState::Finished);
+            self.write_events(&tp, &[finished], None).await?;
         }
         Ok(())
     }
@@ -281,112 +275,117 @@ impl TieringWorker {
         let context = &self.replica_manager.context;
         let retention_ms = node_context::DynamicConfig::new(&context.config, &context.image())
             .deleted_topic_remote_retention_ms();
-        for (key, deleted) in self.deleted_partitions() {
-            let is_over = deleted.is_some_and(|at| {
-                self.replica_manager
-                    .context
-                    .clock
-                    .wall_time()
-                    .millis_since(at)
-                    > retention_ms
-            });
-            let done = match deleted {
-                None if retention_ms > 0 => self.mark_topic_deleted(key).await,
-                Some(_) if !is_over => continue,
-                _ => {
-                    self.delete_all_segments(key, RemovalReason::TopicDeleted, &|| true)
-                        .await
+
+        for (key, deleted_at) in self.deleted_partitions() {
+            let result = match deleted_at {
+                None if retention_ms > 0 => self.mark_topic_deleted(key, retention_ms).await,
+                Some(time) if context.clock.wall_time().millis_since(time) <= retention_ms => {
+                    continue;
                 }
+                None | Some(_) => self.purge_partition(key).await,
             };
-            match done {
-                Ok(()) if deleted.is_none() && retention_ms > 0 => {
-                    tracing::info!(topic_id = %key.0, partition = key.1, retention_ms, "retaining the remote segments of a deleted topic");
-                }
-                Ok(()) => {
-                    tracing::info!(topic_id = %key.0, partition = key.1, "deleted the remote segments of a deleted topic");
-                }
-                Err(_) => {}
-            }
-            self.record_deletion_result(key, done);
+            self.record_deletion_result(key, result);
         }
     }
 
+    async fn purge_partition(&self, key: PartitionKey) -> Result<(), TieringError> {
+        self.delete_all_segments(key, RemovalReason::TopicDeleted, &|| true)
+            .await?;
+
+        tracing::info!(topic_id = %key.topic_id, partition = key.partition.0, "deleted the remote segments of a deleted topic");
+        Ok(())
+    }
+
     /// Returns whether a partition has remote segments that this node must purge if the topic is deleted.
-    fn is_purged_here(&self, known: &RemoteMetadataCache, key: PartitionKey) -> bool {
-        known.logs.contains_key(&key)
-            && known.is_complete(key)
-            && leads_metadata_partition(
-                &self.replica_manager,
-                remote_log::metadata_partition(key.0, key.1, known.partitions),
-            )
+    fn is_purged_here(&self, cache: &RemoteMetadataCache, key: PartitionKey) -> bool {
+        cache.logs.contains_key(&key)
+            && cache.is_complete(key)
+            && leads_metadata_partition(&self.replica_manager, cache.metadata_partition(key))
     }
 
     /// Records the time at which a topic's deletion was noticed. The retention period for the topic's remote segments
     /// starts at that time.
-    async fn mark_topic_deleted(&self, key: PartitionKey) -> Result<(), TieringError> {
-        let tp = self
-            .remote_logs
-            .metadata_cache
-            .lock()
-            .logs
-            .get(&key)
-            .map(|(tp, _)| Arc::clone(tp));
-        let Some(tp) = tp else { return Ok(()) };
-        self.write_events(&tp, &[self.deletion_event(DeletionState::Marked)], None)
-            .await
+    async fn mark_topic_deleted(
+        &self,
+        key: PartitionKey,
+        retention_ms: i64,
+    ) -> Result<(), TieringError> {
+        let tp = self.remote_logs.metadata_cache.lock().topic_partition(key);
+        if let Some(tp) = tp {
+            let marked = self.deletion_event(DeletionState::Marked);
+            self.write_events(&tp, &[marked], None).await?;
+        }
+
+        tracing::info!(topic_id = %key.topic_id, partition = key.partition.0, retention_ms, "retaining the remote segments of a deleted topic");
+        Ok(())
     }
 
     /// Returns the partitions of deleted topics that still have remote segments, and when each deletion was recorded.
     fn deleted_partitions(&self) -> Vec<(PartitionKey, Option<Timestamp>)> {
         // Allow time for the cluster metadata to catch up. This node can see a new topic's first remote segments before
         // it sees the topic, and must not mistake the topic for a deleted one.
-        let settled_ms = 2 * i64::try_from(self.config_u64("remote.log.manager.task.interval.ms"))
-            .unwrap_or(i64::MAX / 2);
-        let (now, image) = (
-            self.replica_manager.context.clock.wall_time(),
-            self.replica_manager.context.image(),
-        );
-        let origins = image
-            .config_resources(TOPIC_RESOURCE_TYPE)
-            .filter_map(|topic| {
-                let (_, origin) = image
-                    .configs(TOPIC_RESOURCE_TYPE, topic)
-                    .find(|(name, _)| *name == RestoreSource::CONFIG_NAME)?;
-                RestoreSource::deleted_topic_id(origin)
-            });
-        let coming_back: BTreeSet<Uuid> = origins.collect();
-        let known = self.remote_logs.metadata_cache.lock();
+        let interval_ms = self.config_u64("remote.log.manager.task.interval.ms");
+        let catch_up_ms = 2 * i64::try_from(interval_ms).unwrap_or(i64::MAX / 2);
 
+        let now = self.replica_manager.context.clock.wall_time();
+        let image = self.replica_manager.context.image();
+        let topic_exists = |id| image.topics().by_id(id).is_some();
+
+        let topic_configs = image
+            .config_resources(TOPIC_RESOURCE_TYPE)
+            .flat_map(|topic| image.configs(TOPIC_RESOURCE_TYPE, topic));
+        let being_restored = topics_being_restored(topic_configs);
+
+        let cache = self.remote_logs.metadata_cache.lock();
         let recoveries = recoveries_before(image.provenance().offset.plus(1));
-        let unmarked = known
-            .logs
-            .iter()
-            .filter(|(_, (_, log))| log.topic_deleted_at().is_none());
-        let stored = unmarked.map(|(key, _)| key.0).collect();
-        let mut forgotten = self.forgotten_topics.borrow_mut();
-        for topic_id in
-            forgotten.observe(recoveries, &stored, |id| image.topics().by_id(id).is_some())
-        {
-            tracing::warn!(%topic_id, "keeping the remote segments of a topic that the recovered metadata may have forgotten");
+        self.observe_topics(&cache, recoveries, topic_exists);
+
+        let mut deleted = Vec::new();
+        for (&key, (_, log)) in &cache.logs {
+            if topic_exists(key.topic_id) || being_restored.contains(&key.topic_id) {
+                continue;
+            }
+
+            let deleted_at = log.topic_deleted_at();
+            if deleted_at.is_none()
+                && self
+                    .forgotten_topics
+                    .borrow()
+                    .may_be_forgotten(key.topic_id)
+            {
+                continue;
+            }
+
+            let has_settled = is_unchanged_for(log, catch_up_ms, now);
+            if has_settled && self.is_purged_here(&cache, key) && self.is_deletion_due(key) {
+                deleted.push((key, deleted_at));
+            }
+        }
+        deleted
+    }
+
+    /// Notes which topics exist, among those with remote segments and no recorded deletion. Warns about each that the
+    /// cluster metadata may have forgotten in one of its `recoveries`.
+    fn observe_topics(
+        &self,
+        cache: &RemoteMetadataCache,
+        recoveries: i64,
+        topic_exists: impl Fn(Uuid) -> bool,
+    ) {
+        let mut stored = BTreeSet::new();
+        for (key, (_, log)) in &cache.logs {
+            if log.topic_deleted_at().is_none() {
+                stored.insert(key.topic_id);
+            }
         }
 
-        let is_deleted = |key: &PartitionKey, log: &remote_log::RemoteLog| {
-            image.topics().by_id(key.0).is_none()
-                && (log.topic_deleted_at().is_some() || !forgotten.may_be_forgotten(key.0))
-                && !coming_back.contains(&key.0)
-                && log
-                    .segments()
-                    .all(|segment| now.millis_since(segment.updated_at) > settled_ms)
-                && self.is_purged_here(&known, *key)
-                && self.is_deletion_due(*key)
-        };
-        let deleted = known
-            .logs
-            .iter()
-            .filter(|(key, (_, log))| is_deleted(key, log));
-        deleted
-            .map(|(key, (_, log))| (*key, log.topic_deleted_at()))
-            .collect()
+        let newly_absent =
+            self.forgotten_topics
+                .borrow_mut()
+                .observe(recoveries, &stored, topic_exists);
+        for topic_id in newly_absent {
+            tracing::warn!(%topic_id, "keeping the remote segments of a topic that the recovered metadata may have forgotten");
+        }
     }
 
     /// Periodically scans the store for objects left by deleted segments. Only one node in the cluster runs the scans:
@@ -424,70 +423,80 @@ impl TieringWorker {
         }
     }
 
+    /// Deletes the objects of deleted segments, and returns their number.
     async fn remove_orphans(&self) -> Result<usize, TieringError> {
-        let mut names: Vec<String> = {
-            let listed = self
-                .remote_logs
-                .store
-                .list_objects()
-                .await
-                .map_err(|e| e.to_string())?;
-            listed.into_iter().map(|(name, _)| name).collect()
-        };
+        let objects = self.remote_logs.store.list_objects().await?;
+        let mut names: Vec<String> = objects.into_iter().map(|(name, _)| name).collect();
+
         // Read the metadata twice. A segment that is transferred to a restored topic during the first pass could be
         // missed and look orphaned, but the second pass finds it under the new topic.
         for _ in 0..2 {
-            if !names.is_empty() {
-                let inventory = self
-                    .read_segment_inventory()
-                    .await
-                    .map_err(|error| error.to_string())?;
-                names.retain(|name| inventory.is_orphan(name));
+            if names.is_empty() {
+                break;
             }
+
+            let inventory = self
+                .read_segment_inventory()
+                .await
+                .map_err(|error| error.to_string())?;
+            names.retain(|name| inventory.is_orphan(name));
         }
+
         self.remote_logs
             .check_may_delete(&self.replica_manager.context)
             .await?;
+
         let count = names.len();
-        self.remote_logs
-            .store
-            .delete_objects(names)
-            .await
-            .map_err(|e| e.to_string())?;
+        self.remote_logs.store.delete_objects(names).await?;
         Ok(count)
     }
 
     /// Reads all remote log metadata from the start to the current end.
     async fn read_segment_inventory(&self) -> Result<OrphanDetector, client::Error> {
+        let topic = self.client.refresh_topic(METADATA_TOPIC, false).await?;
+        let partition_count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+
         let mut inventory = OrphanDetector::default();
-        let count = self
-            .client
-            .refresh_topic(METADATA_TOPIC, false)
-            .await?
-            .partitions
-            .len();
-        for partition in 0..i32::try_from(count).unwrap_or(i32::MAX) {
-            let tp = (METADATA_TOPIC, partition);
+        for partition in 0..partition_count {
             let (mut position, _) = self
                 .client
                 .offset_range(METADATA_TOPIC, partition, Isolation::ReadUncommitted)
                 .await?;
+
+            let mut apply_records = |records: &PartitionRecords| {
+                // The objects of a segment whose records were skipped would look orphaned.
+                for entry in decode_entries(records.bytes(), Offset(position))? {
+                    inventory.apply(&entry.partition, &entry.event);
+                }
+
+                position = records.next_offset();
+                Ok(())
+            };
+            let tp = (METADATA_TOPIC, partition);
             read_to_end(
                 &self.client,
                 tp,
                 Isolation::ReadUncommitted,
-                &mut |records| {
-                    // The objects of a segment whose records were skipped would look orphaned.
-                    for entry in decode_entries(records.bytes(), Offset(position))? {
-                        inventory.apply(&entry.partition, &entry.event);
-                    }
-
-                    position = records.next_offset();
-                    Ok(())
-                },
+                &mut apply_records,
             )
             .await?;
         }
         Ok(inventory)
     }
+}
+
+/// Returns the IDs of the deleted topics that are being restored, given the names and values of all topics' configs.
+fn topics_being_restored<'a>(
+    topic_configs: impl Iterator<Item = (&'a str, &'a str)>,
+) -> BTreeSet<Uuid> {
+    topic_configs
+        .filter(|(name, _)| *name == RestoreSource::CONFIG_NAME)
+        .filter_map(|(_, source)| RestoreSource::deleted_topic_id(source))
+        .collect()
+}
+
+/// Returns whether every segment of `log` last changed its state more than `duration_ms` ago.
+fn is_unchanged_for(log: &RemoteLog, duration_ms: i64, now: Timestamp) -> bool {
+    log.segments()
+        .all(|segment| now.millis_since(segment.updated_at) > duration_ms)
 }

@@ -2,7 +2,7 @@
 //! by a separate task (see the `deletions` module), so that slow or failing deletions do not delay uploads (KIP-950).
 
 use super::metadata_topic::{MetadataTopic, consume_metadata};
-use super::{PartitionKey, RemoteLogManager};
+use super::{PartitionKey, RemoteLogManager, local_partition, tiered_partitions};
 use crate::backoffs::Backoffs;
 use crate::error::TieringError;
 use crate::forgotten_topics::ForgottenTopics;
@@ -14,11 +14,11 @@ use network::{ChannelOptions, ClientSecurity, PeerTransport};
 use node_context::{DynamicConfig, NodeContext, broker_config};
 use partition::ReplicaManager;
 use partition::partition::Partition;
-use partition_log::{DiskError, SegmentIndexes, SegmentReader, is_same_file_system};
+use partition_log::{DiskError, SegmentFiles, SegmentIndexes, SegmentReader, is_same_file_system};
 use remote_log::layout::Indexes;
 use remote_log::{
-    LocalLog, LocalSegment, RemoteLogMetadataEvent, RemoteSegment, SegmentState, TieringPlan,
-    TopicIdPartition,
+    LocalLog, LocalSegment, RemoteLog, RemoteLogMetadataEvent, RemoteSegment, SegmentState,
+    TieringPlan, TopicIdPartition,
 };
 use remote_storage::{Backend, UploadSource};
 use std::cell::RefCell;
@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::{self, JoinSet};
 use tokio::time::Instant;
-use types::Uuid;
+use types::{Offset, Uuid};
 
 /// The backoff between attempts to connect to the node's own cluster.
 const CONNECT_RETRY_BACKOFF: Duration = Duration::from_millis(250);
@@ -62,6 +62,15 @@ pub(super) struct TieringWorker {
     pub(super) forgotten_topics: RefCell<ForgottenTopics>,
 }
 
+/// The partitions that wait for a task slot, and those that have one.
+#[derive(Default)]
+struct PartitionTasks {
+    queue: VecDeque<PartitionKey>,
+    running: BTreeMap<PartitionKey, task::Id>,
+    /// Each task returns its partition, and whether that has more work.
+    tasks: JoinSet<(PartitionKey, bool)>,
+}
+
 /// Runs the tiering tasks until the future is dropped. Must be called in a runtime context that can spawn local
 /// (non-`Send`) tasks.
 pub async fn run(
@@ -69,26 +78,20 @@ pub async fn run(
     remote_logs: Arc<RemoteLogManager>,
     cluster: LocalClusterAccess,
 ) {
-    let interval = replica_manager
-        .context
-        .config
-        .get_i64("remote.log.manager.task.interval.ms");
-    let interval = Duration::from_millis(u64::try_from(interval).unwrap_or(1));
+    let config = &replica_manager.context.config;
+    let interval_ms = config.get_i64("remote.log.manager.task.interval.ms");
+    let interval = Duration::from_millis(u64::try_from(interval_ms).unwrap_or(1));
+
     tokio::task::spawn_local(run_store_checks(
         Arc::clone(&replica_manager),
         Arc::clone(&remote_logs),
     ));
+
     // Wait until tiering is actually used. Most nodes that have tiered storage enabled start without any tiered topic.
-    while replica_manager.partitions.tiered_with_keys().is_empty()
-        && replica_manager
-            .context
-            .image()
-            .topics()
-            .by_name(remote_log::METADATA_TOPIC)
-            .is_none()
-    {
+    while !is_tiering_used(&replica_manager) {
         tokio::time::sleep(CONNECT_RETRY_BACKOFF).await;
     }
+
     let (client, topic) = connect_to_metadata_topic(&replica_manager, &cluster).await;
     tokio::task::spawn_local(consume_metadata(
         Arc::clone(&replica_manager),
@@ -96,7 +99,8 @@ pub async fn run(
         client.clone(),
         topic.partition_count(),
     ));
-    let work = Rc::new(TieringWorker {
+
+    let worker = Rc::new(TieringWorker {
         replica_manager,
         remote_logs,
         client,
@@ -107,61 +111,65 @@ pub async fn run(
         partitions_with_deletions: RefCell::default(),
         forgotten_topics: RefCell::default(),
     });
-    tokio::task::spawn_local(Rc::clone(&work).run_deletions(interval));
-    tokio::task::spawn_local(Rc::clone(&work).run_orphan_scans());
-    work.run_partition_tasks(interval).await;
+    tokio::task::spawn_local(Rc::clone(&worker).run_deletions(interval));
+    tokio::task::spawn_local(Rc::clone(&worker).run_orphan_scans());
+    worker.run_partition_tasks(interval).await;
+}
+
+/// Returns whether this node has a tiered partition, or the cluster has the metadata topic.
+fn is_tiering_used(manager: &ReplicaManager) -> bool {
+    if !tiered_partitions(manager).is_empty() {
+        return true;
+    }
+
+    let image = manager.context.image();
+    image.topics().by_name(remote_log::METADATA_TOPIC).is_some()
 }
 
 pub(super) fn client_options(context: &NodeContext, cluster: &LocalClusterAccess) -> ClientOptions {
-    let client_id = format!("thalweg-tiers-{}", context.node_id);
-    let (security, peer_transport) = (cluster.security.clone(), cluster.transport.clone());
-    let request_timeout = Duration::from_millis(
-        context
-            .config
-            .get_i64("request.timeout.ms")
-            .max(1)
-            .unsigned_abs(),
-    );
+    let request_timeout_ms = context.config.get_i64("request.timeout.ms").max(1);
     let channel = ChannelOptions {
-        client_id,
-        request_timeout,
-        security,
-        peer_transport,
+        client_id: format!("thalweg-tiers-{}", context.node_id),
+        request_timeout: Duration::from_millis(request_timeout_ms.unsigned_abs()),
+        security: cluster.security.clone(),
+        peer_transport: cluster.transport.clone(),
         ..ChannelOptions::default()
     };
+
     ClientOptions {
         channel,
         api_timeout: API_TIMEOUT,
     }
 }
 
+/// Connects to the node's own cluster and opens the metadata topic. Retries until that succeeds.
 async fn connect_to_metadata_topic(
     manager: &ReplicaManager,
     cluster: &LocalClusterAccess,
 ) -> (Client, MetadataTopic) {
     let options = client_options(&manager.context, cluster);
+
     loop {
-        let opened = async {
+        let attempt = async {
             let client = Client::connect(&cluster.bootstrap, options.clone()).await?;
             let topic = MetadataTopic::open(manager, &client).await?;
             Ok::<_, client::Error>((client, topic))
         };
-        match opened.await {
+        let error = match attempt.await {
             Ok(opened) => return opened,
-            Err(error) => {
-                if manager.context.is_ready() {
-                    tracing::warn!(reason = %error, "tiered storage is waiting for topic {} to become available", remote_log::METADATA_TOPIC);
-                }
-                tokio::time::sleep(CONNECT_RETRY_BACKOFF).await;
-            }
+            Err(error) => error,
+        };
+
+        if manager.context.is_ready() {
+            tracing::warn!(reason = %error, "tiered storage is waiting for topic {} to become available", remote_log::METADATA_TOPIC);
         }
+        tokio::time::sleep(CONNECT_RETRY_BACKOFF).await;
     }
 }
 
 fn has_leader_tasks(partition: &Partition) -> bool {
-    (partition.is_tiered() || partition.should_delete_remote())
-        && partition.is_leader()
-        && !partition.is_restoring()
+    let uses_tiering = partition.is_tiered() || partition.should_delete_remote();
+    uses_tiering && partition.is_leader() && !partition.is_restoring()
 }
 
 impl TieringWorker {
@@ -172,82 +180,61 @@ impl TieringWorker {
     /// A leader that has yet to find the end of its remote log does not serve. It goes first, and may use
     /// [`RESUME_SLOTS`] more slots.
     async fn run_partition_tasks(self: Rc<Self>, interval: Duration) {
-        let (mut queue, mut running) = (
-            VecDeque::<PartitionKey>::new(),
-            BTreeMap::<PartitionKey, task::Id>::new(),
-        );
-        let (mut tasks, mut next_scan_at) = (JoinSet::new(), Instant::now());
+        let mut partitions = PartitionTasks::default();
+        let mut next_scan_at = Instant::now();
+
         loop {
             if Instant::now() >= next_scan_at {
-                self.queue_due_partitions(&mut queue, &running);
-                if !running.is_empty() {
+                self.queue_due_partitions(&mut partitions);
+                if !partitions.running.is_empty() {
                     self.report_status();
                 }
                 next_scan_at = Instant::now() + interval;
             }
-            let context = &self.replica_manager.context;
-            let max_running =
-                DynamicConfig::new(&context.config, &context.image()).remote_copier_threads();
-            while let Some(&key) = queue.front() {
-                let Some(partition) = self.led_partition(key) else {
-                    queue.pop_front();
-                    continue;
-                };
 
-                let slots = if partition.is_awaiting_remote_state() {
-                    max_running + RESUME_SLOTS
-                } else {
-                    max_running
-                };
-                if running.len() >= slots {
-                    break;
-                }
-
-                queue.pop_front();
-                let work = Rc::clone(&self);
-                let task = tasks.spawn_local(async move {
-                    (key, work.step_with_backoff(key, &partition).await)
-                });
-                running.insert(key, task.id());
-            }
-            if tasks.is_empty() {
+            self.start_queued_tasks(&mut partitions);
+            if partitions.tasks.is_empty() {
                 self.report_status();
             }
+
             let next_scan =
                 tokio::time::timeout_at(next_scan_at, self.remote_logs.upload_requested.notified());
             let finished = tokio::select! {
                 biased;
-                Some(finished) = tasks.join_next() => finished,
+                Some(finished) = partitions.tasks.join_next() => finished,
                 _requested_or_due = next_scan => {
                     next_scan_at = Instant::now();
                     continue;
                 }
             };
+
             match finished {
                 Ok((key, has_more)) => {
-                    running.remove(&key);
-                    queue.extend(has_more.then_some(key));
+                    partitions.running.remove(&key);
+                    if has_more {
+                        partitions.queue.push_back(key);
+                    }
                 }
                 // The panic hook has already logged the panic.
                 Err(panicked) => {
-                    running.retain(|_, id| *id != panicked.id());
+                    partitions.running.retain(|_, id| *id != panicked.id());
                     self.count_failure();
                 }
             }
         }
     }
 
-    /// Adds the partitions that are due to `queue`, unless they are already queued or running.
-    fn queue_due_partitions(
-        &self,
-        queue: &mut VecDeque<PartitionKey>,
-        running: &BTreeMap<PartitionKey, task::Id>,
-    ) {
-        let known: BTreeSet<PartitionKey> = queue.iter().chain(running.keys()).copied().collect();
-        let (now, backoffs) = (Instant::now(), self.upload_backoffs.borrow());
-        for (key, partition) in self.replica_manager.partitions.tiered_with_keys() {
+    /// Adds the partitions that are due to the queue, unless they are already queued or running.
+    fn queue_due_partitions(&self, partitions: &mut PartitionTasks) {
+        let PartitionTasks { queue, running, .. } = partitions;
+        let scheduled: BTreeSet<PartitionKey> =
+            queue.iter().chain(running.keys()).copied().collect();
+        let now = Instant::now();
+        let backoffs = self.upload_backoffs.borrow();
+
+        for (key, partition) in tiered_partitions(&self.replica_manager) {
             let is_due = has_leader_tasks(&partition) && backoffs.is_due(key, now);
-            if !is_due || known.contains(&key) {
+            if !is_due || scheduled.contains(&key) {
                 continue;
             }
 
@@ -256,6 +243,42 @@ impl TieringWorker {
             } else {
                 queue.push_back(key);
             }
+        }
+    }
+
+    /// Starts a task for each partition at the front of the queue, for as long as a slot is free.
+    fn start_queued_tasks(self: &Rc<Self>, partitions: &mut PartitionTasks) {
+        let PartitionTasks {
+            queue,
+            running,
+            tasks,
+        } = partitions;
+        let context = &self.replica_manager.context;
+        let max_running =
+            DynamicConfig::new(&context.config, &context.image()).remote_copier_threads();
+
+        while let Some(&key) = queue.front() {
+            let Some(partition) = self.led_partition(key) else {
+                queue.pop_front();
+                continue;
+            };
+
+            let slots = if partition.is_awaiting_remote_state() {
+                max_running + RESUME_SLOTS
+            } else {
+                max_running
+            };
+            if running.len() >= slots {
+                break;
+            }
+
+            queue.pop_front();
+            let worker = Rc::clone(self);
+            let task = tasks.spawn_local(async move {
+                let has_more = worker.step_with_backoff(key, &partition).await;
+                (key, has_more)
+            });
+            running.insert(key, task.id());
         }
     }
 
@@ -269,20 +292,13 @@ impl TieringWorker {
 
     /// Returns a partition if this node is responsible for its uploads and deletions.
     pub(super) fn led_partition(&self, key: PartitionKey) -> Option<Arc<Partition>> {
-        self.replica_manager
-            .partitions
-            .get(key.0, key.1)
-            .filter(|partition| has_leader_tasks(partition))
+        local_partition(&self.replica_manager, key).filter(|partition| has_leader_tasks(partition))
     }
 
     /// Counts a failed upload or deletion, and requests a store check to find its cause.
     pub(super) fn count_failure(&self) {
-        self.replica_manager
-            .context
-            .metrics
-            .tiered_storage
-            .upload_or_delete_failures
-            .add(1);
+        let metrics = &self.replica_manager.context.metrics.tiered_storage;
+        metrics.upload_or_delete_failures.add(1);
         self.remote_logs.check_requested.notify_one();
     }
 
@@ -296,17 +312,16 @@ impl TieringWorker {
             }
             Err(reason) => {
                 self.count_failure();
-                self.upload_backoffs.borrow_mut().on_failure(
-                    key,
-                    partition.tp.to_string(),
-                    reason,
-                    Instant::now(),
-                );
+                let name = partition.tp.to_string();
+                self.upload_backoffs
+                    .borrow_mut()
+                    .on_failure(key, name, reason, Instant::now());
                 false
             }
         }
     }
 
+    /// Performs the next tiering action of a partition that this node leads. Returns whether more work remains.
     async fn process_partition(
         &self,
         key: PartitionKey,
@@ -315,38 +330,30 @@ impl TieringWorker {
         if !self.remote_logs.metadata_cache.lock().is_complete(key) {
             return Ok(false);
         }
+
         if partition.is_awaiting_remote_state() {
-            return self
-                .restore_from_remote(key, partition)
-                .await
-                .map(|()| true);
+            self.restore_from_remote(key, partition).await?;
+            return Ok(true);
         }
+
         self.remote_logs.update_partition(key, partition);
         if partition.should_delete_remote() {
-            if self
-                .remote_logs
-                .metadata_cache
-                .lock()
-                .logs
-                .contains_key(&key)
-            {
+            let has_remote_segments = self.remote_logs.metadata_cache.lock().log(key).is_some();
+            if has_remote_segments {
                 self.partitions_with_deletions.borrow_mut().insert(key);
             }
             return Ok(false);
         }
+
         let Some((local, plan)) = self.plan(key, partition)? else {
             return Ok(false);
         };
         if !plan.deletions.is_empty() {
             self.partitions_with_deletions.borrow_mut().insert(key);
         }
-        self.execute_plan(
-            &self.topic_partition(key, partition),
-            partition,
-            &local,
-            plan,
-        )
-        .await
+
+        let tp = self.topic_partition(key, partition);
+        self.execute_plan(&tp, partition, &local, plan).await
     }
 
     /// Plans a partition's next actions. Returns `None` if it is not tiered or this node no longer leads it.
@@ -355,18 +362,18 @@ impl TieringWorker {
         key: PartitionKey,
         partition: &Partition,
     ) -> Result<Option<(LocalLog, TieringPlan)>, TieringError> {
-        let Some((local, policy)) = partition
+        let snapshot = partition
             .tiering_snapshot()
-            .map_err(|error| error.to_string())?
-        else {
+            .map_err(|error| error.to_string())?;
+        let Some((local, policy)) = snapshot else {
             return Ok(None);
         };
-        let (context, known) = (
-            &self.replica_manager.context,
-            self.remote_logs.metadata_cache.lock(),
-        );
-        let none = remote_log::RemoteLog::default();
-        let remote = known.logs.get(&key).map_or(&none, |(_, log)| log);
+
+        let cache = self.remote_logs.metadata_cache.lock();
+        let empty_log = RemoteLog::default();
+        let remote = cache.log(key).unwrap_or(&empty_log);
+
+        let context = &self.replica_manager.context;
         let plan = remote_log::plan_tiering(
             context.clock.wall_time(),
             context.node_id,
@@ -382,22 +389,18 @@ impl TieringWorker {
         key: PartitionKey,
         partition: &Partition,
     ) -> Arc<TopicIdPartition> {
-        let known = self
-            .remote_logs
-            .metadata_cache
-            .lock()
-            .logs
-            .get(&key)
-            .map(|(tp, _)| Arc::clone(tp));
-        known.unwrap_or_else(|| {
-            Arc::new(TopicIdPartition {
-                topic: partition.tp.topic.to_string(),
-                topic_id: key.0,
-                partition: key.1,
-            })
+        if let Some(tp) = self.remote_logs.metadata_cache.lock().topic_partition(key) {
+            return tp;
+        }
+
+        Arc::new(TopicIdPartition {
+            topic: partition.tp.topic.to_string(),
+            topic_id: key.topic_id,
+            partition: key.partition.0,
         })
     }
 
+    /// Performs the first action of `plan`, other than deletions. Returns whether more work remains.
     async fn execute_plan(
         &self,
         tp: &Arc<TopicIdPartition>,
@@ -406,30 +409,35 @@ impl TieringWorker {
         plan: TieringPlan,
     ) -> Result<bool, TieringError> {
         if plan.log_start > local.log_start {
-            partition.request_log_start(plan.log_start);
-            // Checkpoint the new log start offset first. Otherwise, after a crash, the log start offset could point to
-            // records that have been deleted.
-            let checkpointed = self.replica_manager.log_dirs[partition.log_dir_index()]
-                .flusher
-                .request_log_start_checkpoint()
-                .await;
-            if checkpointed != Ok(true) || partition.log_start_offset() < plan.log_start {
-                return Err(format!(
-                    "failed to advance the log start offset to {}",
-                    plan.log_start
-                )
-                .into());
-            }
-            tracing::info!(partition = %partition.tp, log_start = %plan.log_start, "deleted old records from local and remote storage");
+            self.advance_log_start(partition, plan.log_start).await?;
             return Ok(true);
         }
-        let Some(segment) = plan.segment_to_upload else {
-            return self
-                .record_topic_definition(tp, &plan.deletions)
-                .await
-                .map(|()| false);
-        };
-        self.upload_segment(tp, partition, local, segment).await
+
+        if let Some(segment) = plan.segment_to_upload {
+            return self.upload_segment(tp, partition, local, segment).await;
+        }
+
+        self.record_topic_definition(tp, &plan.deletions).await?;
+        Ok(false)
+    }
+
+    async fn advance_log_start(
+        &self,
+        partition: &Partition,
+        log_start: Offset,
+    ) -> Result<(), TieringError> {
+        partition.request_log_start(log_start);
+
+        // Checkpoint the new log start offset first. Otherwise, after a crash, the log start offset could point to
+        // records that have been deleted.
+        let flusher = &self.replica_manager.log_dirs[partition.log_dir_index()].flusher;
+        let is_checkpointed = flusher.request_log_start_checkpoint().await == Ok(true);
+        if !is_checkpointed || partition.log_start_offset() < log_start {
+            return Err(format!("failed to advance the log start offset to {log_start}").into());
+        }
+
+        tracing::info!(partition = %partition.tp, %log_start, "deleted old records from local and remote storage");
+        Ok(())
     }
 
     /// Reserves `bytes` for an upload, if tiered storage is a directory on the file system of a log directory.
@@ -471,108 +479,127 @@ impl TieringWorker {
         let space = self.reserve_upload_space(segment.bytes)?;
 
         // Once the upload is recorded, the other replicas delete their copies, and nothing could repair it.
-        let verified = Arc::clone(partition);
-        let verification = self
-            .remote_logs
-            .store
-            .compute(move || verified.verify_segment(segment.first_offset));
-        let verified_crc = verification
-            .await
-            .map_err(|error| error.to_string())?
-            .map_err(|error| error.to_string())?;
-        let Some(verified_crc) = verified_crc else {
+        let Some(verified_crc) = self.verify_segment(partition, segment.first_offset).await? else {
             return Ok(false);
         };
+        let Some(files) = partition.segment_files(segment.first_offset)? else {
+            return Ok(false);
+        };
+        let (file, indexes) = read_upload_source(files, verified_crc)?;
 
-        let failed = |error: DiskError| error.to_string();
-        let Some(files) = partition
-            .segment_files(segment.first_offset)
-            .map_err(failed)?
-        else {
-            return Ok(false);
-        };
-        let SegmentIndexes {
-            offsets,
-            time_index: timestamp_index,
-            producers,
-            aborted,
-        } = files.read_indexes().map_err(failed)?;
-        let indexes = Indexes {
-            offsets,
-            timestamp_index,
-            producers,
-            epochs: files.epochs.into_bytes(),
-            aborted,
-        };
-        let now = self.replica_manager.context.clock.wall_time();
-        let copy = RemoteSegment {
-            id: Uuid::random(&mut self.replica_manager.context.secret_rng.lock()),
-            first_offset: segment.first_offset,
-            last_offset: segment.last_offset,
-            broker: self.replica_manager.context.node_id,
-            max_timestamp: segment.max_timestamp,
-            updated_at: now,
-            epochs: local
-                .epoch_history
-                .epochs_between(segment.first_offset, segment.last_offset),
-            bytes: u32::try_from(segment.bytes)
-                .map_err(|_| "cannot upload a segment larger than 4 GiB")?,
-            custom_metadata: None,
-            state: SegmentState::CopyStarted,
-            has_aborted: indexes.aborted.is_some(),
-        };
-        let upload = self.start_or_resume_upload(tp, copy, &indexes).await?;
-        let (store, copy) = (&self.remote_logs.store, &upload.segment);
-        let context = &self.replica_manager.context;
-        let rate_limit =
-            DynamicConfig::new(&context.config, &context.image()).remote_copy_bytes_per_second();
-        let rate_limit = rate_limit.min(store.settings().upload_bytes_per_second);
-        let file = LogFile {
-            reader: Arc::new(files.log),
-            verified_crc,
-        };
-        let put = store
-            .upload_segment((tp, copy), &file, &indexes, &upload.data_key, rate_limit)
+        let remote_segment = self.new_remote_segment(local, &segment, &indexes)?;
+        let upload = self
+            .start_or_resume_upload(tp, remote_segment, &indexes)
+            .await?;
+
+        let store = &self.remote_logs.store;
+        let rate_limit = self.upload_bytes_per_second();
+        let result = store
+            .upload_segment(
+                (tp, &upload.segment),
+                &file,
+                &indexes,
+                &upload.data_key,
+                rate_limit,
+            )
             .await;
         drop(file);
         if let Some(mut space) = space {
             space.record_written(segment.bytes);
         }
-        put.map_err(|error| error.to_string())?;
-        // The next record may be written even if writing it fails, so the segment must not be deleted as abandoned.
-        self.pending_uploads
-            .borrow_mut()
-            .remove((tp.topic_id, tp.partition));
-        let (id, state) = (copy.id, SegmentState::CopyFinished);
-        let finished = RemoteLogMetadataEvent::SegmentUpdated {
-            id,
-            broker: copy.broker,
-            event_time: self.replica_manager.context.clock.wall_time(),
-            custom_metadata: None,
-            state,
-        };
-        self.write_events(
-            tp,
-            &[finished],
-            self.topic_definition_if_changed(tp).as_deref(),
-        )
-        .await?;
-        if !self.remote_logs.is_uploaded(tp, id) {
-            // Another node has already recorded this segment as deleted, so nothing else will remove the objects that
-            // were just uploaded. Delete them now.
-            store
-                .delete_segment(tp, copy)
-                .await
-                .map_err(|e| e.to_string())?;
-            return Err(
-                "another node marked this segment as deleted while it was being uploaded".into(),
-            );
-        }
+        result?;
+
+        self.finish_upload(tp, &upload.segment).await?;
+
         let metrics = &self.replica_manager.context.metrics.tiered_storage;
         metrics.uploaded_segments.add(1);
         metrics.uploaded_bytes.add(segment.bytes);
         tracing::debug!(partition = %partition.tp, first_offset = %segment.first_offset, last_offset = %segment.last_offset, bytes = segment.bytes, "uploaded a segment to tiered storage");
         Ok(true)
+    }
+
+    /// Verifies the batches of a local segment, and returns the checksum of its file. Returns `None` if the segment was
+    /// deleted in the meantime.
+    async fn verify_segment(
+        &self,
+        partition: &Arc<Partition>,
+        first_offset: Offset,
+    ) -> Result<Option<u32>, TieringError> {
+        let partition = Arc::clone(partition);
+        let verify = move || partition.verify_segment(first_offset);
+
+        let verified = self.remote_logs.store.compute(verify).await?;
+        verified.map_err(|error| error.to_string().into())
+    }
+
+    /// Creates the metadata for an upload of `segment`, with a new remote segment ID.
+    fn new_remote_segment(
+        &self,
+        local: &LocalLog,
+        segment: &LocalSegment,
+        indexes: &Indexes,
+    ) -> Result<RemoteSegment, TieringError> {
+        let context = &self.replica_manager.context;
+        let now = context.clock.wall_time();
+        let id = Uuid::random(&mut context.secret_rng.lock());
+        let epochs = local
+            .epoch_history
+            .epochs_between(segment.first_offset, segment.last_offset);
+        let bytes = u32::try_from(segment.bytes)
+            .map_err(|_| "cannot upload a segment larger than 4 GiB")?;
+
+        Ok(RemoteSegment {
+            id,
+            first_offset: segment.first_offset,
+            last_offset: segment.last_offset,
+            broker: context.node_id,
+            max_timestamp: segment.max_timestamp,
+            updated_at: now,
+            epochs,
+            bytes,
+            custom_metadata: None,
+            state: SegmentState::CopyStarted,
+            has_aborted: indexes.aborted.is_some(),
+        })
+    }
+
+    /// Returns the lower of the broker's and the store's limit for uploads.
+    fn upload_bytes_per_second(&self) -> u64 {
+        let context = &self.replica_manager.context;
+        let broker_limit =
+            DynamicConfig::new(&context.config, &context.image()).remote_copy_bytes_per_second();
+        broker_limit.min(self.remote_logs.store.settings().upload_bytes_per_second)
+    }
+
+    /// Records that all objects of `segment` are in the store.
+    async fn finish_upload(
+        &self,
+        tp: &TopicIdPartition,
+        segment: &RemoteSegment,
+    ) -> Result<(), TieringError> {
+        // The next record may be written even if writing it fails, so the segment must not be deleted as abandoned.
+        self.pending_uploads.borrow_mut().remove(tp.key());
+
+        let finished = RemoteLogMetadataEvent::SegmentUpdated {
+            id: segment.id,
+            broker: segment.broker,
+            event_time: self.replica_manager.context.clock.wall_time(),
+            custom_metadata: None,
+            state: SegmentState::CopyFinished,
+        };
+        let definition = self.topic_definition_if_changed(tp);
+        self.write_events(tp, &[finished], definition.as_deref())
+            .await?;
+
+        if !self.remote_logs.is_uploaded(tp, segment.id) {
+            // Another node has already recorded this segment as deleted, so nothing else will remove the objects that
+            // were just uploaded. Delete them now.
+            self.remote_logs.store.delete_segment(tp, segment).await?;
+            return Err(
+                "another node marked this segment as deleted while it was being uploaded".into(),
+            );
+        }
+        Ok(())
     }
 
     /// Returns the partition's failed upload if it was of the same data. Otherwise records the start of a new upload.
@@ -582,20 +609,16 @@ impl TieringWorker {
         segment: RemoteSegment,
         indexes: &Indexes,
     ) -> Result<Rc<PendingUpload>, TieringError> {
-        let key = (tp.topic_id, tp.partition);
-        let resumable = self.pending_uploads.borrow().get(key).filter(|failed| {
-            failed.matches(&segment, indexes)
-                && self.remote_logs.segment_state(tp, failed.segment.id)
-                    == Some(SegmentState::CopyStarted)
-        });
-        if let Some(upload) = resumable {
+        let failed_upload = self.pending_uploads.borrow().get(tp.key());
+        if let Some(upload) = failed_upload
+            && upload.matches(&segment, indexes)
+            && self.remote_logs.segment_state(tp, upload.segment.id)
+                == Some(SegmentState::CopyStarted)
+        {
             return Ok(upload);
         }
-        let data_key = self
-            .remote_logs
-            .store
-            .generate_data_key()
-            .map_err(|error| error.to_string())?;
+
+        let data_key = self.remote_logs.store.generate_data_key()?;
         let upload = Rc::new(PendingUpload::new(
             Arc::clone(tp),
             segment.clone(),
@@ -604,7 +627,8 @@ impl TieringWorker {
         ));
         self.pending_uploads
             .borrow_mut()
-            .insert(key, Rc::clone(&upload));
+            .insert(tp.key(), Rc::clone(&upload));
+
         self.write_events(tp, &[RemoteLogMetadataEvent::SegmentAdded(segment)], None)
             .await?;
         Ok(upload)
@@ -617,55 +641,72 @@ impl TieringWorker {
         events: &[RemoteLogMetadataEvent],
         definition: Option<&str>,
     ) -> Result<(), TieringError> {
+        let now_ms = self.replica_manager.context.clock.wall_time().0;
         self.topic
-            .write_events(
-                &self.remote_logs,
-                tp,
-                events,
-                definition,
-                self.replica_manager.context.clock.wall_time().0,
-            )
+            .write_events(&self.remote_logs, tp, events, definition, now_ms)
             .await
     }
 
     pub(super) fn config_u64(&self, name: &str) -> u64 {
-        let value = broker_config(
-            &self.replica_manager.context.config,
-            &self.replica_manager.context.quorum.borrow_image(),
-            name,
-        );
+        let context = &self.replica_manager.context;
+        let value = broker_config(&context.config, &context.quorum.borrow_image(), name);
         value
             .and_then(|value| value.parse().ok())
             .unwrap_or(u64::MAX)
     }
 
     fn update_metrics(&self) {
-        let (mut bytes, mut waiting) = (0, 0);
-        for (key, partition) in self.replica_manager.partitions.tiered_with_keys() {
-            if let Ok(Some((local, _))) = partition.tiering_snapshot() {
-                bytes += self.remote_logs.size_bytes(key);
-                let to = partition.remote_end_offset();
-                waiting += local
-                    .segments
-                    .iter()
-                    .filter(|one| one.last_offset >= to)
-                    .map(|one| one.bytes)
-                    .sum::<u64>();
+        let mut remote_bytes = 0;
+        let mut lag_bytes = 0;
+
+        for (key, partition) in tiered_partitions(&self.replica_manager) {
+            let Ok(Some((local, _))) = partition.tiering_snapshot() else {
+                continue;
+            };
+            remote_bytes += self.remote_logs.size_bytes(key);
+
+            let uploaded_end = partition.remote_end_offset();
+            for segment in &local.segments {
+                if segment.last_offset >= uploaded_end {
+                    lag_bytes += segment.bytes;
+                }
             }
         }
-        self.replica_manager
-            .context
-            .metrics
-            .tiered_storage
+
+        let metrics = &self.replica_manager.context.metrics.tiered_storage;
+        metrics
             .bytes
-            .set(i64::try_from(bytes).unwrap_or(i64::MAX));
-        self.replica_manager
-            .context
-            .metrics
-            .tiered_storage
+            .set(i64::try_from(remote_bytes).unwrap_or(i64::MAX));
+        metrics
             .upload_lag_bytes
-            .set(i64::try_from(waiting).unwrap_or(i64::MAX));
+            .set(i64::try_from(lag_bytes).unwrap_or(i64::MAX));
     }
+}
+
+/// Reads the indexes of a segment, and returns them with its log file.
+fn read_upload_source(
+    files: SegmentFiles,
+    verified_crc: u32,
+) -> Result<(LogFile, Indexes), DiskError> {
+    let SegmentIndexes {
+        offsets,
+        time_index: timestamp_index,
+        producers,
+        aborted,
+    } = files.read_indexes()?;
+
+    let indexes = Indexes {
+        offsets,
+        timestamp_index,
+        producers,
+        epochs: files.epochs.into_bytes(),
+        aborted,
+    };
+    let file = LogFile {
+        reader: Arc::new(files.log),
+        verified_crc,
+    };
+    Ok((file, indexes))
 }
 
 /// The log file of a segment being uploaded.

@@ -40,7 +40,9 @@ use std::time::Duration;
 use store_check::StoreProblems;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore};
-use types::{ConfigError, MonotonicTime, Offset, Uuid};
+// `remote_log` has its own `TopicIdPartition`, which includes the topic name.
+use types::TopicIdPartition as PartitionKey;
+use types::{ConfigError, MonotonicTime, Offset, PartitionId, Uuid};
 
 pub use backups::start_backups;
 pub use leader_tasks::{LocalClusterAccess, run};
@@ -50,8 +52,8 @@ pub use reads::{
 pub use remote_storage::RemoteSegmentRef;
 pub use state::RemoteLogAuxState;
 
-/// A partition, identified by topic ID and index.
-type PartitionKey = (Uuid, i32);
+/// Followers may use one in this many of the permits for remote reads.
+const READS_PER_STATE_DOWNLOAD: usize = 10;
 
 /// Describes the state of [`RemoteLogManager::is_metadata_outdated`] to an operator.
 pub const OUTDATED_METADATA: &str = "this node has outdated remote log metadata; restart it, after reading \
@@ -112,12 +114,33 @@ impl RemoteMetadataCache {
     /// Returns whether the partition's remote log metadata is fully loaded, that is, up to the end offset at the time
     /// this node started reading it.
     fn is_complete(&self, key: PartitionKey) -> bool {
-        self.partitions > 0
-            && self.complete.contains(&remote_log::metadata_partition(
-                key.0,
-                key.1,
-                self.partitions,
-            ))
+        self.partitions > 0 && self.complete.contains(&self.metadata_partition(key))
+    }
+
+    /// Returns the partition of the metadata topic that has the events of `key`.
+    fn metadata_partition(&self, key: PartitionKey) -> i32 {
+        metadata_partition_of(key, self.partitions)
+    }
+
+    /// Returns a partition's remote log, or `None` if it has no remote segments.
+    fn log(&self, key: PartitionKey) -> Option<&RemoteLog> {
+        self.logs.get(&key).map(|(_, log)| log)
+    }
+
+    /// Returns a partition with its topic name, or `None` if it has no remote segments.
+    fn topic_partition(&self, key: PartitionKey) -> Option<Arc<TopicIdPartition>> {
+        self.logs.get(&key).map(|(tp, _)| Arc::clone(tp))
+    }
+
+    fn segment(&self, key: PartitionKey, id: Uuid) -> Option<&RemoteSegment> {
+        self.log(key)?.get(id)
+    }
+
+    fn deleted_end(&self, key: PartitionKey) -> Offset {
+        self.deleted_end_offsets
+            .get(&key)
+            .copied()
+            .unwrap_or_default()
     }
 }
 
@@ -131,26 +154,25 @@ impl RemoteLogManager {
         config: &NodeConfig,
         objects: Option<Arc<dyn ObjectStore>>,
     ) -> Result<Option<Arc<RemoteLogManager>>, ConfigError> {
-        let Some(tiering) = config
-            .tiered_storage
-            .as_ref()
-            .filter(|_| config.roles.broker)
-        else {
+        let Some(tiering) = &config.tiered_storage else {
             return Ok(None);
         };
-        let settings = StoreSettings::from_config(&tiering.store);
-        let store = settings.and_then(|settings| match objects {
-            Some(objects) => RemoteSegmentStore::with_object_store(objects, settings),
-            None => RemoteSegmentStore::open(settings),
-        });
-        let store =
-            store.map_err(|reason| format!("failed to initialize tiered storage: {reason}"))?;
+        if !config.roles.broker {
+            return Ok(None);
+        }
+
+        let store = open_store(&tiering.store, objects)
+            .map_err(|reason| format!("failed to initialize tiered storage: {reason}"))?;
         for warning in &store.settings().warnings {
             tracing::warn!("tiered storage config {warning}");
         }
+
         let store = Arc::new(store);
         let reads_max =
             usize::try_from(config.get_i64("remote.log.reader.max.pending.tasks")).unwrap_or(1);
+        let state_downloads_max = reads_max.div_ceil(READS_PER_STATE_DOWNLOAD);
+        let core_count = std::thread::available_parallelism().map_or(1, usize::from);
+
         Ok(Some(Arc::new(RemoteLogManager {
             reader: RemoteSegmentReader::new(Arc::clone(&store)),
             store,
@@ -158,10 +180,8 @@ impl RemoteLogManager {
             consumed_offsets: Watched::default(),
             read_runtime: OnceLock::new(),
             read_permits: Arc::new(Semaphore::new(reads_max)),
-            state_download_permits: Arc::new(Semaphore::new(reads_max.div_ceil(10))),
-            send_permits: Arc::new(Semaphore::new(
-                std::thread::available_parallelism().map_or(1, usize::from),
-            )),
+            state_download_permits: Arc::new(Semaphore::new(state_downloads_max)),
+            send_permits: Arc::new(Semaphore::new(core_count)),
             read_quota: Mutex::new(TokenBucket::new_full(MonotonicTime(0), Duration::ZERO, 0.0)),
             is_store_readable: AtomicBool::new(false),
             is_metadata_outdated: AtomicBool::new(false),
@@ -181,11 +201,12 @@ impl RemoteLogManager {
 
     /// Returns the total size of a partition's remote segments in bytes.
     pub fn size_bytes(&self, key: PartitionKey) -> u64 {
-        let known = self.metadata_cache.lock();
-        let log = known.logs.get(&key).map(|(_, log)| log);
-        log.map_or(0, |log| {
-            log.segments().map(|segment| u64::from(segment.bytes)).sum()
-        })
+        let cache = self.metadata_cache.lock();
+        let Some(log) = cache.log(key) else {
+            return 0;
+        };
+
+        log.segments().map(|segment| u64::from(segment.bytes)).sum()
     }
 
     /// Returns whether the metadata topic has lost records that this node has read, as in an unclean election. The node
@@ -215,61 +236,57 @@ impl RemoteLogManager {
     }
 
     fn apply_event(&self, tp: TopicIdPartition, event: RemoteLogMetadataEvent) {
-        let mut known = self.metadata_cache.lock();
-        let key = (tp.topic_id, tp.partition);
-        let (_, log) = known
+        let key = tp.key();
+        let mut cache = self.metadata_cache.lock();
+
+        let (_, log) = cache
             .logs
             .entry(key)
             .or_insert_with(|| (Arc::new(tp), RemoteLog::default()));
         log.apply(event);
-        let (is_empty, deleted_end) = (log.is_empty(), log.deleted_end());
-        if deleted_end
-            > known
-                .deleted_end_offsets
-                .get(&key)
-                .copied()
-                .unwrap_or_default()
-        {
-            known.deleted_end_offsets.insert(key, deleted_end);
+        let is_empty = log.is_empty();
+        let deleted_end = log.deleted_end();
+
+        if deleted_end > cache.deleted_end(key) {
+            cache.deleted_end_offsets.insert(key, deleted_end);
         }
         if is_empty {
-            known.logs.remove(&key);
-            known.topic_definitions.remove(&key);
+            cache.logs.remove(&key);
+            cache.topic_definitions.remove(&key);
         }
     }
 
     /// Returns all remote segments known to this node, with their partitions.
     pub fn all_segments(&self) -> Vec<(TopicIdPartition, RemoteSegment)> {
-        let known = self.metadata_cache.lock();
-        let all = known
-            .logs
-            .values()
-            .flat_map(|(tp, log)| log.segments().map(|one| ((**tp).clone(), one.clone())));
-        all.collect()
+        let cache = self.metadata_cache.lock();
+
+        let mut segments = Vec::new();
+        for (tp, log) in cache.logs.values() {
+            for segment in log.segments() {
+                segments.push((TopicIdPartition::clone(tp), segment.clone()));
+            }
+        }
+        segments
     }
 
     /// Tells a partition which remote segments it has. Does nothing if its remote log metadata has not been fully
     /// loaded yet.
     fn update_partition(&self, key: PartitionKey, partition: &Partition) {
-        let mut known = self.metadata_cache.lock();
-        known.lagging_followers.remove(&key);
+        let mut cache = self.metadata_cache.lock();
+        cache.lagging_followers.remove(&key);
+        if !partition.is_tiered() || !cache.is_complete(key) {
+            return;
+        }
 
-        if partition.is_tiered() && known.is_complete(key) {
-            let none = RemoteLog::default();
-            let deleted_end = known
-                .deleted_end_offsets
-                .get(&key)
-                .copied()
-                .unwrap_or_default();
-            let log = known.logs.get(&key).map_or(&none, |(_, log)| log);
+        let empty_log = RemoteLog::default();
+        let log = cache.log(key).unwrap_or(&empty_log);
+        let is_store_readable = self.is_store_readable.load(Ordering::Relaxed);
+        let may_delete_local = is_store_readable && !self.is_metadata_outdated();
+        let awaited_end =
+            partition.on_remote_log_update(log, cache.deleted_end(key), may_delete_local);
 
-            let is_store_readable = self.is_store_readable.load(Ordering::Relaxed);
-            let may_delete_local = is_store_readable && !self.is_metadata_outdated();
-            let awaited_end = partition.on_remote_log_update(log, deleted_end, may_delete_local);
-
-            if let Some(end) = awaited_end {
-                known.lagging_followers.insert(key, end);
-            }
+        if let Some(end) = awaited_end {
+            cache.lagging_followers.insert(key, end);
         }
     }
 
@@ -278,7 +295,7 @@ impl RemoteLogManager {
         let lagging = self.metadata_cache.lock().lagging_followers.clone();
 
         for (key, awaited_end) in lagging {
-            let Some(partition) = manager.partitions.get(key.0, key.1) else {
+            let Some(partition) = local_partition(manager, key) else {
                 self.metadata_cache.lock().lagging_followers.remove(&key);
                 continue;
             };
@@ -290,7 +307,7 @@ impl RemoteLogManager {
     }
 
     fn update_all_partitions(&self, manager: &ReplicaManager) {
-        for (key, partition) in manager.partitions.tiered_with_keys() {
+        for (key, partition) in tiered_partitions(manager) {
             self.update_partition(key, &partition);
         }
     }
@@ -299,10 +316,47 @@ impl RemoteLogManager {
     /// metadata is stored in `metadata_partition`.
     fn update_partitions(&self, manager: &ReplicaManager, metadata_partition: i32) {
         let count = self.metadata_cache.lock().partitions;
-        for (key, partition) in manager.partitions.tiered_with_keys() {
-            if remote_log::metadata_partition(key.0, key.1, count) == metadata_partition {
+        for (key, partition) in tiered_partitions(manager) {
+            if metadata_partition_of(key, count) == metadata_partition {
                 self.update_partition(key, &partition);
             }
         }
     }
+}
+
+/// Opens the object store that `configs` describe, unless `objects` provides one.
+fn open_store(
+    configs: &BTreeMap<String, String>,
+    objects: Option<Arc<dyn ObjectStore>>,
+) -> Result<RemoteSegmentStore, ConfigError> {
+    let settings = StoreSettings::from_config(configs)?;
+    match objects {
+        Some(objects) => RemoteSegmentStore::with_object_store(objects, settings),
+        None => RemoteSegmentStore::open(settings),
+    }
+}
+
+fn partition_key(topic_id: Uuid, index: i32) -> PartitionKey {
+    PartitionKey {
+        topic_id,
+        partition: PartitionId(index),
+    }
+}
+
+/// Returns the partition that has the events of `key`, in a metadata topic with `partition_count` partitions.
+fn metadata_partition_of(key: PartitionKey, partition_count: i32) -> i32 {
+    remote_log::metadata_partition(key.topic_id, key.partition.0, partition_count)
+}
+
+/// Returns this node's replica of a partition.
+fn local_partition(manager: &ReplicaManager, key: PartitionKey) -> Option<Arc<Partition>> {
+    manager.partitions.get(key.topic_id, key.partition.0)
+}
+
+/// Returns this node's replicas that are tiered, or whose remote segments must be deleted.
+fn tiered_partitions(manager: &ReplicaManager) -> Vec<(PartitionKey, Arc<Partition>)> {
+    let partitions = manager.partitions.tiered_with_keys().into_iter();
+    partitions
+        .map(|((topic_id, index), partition)| (partition_key(topic_id, index), partition))
+        .collect()
 }

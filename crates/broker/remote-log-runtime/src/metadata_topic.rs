@@ -1,6 +1,9 @@
 //! Reads and writes `__remote_log_metadata` as an ordinary client, over dedicated connections.
 
-use super::{OUTDATED_METADATA, PartitionKey, RemoteLogManager};
+use super::{
+    OUTDATED_METADATA, PartitionKey, RemoteLogManager, local_partition, metadata_partition_of,
+    tiered_partitions,
+};
 use crate::error::TieringError;
 use crate::metadata_entries::{MetadataEntry, ReadError, decode_entries};
 use backup_runtime::create_metadata_topic;
@@ -46,22 +49,18 @@ impl MetadataTopic {
             .tiered_storage
             .as_ref()
             .expect("a node with a store should have its config");
-        let partitions = create_metadata_topic(client, tiering)
-            .await?
-            .partitions
-            .len();
-        let partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
+        let topic = create_metadata_topic(client, tiering).await?;
+
         Ok(MetadataTopic {
             client: client.clone(),
             producer: RefCell::default(),
-            partitions,
+            partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
         })
     }
 
     async fn producer(&self) -> Result<Rc<Producer>, Error> {
-        let known = self.producer.borrow().clone();
-        if let Some(known) = known {
-            return Ok(known);
+        if let Some(producer) = self.producer.borrow().as_ref() {
+            return Ok(Rc::clone(producer));
         }
 
         // An event is invalid without those before it.
@@ -69,9 +68,9 @@ impl MetadataTopic {
             on_failure: FailurePolicy::Stop,
             ..ProducerOptions::default()
         };
-        let new = Rc::new(Producer::new(self.client.clone(), options).await?);
-        self.producer.replace(Some(Rc::clone(&new)));
-        Ok(new)
+        let producer = Rc::new(Producer::new(self.client.clone(), options).await?);
+        self.producer.replace(Some(Rc::clone(&producer)));
+        Ok(producer)
     }
 
     pub(super) fn partition_count(&self) -> i32 {
@@ -91,42 +90,30 @@ impl MetadataTopic {
     ) -> Result<(), TieringError> {
         remote_logs.check_metadata_is_current()?;
 
-        let partition = remote_log::metadata_partition(tp.topic_id, tp.partition, self.partitions);
+        let partition = metadata_partition_of(tp.key(), self.partitions);
         let header = definition.map(|text| Header {
             key: TopicDefinition::HEADER_KEY,
             value: Some(text.as_bytes()),
         });
-        let headers = header.as_slice();
+        let template = ProducerRecord {
+            partition: Some(partition),
+            headers: header.as_slice(),
+            timestamp_ms: Some(now_ms),
+            ..ProducerRecord::default()
+        };
 
         let read_before = remote_logs.consumed_offsets.get().get(&partition).copied();
-        let mut end = 0;
-        let written = async {
-            let producer = self.producer().await?;
-            let mut deliveries = Vec::with_capacity(events.len());
-            for event in events {
-                let value = remote_log::encode(tp, event);
-                let (partition, value) = (Some(partition), Some(&value[..]));
-                let record = ProducerRecord {
-                    partition,
-                    value,
-                    headers,
-                    timestamp_ms: Some(now_ms),
-                    ..ProducerRecord::default()
-                };
-                deliveries.push(producer.send(METADATA_TOPIC, &record).await?);
+        let end = match self.produce(tp, events, &template).await {
+            Ok(end) => end,
+            Err(error) => {
+                self.producer.take();
+                return Err(format!("failed to write to {METADATA_TOPIC}: {error}").into());
             }
-            for delivery in deliveries {
-                end = end.max(delivery.wait().await?.offset + 1);
-            }
-            Ok::<(), Error>(())
         };
-        written.await.map_err(|error| {
-            self.producer.take();
-            format!("failed to write to {METADATA_TOPIC}: {error}")
-        })?;
 
         // The reader would never see these events, and the caller would take their absence for a deletion.
-        if !events.is_empty() && read_before.is_some_and(|offset| offset.0 >= end) {
+        let has_reused_offsets = read_before.is_some_and(|offset| offset.0 >= end);
+        if !events.is_empty() && has_reused_offsets {
             remote_logs.mark_metadata_outdated();
             return Err(OUTDATED_METADATA.into());
         }
@@ -134,14 +121,41 @@ impl MetadataTopic {
         await_read(remote_logs, partition, end).await
     }
 
+    /// Produces each event as the value of a record like `template`. Returns the offset after the last record, or 0 if
+    /// there are no events.
+    async fn produce(
+        &self,
+        tp: &TopicIdPartition,
+        events: &[RemoteLogMetadataEvent],
+        template: &ProducerRecord<'_>,
+    ) -> Result<i64, Error> {
+        let producer = self.producer().await?;
+
+        let mut deliveries = Vec::with_capacity(events.len());
+        for event in events {
+            let value = remote_log::encode(tp, event);
+            let record = ProducerRecord {
+                value: Some(&value[..]),
+                ..*template
+            };
+            deliveries.push(producer.send(METADATA_TOPIC, &record).await?);
+        }
+
+        let mut end = 0;
+        for delivery in deliveries {
+            end = end.max(delivery.wait().await?.offset + 1);
+        }
+        Ok(end)
+    }
+
     /// Waits until this node has applied every event that has been committed for the partition so far. Its reader may
     /// lag, or may have stopped at a record that it cannot decode.
     pub(super) async fn await_committed_events(
         &self,
         remote_logs: &RemoteLogManager,
-        (topic_id, index): PartitionKey,
+        key: PartitionKey,
     ) -> Result<(), TieringError> {
-        let partition = remote_log::metadata_partition(topic_id, index, self.partitions);
+        let partition = metadata_partition_of(key, self.partitions);
 
         let (_, end) = self
             .client
@@ -188,6 +202,7 @@ pub(super) async fn consume_metadata(
     // been reached.
     let mut ends: BTreeMap<i32, i64> = BTreeMap::new();
     let mut was_outdated = false;
+
     loop {
         // Followers get no further events that would tell them to keep their local segments.
         if remote_logs.is_metadata_outdated() && !was_outdated {
@@ -197,7 +212,7 @@ pub(super) async fn consume_metadata(
 
         remote_logs.update_lagging_followers(&manager);
 
-        if let Err(error) = assign_metadata_partitions(
+        let assigned = assign_metadata_partitions(
             &manager,
             &remote_logs,
             &client,
@@ -205,8 +220,8 @@ pub(super) async fn consume_metadata(
             count,
             &mut ends,
         )
-        .await
-        {
+        .await;
+        if let Err(error) = assigned {
             tracing::warn!(%error, "failed to read {METADATA_TOPIC}; retrying");
             tokio::time::sleep(RETRY_BACKOFF).await;
         }
@@ -215,48 +230,72 @@ pub(super) async fn consume_metadata(
             continue;
         }
 
-        let applied = match tokio::time::timeout(POLL_INTERVAL, consumer.poll()).await {
-            Ok(Ok(polled)) => apply_polled(&manager, &remote_logs, &mut consumer, &polled),
-            Ok(Err(error)) => Err(error),
-            Err(_nothing_new) => Ok(()),
-        };
-        if let Err(error) = applied {
-            if error.code() == Some(ErrorCode::OffsetOutOfRange) {
-                remote_logs.mark_metadata_outdated();
-            }
+        poll_once(&manager, &remote_logs, &mut consumer).await;
+        lower_to_reachable_ends(&mut consumer, &mut ends).await;
+        complete_loaded_partitions(&manager, &remote_logs, &mut ends);
+    }
+}
 
-            tracing::warn!(%error, "failed to read {METADATA_TOPIC}; retrying");
-            tokio::time::sleep(RETRY_BACKOFF).await;
+/// Applies the records that arrive within [`POLL_INTERVAL`]. Backs off after an error.
+async fn poll_once(
+    manager: &ReplicaManager,
+    remote_logs: &RemoteLogManager,
+    consumer: &mut Consumer,
+) {
+    let applied = match tokio::time::timeout(POLL_INTERVAL, consumer.poll()).await {
+        Ok(Ok(polled)) => apply_polled(manager, remote_logs, consumer, &polled),
+        Ok(Err(error)) => Err(error),
+        Err(_nothing_new) => Ok(()),
+    };
+    let Err(error) = applied else {
+        return;
+    };
 
-            if let Error::PositionLost { partition, .. } = error {
-                continue_at_position(&mut consumer, partition).await;
+    if error.code() == Some(ErrorCode::OffsetOutOfRange) {
+        remote_logs.mark_metadata_outdated();
+    }
+
+    tracing::warn!(%error, "failed to read {METADATA_TOPIC}; retrying");
+    tokio::time::sleep(RETRY_BACKOFF).await;
+
+    if let Error::PositionLost { partition, .. } = error {
+        continue_at_position(consumer, partition).await;
+    }
+}
+
+/// Replaces each of the `ends` up to which metadata partitions are loaded with the offset that the consumer can reach.
+async fn lower_to_reachable_ends(consumer: &mut Consumer, ends: &mut BTreeMap<i32, i64>) {
+    for (&index, end) in ends {
+        match consumer.reachable_end(METADATA_TOPIC, index, *end).await {
+            Ok(reachable) => *end = reachable,
+            Err(error) => {
+                tracing::warn!(%error, "failed to find the end of {METADATA_TOPIC}; retrying");
             }
         }
+    }
+}
 
-        for (&index, end) in &mut ends {
-            match consumer.reachable_end(METADATA_TOPIC, index, *end).await {
-                Ok(reachable) => *end = reachable,
-                Err(error) => {
-                    tracing::warn!(%error, "failed to find the end of {METADATA_TOPIC}; retrying");
-                }
-            }
-        }
+/// Marks the metadata partitions that have been read up to their `ends` as fully loaded, and removes them from `ends`.
+fn complete_loaded_partitions(
+    manager: &ReplicaManager,
+    remote_logs: &RemoteLogManager,
+    ends: &mut BTreeMap<i32, i64>,
+) {
+    // Compare with the offsets that have been applied. The consumer's own position can be ahead of the records that
+    // it has returned so far.
+    let read_to = remote_logs.consumed_offsets.get();
+    let is_reached =
+        |index: &i32, end: &mut i64| read_to.get(index).is_some_and(|offset| offset.0 >= *end);
+    let reached: Vec<i32> = ends
+        .extract_if(.., is_reached)
+        .map(|(index, _)| index)
+        .collect();
 
-        // Compare with the offsets that have been applied. The consumer's own position can be ahead of the records that
-        // it has returned so far.
-        let read_to = remote_logs.consumed_offsets.get();
-        let is_reached =
-            |index: &i32, end: &mut i64| read_to.get(index).is_some_and(|at| at.0 >= *end);
-        let reached: Vec<i32> = ends
-            .extract_if(.., is_reached)
-            .map(|(index, _)| index)
-            .collect();
-        for index in reached {
-            remote_logs.metadata_cache.lock().complete.insert(index);
-            remote_logs.update_partitions(&manager, index);
-            // Wake the remote reads that are waiting for the metadata to load.
-            remote_logs.consumed_offsets.update(|_| {});
-        }
+    for index in reached {
+        remote_logs.metadata_cache.lock().complete.insert(index);
+        remote_logs.update_partitions(manager, index);
+        // Wake the remote reads that are waiting for the metadata to load.
+        remote_logs.consumed_offsets.update(|_| {});
     }
 }
 
@@ -290,52 +329,56 @@ async fn assign_metadata_partitions(
     if (0..count).all(|index| consumer.position(METADATA_TOPIC, index).is_some()) {
         return Ok(());
     }
-    let all = manager.partitions.tiered_with_keys();
-    let mut needed: BTreeSet<i32> = all
-        .iter()
-        .map(|((topic, index), _)| remote_log::metadata_partition(*topic, *index, count))
-        .collect();
-    // A restored topic adopts the remote segments of a deleted topic, so the deleted topic's metadata partitions are
-    // needed too.
-    let coming_back = all
-        .iter()
-        .filter(|(_, partition)| partition.is_tiered() && partition.is_awaiting_remote_state());
-    let origins = coming_back
-        .filter_map(|((_, index), partition)| Some((partition.restore_source()?, *index)));
-    needed
-        .extend(origins.map(|(topic, index)| remote_log::metadata_partition(topic, index, count)));
-    // Also read the metadata partitions that this node leads, because their leader must purge the remote segments of
-    // deleted topics.
-    let topic_id = manager
-        .context
-        .image()
-        .topics()
-        .by_name(METADATA_TOPIC)
-        .map(|topic| topic.id());
-    let of_metadata = topic_id
-        .map(|id| manager.partitions.in_topic(id))
-        .unwrap_or_default();
-    needed.extend(
-        of_metadata
-            .into_iter()
-            .filter(|(_, partition)| partition.is_leader())
-            .map(|((_, index), _)| index),
-    );
-    for index in needed {
-        if consumer.position(METADATA_TOPIC, index).is_none() {
-            let (start, end) = client
-                .offset_range(METADATA_TOPIC, index, Isolation::ReadUncommitted)
-                .await?;
-            consumer
-                .assign(METADATA_TOPIC, index, Start::Offset(start))
-                .await?;
-            remote_logs.consumed_offsets.update(|read_to| {
-                read_to.insert(index, Offset(start));
-            });
-            ends.insert(index, end);
+
+    for index in needed_metadata_partitions(manager, count) {
+        let is_assigned = consumer.position(METADATA_TOPIC, index).is_some();
+        if is_assigned {
+            continue;
         }
+
+        let (start, end) = client
+            .offset_range(METADATA_TOPIC, index, Isolation::ReadUncommitted)
+            .await?;
+        consumer
+            .assign(METADATA_TOPIC, index, Start::Offset(start))
+            .await?;
+
+        remote_logs.consumed_offsets.update(|read_to| {
+            read_to.insert(index, Offset(start));
+        });
+        ends.insert(index, end);
     }
     Ok(())
+}
+
+/// Returns the partitions that this node must read, of a metadata topic with `count` partitions.
+fn needed_metadata_partitions(manager: &ReplicaManager, count: i32) -> BTreeSet<i32> {
+    let mut needed = BTreeSet::new();
+
+    for (key, partition) in tiered_partitions(manager) {
+        needed.insert(metadata_partition_of(key, count));
+
+        // A restored topic adopts the remote segments of a deleted topic, so the deleted topic's metadata partitions
+        // are needed too.
+        let is_resuming = partition.is_tiered() && partition.is_awaiting_remote_state();
+        if is_resuming && let Some(topic_id) = partition.restore_source() {
+            let old_key = PartitionKey { topic_id, ..key };
+            needed.insert(metadata_partition_of(old_key, count));
+        }
+    }
+
+    // Also read the metadata partitions that this node leads, because their leader must purge the remote segments of
+    // deleted topics.
+    let image = manager.context.image();
+    if let Some(topic) = image.topics().by_name(METADATA_TOPIC) {
+        for ((_, index), partition) in manager.partitions.in_topic(topic.id()) {
+            if partition.is_leader() {
+                needed.insert(index);
+            }
+        }
+    }
+
+    needed
 }
 
 /// Applies the records of a poll. Rewinds the partitions that cannot be read, and returns the last such error.
@@ -378,7 +421,7 @@ fn apply_entries(
 ) {
     let mut changed = BTreeSet::new();
     for entry in entries {
-        let key = (entry.partition.topic_id, entry.partition.partition);
+        let key = entry.partition.key();
         changed.insert(key);
         remote_logs.apply_event(entry.partition, entry.event);
 
@@ -389,7 +432,7 @@ fn apply_entries(
     }
 
     for key in changed {
-        if let Some(partition) = manager.partitions.get(key.0, key.1) {
+        if let Some(partition) = local_partition(manager, key) {
             remote_logs.update_partition(key, &partition);
         }
     }

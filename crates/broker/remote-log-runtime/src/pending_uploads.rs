@@ -40,13 +40,13 @@ impl PendingUpload {
     /// Returns whether uploading `segment` with `indexes` would write the same data as this upload.
     pub(super) fn matches(&self, segment: &RemoteSegment, indexes: &Indexes) -> bool {
         let RemoteSegment { id, updated_at, .. } = self.segment;
-        self.segment
-            == RemoteSegment {
-                id,
-                updated_at,
-                ..segment.clone()
-            }
-            && self.indexes_hash == hash_indexes(indexes)
+        let with_same_id = RemoteSegment {
+            id,
+            updated_at,
+            ..segment.clone()
+        };
+
+        self.segment == with_same_id && self.indexes_hash == hash_indexes(indexes)
     }
 }
 
@@ -94,7 +94,8 @@ impl PendingUploads {
         will_retry: impl Fn(PartitionKey) -> bool,
     ) -> Vec<Rc<PendingUpload>> {
         let abandoned = self.0.extract_if(.., |key, upload| {
-            Rc::strong_count(upload) == 1 && !will_retry(*key)
+            let is_in_progress = Rc::strong_count(upload) > 1;
+            !is_in_progress && !will_retry(*key)
         });
         abandoned.map(|(_, upload)| upload).collect()
     }

@@ -1,6 +1,6 @@
 //! Reads from tiered storage for consumers: batches for Fetch, and timestamp lookups for ListOffsets.
 
-use super::{PartitionKey, RemoteLogManager};
+use super::{PartitionKey, RemoteLogManager, partition_key};
 use network::{FileRange, OffloadedSend, SendFile, TimerPool};
 use node_context::DynamicConfig;
 use partition::ReplicaManager;
@@ -13,7 +13,7 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
-use types::{ApiError, ErrorCode, MonotonicTime, Offset, Timestamp};
+use types::{ApiError, ErrorCode, MonotonicTime, Offset, Timestamp, Uuid};
 
 /// How long a read waits for the remote log metadata to load.
 const METADATA_LOAD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -105,28 +105,27 @@ pub fn start_read(
     remote_logs: Option<&Arc<RemoteLogManager>>,
     request: RemoteReadRequest,
 ) -> Result<RemoteReadHandle<TieredRecords>, ApiError> {
-    let off = || {
-        ApiError::new(
-            ErrorCode::KafkaStorageError,
-            "the records are in tiered storage, which is disabled on this node",
-        )
+    let Some(remote_logs) = remote_logs.cloned() else {
+        let reason = "the records are in tiered storage, which is disabled on this node";
+        return Err(ApiError::new(ErrorCode::KafkaStorageError, reason));
     };
-    let remote_logs = Arc::clone(remote_logs.ok_or_else(off)?);
-    let key = manager.context.topic_id_and_index(&request.partition.tp)?;
+    let (topic_id, index) = manager.context.topic_id_and_index(&request.partition.tp)?;
+    let key = partition_key(topic_id, index);
+
     let image = manager.context.image();
     let config = DynamicConfig::new(&manager.context.config, &image);
     let limit = config.remote_fetch_bytes_per_second();
     remote_logs
         .reader
         .set_max_downloads(config.remote_reader_threads());
-    let (throttle_time, wait_max) = (
-        remote_logs.read_quota.lock().throttle_time(
-            manager.context.clock.monotonic(),
-            QUOTA_BURST_WINDOW,
-            limit,
-        ),
-        wait_max(manager),
-    );
+
+    let now = manager.context.clock.monotonic();
+    let throttle_time = remote_logs
+        .read_quota
+        .lock()
+        .throttle_time(now, QUOTA_BURST_WINDOW, limit);
+    let wait_max = wait_max(manager);
+
     Arc::clone(&remote_logs).spawn_read_task(async move {
         if !throttle_time.is_zero() {
             tokio::time::sleep(throttle_time.min(wait_max)).await;
@@ -134,6 +133,7 @@ pub fn start_read(
         if throttle_time > wait_max / 2 {
             return Ok(TieredRecords::default());
         }
+
         let read = remote_logs.read_records(key, request).await?;
         remote_logs
             .read_quota
@@ -170,28 +170,29 @@ impl RemoteLogManager {
     /// record.
     pub fn start_timestamp_lookup(
         self: &Arc<Self>,
-        key: PartitionKey,
+        (topic_id, index): (Uuid, i32),
         partition: Arc<Partition>,
         time: Timestamp,
     ) -> Result<RemoteReadHandle<Option<FoundOffset>>, ApiError> {
+        let key = partition_key(topic_id, index);
         let remote_logs = Arc::clone(self);
         self.spawn_read_task(async move { remote_logs.find_time(key, &partition, time).await })
     }
 
+    /// Runs `reading` on the read runtime. Fails if that is not running yet, or if too many reads are pending.
     pub(super) fn spawn_read_task<T: Send + 'static>(
         &self,
         reading: impl Future<Output = Result<T, ApiError>> + Send + 'static,
     ) -> Result<RemoteReadHandle<T>, ApiError> {
-        let runtime = self
-            .read_runtime
-            .get()
-            .ok_or_else(|| busy_error("tiered storage is not ready for reads yet"))?;
-        let permit = Arc::clone(&self.read_permits).try_acquire_owned();
-        let permit = permit.map_err(|_| {
-            busy_error(
-                "too many pending tiered storage reads (remote.log.reader.max.pending.tasks)",
-            )
-        })?;
+        let Some(runtime) = self.read_runtime.get() else {
+            return Err(busy_error("tiered storage is not ready for reads yet"));
+        };
+        let Ok(permit) = Arc::clone(&self.read_permits).try_acquire_owned() else {
+            let reason =
+                "too many pending tiered storage reads (remote.log.reader.max.pending.tasks)";
+            return Err(busy_error(reason));
+        };
+
         Ok(runtime.spawn(async move {
             let read = reading.await;
             drop(permit);
@@ -214,10 +215,10 @@ impl RemoteLogManager {
     /// Waits until a partition's remote segments are known.
     pub(super) async fn wait_for_metadata(&self, key: PartitionKey) -> Result<(), ApiError> {
         // The waiters on the consumed offsets are also woken whenever a metadata partition has been fully loaded.
-        let known = self
+        let loaded = self
             .consumed_offsets
             .wait_for(|_| self.metadata_cache.lock().is_complete(key).then_some(()));
-        let waited = tokio::time::timeout(METADATA_LOAD_TIMEOUT, known).await;
+        let waited = tokio::time::timeout(METADATA_LOAD_TIMEOUT, loaded).await;
         waited
             .map_err(|_| busy_error("the partition's remote log metadata has not been loaded yet"))
     }
@@ -231,8 +232,8 @@ impl RemoteLogManager {
     ) -> Vec<ReadableSegment> {
         let (epochs, _) = partition.epoch_history();
 
-        let known = self.metadata_cache.lock();
-        let Some((topic_partition, log)) = known.logs.get(&key) else {
+        let cache = self.metadata_cache.lock();
+        let Some((topic_partition, log)) = cache.logs.get(&key) else {
             return Vec::new();
         };
 
@@ -261,10 +262,10 @@ impl RemoteLogManager {
         } = request;
         self.wait_for_metadata(key).await?;
 
-        let mut found = self.find_segments(key, &partition, |log, epochs| {
+        let mut segments = self.find_segments(key, &partition, |log, epochs| {
             Vec::from_iter(log.find_segment_for_offset(offset, epochs))
         });
-        let Some(ReadableSegment { source, end }) = found.pop() else {
+        let Some(ReadableSegment { source, end }) = segments.pop() else {
             return Err(missing_segment_error(offset));
         };
 
@@ -300,7 +301,7 @@ impl RemoteLogManager {
         offset: Offset,
         upper: Offset,
     ) -> Result<Vec<TxnEntry>, ApiError> {
-        let mut found = Vec::new();
+        let mut aborted = Vec::new();
         let mut searched_to = offset;
 
         loop {
@@ -320,16 +321,16 @@ impl RemoteLogManager {
 
             // The markers after `end` were truncated, so their transactions may have committed instead.
             entries.retain(|entry| entry.last_offset < end);
-            found.extend(entries);
+            aborted.extend(entries);
 
             if has_found_all && end == source.segment.end_offset() {
-                return Ok(found);
+                return Ok(aborted);
             }
             searched_to = end;
         }
 
-        found.extend(partition.local_aborted(offset, upper)?);
-        Ok(found)
+        aborted.extend(partition.local_aborted(offset, upper)?);
+        Ok(aborted)
     }
 
     async fn find_time(
@@ -360,13 +361,13 @@ impl RemoteLogManager {
                 .reader
                 .find_time(&source, time, start, record_bytes_max)
                 .await;
-            if let Some(found) = self.observe_read(&source, result)?
-                && found.offset < end
+            if let Some(record) = self.observe_read(&source, result)?
+                && record.offset < end
             {
                 return Ok(Some(FoundOffset {
-                    timestamp: found.timestamp,
-                    offset: found.offset.0,
-                    epoch: Some(found.epoch),
+                    timestamp: record.timestamp,
+                    offset: record.offset.0,
+                    epoch: Some(record.epoch),
                 }));
             }
         }

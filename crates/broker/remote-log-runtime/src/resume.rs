@@ -115,8 +115,8 @@ impl TieringWorker {
     }
 
     fn segments_newest_first(&self, key: PartitionKey) -> Vec<RemoteSegmentRef> {
-        let known = self.remote_logs.metadata_cache.lock();
-        let Some((tp, log)) = known.logs.get(&key) else {
+        let cache = self.remote_logs.metadata_cache.lock();
+        let Some((tp, log)) = cache.logs.get(&key) else {
             return Vec::new();
         };
 
@@ -146,23 +146,18 @@ impl TieringWorker {
             RemoteStorageError::NotFound(_) | RemoteStorageError::Corrupt { .. } if is_given_up => {
                 true
             }
-            RemoteStorageError::NotFound(_) => self
-                .list_keys(&self.segment_prefix(source))
-                .await?
-                .is_empty(),
+            RemoteStorageError::NotFound(_) => {
+                let remaining_keys = self.list_keys(&self.segment_prefix(source)).await?;
+                remaining_keys.is_empty()
+            }
             _ => false,
         };
 
-        if is_lost {
-            Ok(None)
-        } else {
-            Err(error.to_string().into())
-        }
+        if is_lost { Ok(None) } else { Err(error.into()) }
     }
 
     async fn list_keys(&self, prefix: &str) -> Result<Vec<String>, TieringError> {
-        let listed = self.remote_logs.store.list_prefix(prefix).await;
-        let objects = listed.map_err(|error| error.to_string())?;
+        let objects = self.remote_logs.store.list_prefix(prefix).await?;
         Ok(objects.into_iter().map(|(key, _)| key).collect())
     }
 
@@ -181,20 +176,15 @@ impl TieringWorker {
         let prefix = &self.remote_logs.store.settings().prefix;
         let directory = format!("{prefix}{}", SegmentDirectory::for_uploads(tp).path);
 
-        let is_forgotten = |key: &str| {
-            parse_segment_key(key).is_some_and(|(first_offset, id)| {
-                first_offset >= newest.segment.end_offset()
-                    && self.remote_logs.segment_state(tp, id).is_none()
-            })
-        };
+        for key in self.list_keys(&directory).await? {
+            let Some((first_offset, id)) = parse_segment_key(&key) else {
+                continue;
+            };
 
-        if self
-            .list_keys(&directory)
-            .await?
-            .iter()
-            .any(|key| is_forgotten(key))
-        {
-            return Ok(());
+            let is_later = first_offset >= newest.segment.end_offset();
+            if is_later && self.remote_logs.segment_state(tp, id).is_none() {
+                return Ok(());
+            }
         }
 
         let missing = self.segment_prefix(newest);

@@ -1,12 +1,13 @@
 //! Reads the leader epochs and producer state stored with a remote segment. A replica needs this state to start its log
 //! at the end of that segment without replicating the earlier records.
 
-use super::{PartitionKey, RemoteLogManager};
+use super::{PartitionKey, RemoteLogManager, partition_key};
 use bytes::Bytes;
 use partition_log::ProducerStates;
 use remote_log::layout::{INDEXES_SUFFIX, IndexKind, ObjectDecodeError, object_key};
 use remote_log::{LeaderEpochHistory, RemoteLog, SegmentState, TopicIdPartition};
 use remote_storage::{RemoteSegmentRef, RemoteStorageError};
+use std::cmp::Reverse;
 use std::sync::Arc;
 use types::{ApiError, ErrorCode, LeaderEpoch, Offset, Uuid};
 
@@ -22,18 +23,20 @@ impl RemoteLogManager {
     /// Reads the state at the end of a remote segment.
     pub(super) async fn read_state_at_segment_end(
         &self,
-        copied: &RemoteSegmentRef,
+        source: &RemoteSegmentRef,
     ) -> Result<RemoteLogAuxState, RemoteStorageError> {
-        let epochs = self.reader.read_index(copied, IndexKind::Epochs).await?;
-        let producers = self.reader.read_index(copied, IndexKind::Producers).await?;
+        let epochs = self.reader.read_index(source, IndexKind::Epochs).await?;
+        let producers = self.reader.read_index(source, IndexKind::Producers).await?;
+
         // A log that is reset with malformed state would take its log directory offline.
-        if LeaderEpochHistory::from_checkpoint(&epochs).is_none()
-            || ProducerStates::from_snapshot(&producers).is_none()
-        {
+        let is_well_formed = LeaderEpochHistory::from_checkpoint(&epochs).is_some()
+            && ProducerStates::from_snapshot(&producers).is_some();
+        if !is_well_formed {
+            let prefix = &self.store.settings().prefix;
             let key = object_key(
-                &self.store.settings().prefix,
-                &copied.topic_partition,
-                &copied.segment,
+                prefix,
+                &source.topic_partition,
+                &source.segment,
                 INDEXES_SUFFIX,
             );
             let source = ObjectDecodeError::Chunk(
@@ -41,6 +44,7 @@ impl RemoteLogManager {
             );
             return Err(RemoteStorageError::Corrupt { key, source });
         }
+
         Ok(RemoteLogAuxState { epochs, producers })
     }
 
@@ -51,47 +55,46 @@ impl RemoteLogManager {
 
     /// Returns the state of a segment, or `None` if the metadata does not list it.
     pub(super) fn segment_state(&self, tp: &TopicIdPartition, id: Uuid) -> Option<SegmentState> {
-        let known = self.metadata_cache.lock();
-        known
-            .logs
-            .get(&(tp.topic_id, tp.partition))
-            .and_then(|(_, log)| log.get(id))
-            .map(|segment| segment.state)
+        let cache = self.metadata_cache.lock();
+        cache.segment(tp.key(), id).map(|segment| segment.state)
     }
 
     /// Returns the fully uploaded segments that contain `offset`, from any leader, each with the epoch of its last
     /// record. The latest epoch comes first.
     pub fn segments_containing(
         &self,
-        key: PartitionKey,
+        (topic_id, index): (Uuid, i32),
         offset: Offset,
     ) -> Vec<(RemoteSegmentRef, LeaderEpoch)> {
-        let known = self.metadata_cache.lock();
-        let Some((tp, log)) = known.logs.get(&key) else {
+        let cache = self.metadata_cache.lock();
+        let Some((tp, log)) = cache.logs.get(&partition_key(topic_id, index)) else {
             return Vec::new();
         };
-        let holding = log.segments_containing(offset).filter_map(|segment| {
+
+        let mut segments = Vec::new();
+        for segment in log.segments_containing(offset) {
             let epochs = LeaderEpochHistory::new(segment.epochs.clone());
-            let epoch = epochs.epoch_for_offset(segment.last_offset)?;
-            Some((
-                RemoteSegmentRef {
-                    topic_partition: Arc::clone(tp),
-                    segment: Arc::new(segment.clone()),
-                },
-                epoch,
-            ))
-        });
-        let mut found: Vec<_> = holding.collect();
-        found
-            .sort_by_key(|(copied, epoch)| std::cmp::Reverse((*epoch, copied.segment.last_offset)));
-        found
+            let Some(last_epoch) = epochs.epoch_for_offset(segment.last_offset) else {
+                continue;
+            };
+
+            let source = RemoteSegmentRef {
+                topic_partition: Arc::clone(tp),
+                segment: Arc::new(segment.clone()),
+            };
+            segments.push((source, last_epoch));
+        }
+
+        segments
+            .sort_by_key(|(source, last_epoch)| Reverse((*last_epoch, source.segment.last_offset)));
+        segments
     }
 
     /// Reads the leader epochs and producer state as of the end of a remote segment. The read runs on the tiered
     /// storage read thread, and waits while too many others are in progress.
     pub async fn fetch_state(
         self: &Arc<Self>,
-        copied: RemoteSegmentRef,
+        source: RemoteSegmentRef,
     ) -> Result<RemoteLogAuxState, ApiError> {
         let permit = Arc::clone(&self.state_download_permits)
             .acquire_owned()
@@ -100,7 +103,7 @@ impl RemoteLogManager {
 
         let remote_logs = Arc::clone(self);
         self.run_on_read_thread(async move {
-            let state = remote_logs.read_state_at_segment_end(&copied).await;
+            let state = remote_logs.read_state_at_segment_end(&source).await;
             // The read holds the permit, because it continues if the caller stops waiting.
             drop(permit);
             state.map_err(|error| ApiError::new(ErrorCode::KafkaStorageError, error.to_string()))
@@ -125,9 +128,10 @@ impl RemoteLogManager {
     pub(super) fn remote_log_start(&self, key: PartitionKey, end: Offset, epochs: &[u8]) -> Offset {
         let history = LeaderEpochHistory::from_checkpoint(epochs)
             .expect("the epochs should be validated when read");
-        let known = self.metadata_cache.lock();
-        let none = RemoteLog::default();
-        let log = known.logs.get(&key).map_or(&none, |(_, log)| log);
+
+        let cache = self.metadata_cache.lock();
+        let empty_log = RemoteLog::default();
+        let log = cache.log(key).unwrap_or(&empty_log);
         log.readable_start_offset(Offset::ZERO, end, &history)
     }
 }

@@ -1,6 +1,6 @@
 //! Determines which leaders on this node cannot serve their tiered records, for `thalweg cluster health`.
 
-use super::{OUTDATED_METADATA, PartitionKey, RemoteLogManager};
+use super::{OUTDATED_METADATA, PartitionKey, RemoteLogManager, tiered_partitions};
 use partition::ReplicaManager;
 use partition::partition::Partition;
 use protocol::replica_status::{ReplicaCondition, ReplicaStatus};
@@ -33,19 +33,16 @@ impl RemoteLogManager {
         source: &RemoteSegmentRef,
         result: Result<T, RemoteStorageError>,
     ) -> Result<T, ApiError> {
-        let key = (
-            source.topic_partition.topic_id,
-            source.topic_partition.partition,
-        );
+        let key = source.topic_partition.key();
         let segment_id = source.segment.id;
         let mut failures = self.read_failures.lock();
 
         match result {
             Ok(read) => {
-                if failures
+                let has_recovered = failures
                     .get(&key)
-                    .is_some_and(|failure| failure.segment_id == segment_id)
-                {
+                    .is_some_and(|failure| failure.segment_id == segment_id);
+                if has_recovered {
                     failures.remove(&key);
                 }
                 Ok(read)
@@ -73,7 +70,7 @@ impl RemoteLogManager {
         manager: &ReplicaManager,
     ) -> BTreeMap<TopicPartition, ReplicaStatus> {
         let mut statuses = BTreeMap::new();
-        for (key, partition) in manager.partitions.tiered_with_keys() {
+        for (key, partition) in tiered_partitions(manager) {
             if partition.is_leader()
                 && let Some(status) = self.leader_status(key, &partition)
             {
@@ -98,9 +95,14 @@ impl RemoteLogManager {
             });
         }
 
-        let outdated =
-            || is_outdated.then(|| ReplicaStatus::new(ReplicaCondition::OutdatedRemoteMetadata));
-        self.read_problem(key, partition).or_else(outdated)
+        if let Some(status) = self.read_problem(key, partition) {
+            return Some(status);
+        }
+
+        if is_outdated {
+            return Some(ReplicaStatus::new(ReplicaCondition::OutdatedRemoteMetadata));
+        }
+        None
     }
 
     /// Returns why a leader may be unable to read the records that it has only in tiered storage.
@@ -126,8 +128,9 @@ impl RemoteLogManager {
             });
         }
 
+        let store_error = self.store_access_error()?;
         Some(ReplicaStatus {
-            detail: self.store_access_error()?,
+            detail: store_error,
             ..ReplicaStatus::new(ReplicaCondition::StoreFailing)
         })
     }

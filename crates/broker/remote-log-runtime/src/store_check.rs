@@ -55,11 +55,30 @@ impl RemoteLogManager {
         let problems = self.store_problems.lock();
         let error = problems.check.as_ref()?;
 
-        matches!(error.step, CheckStep::Upload | CheckStep::Read).then(|| error.to_string())
+        match error.step {
+            CheckStep::Upload | CheckStep::Read => Some(error.to_string()),
+            CheckStep::List | CheckStep::Delete => None,
+        }
+    }
+
+    /// Publishes the result of a check, and pauses or resumes local retention as the module's table describes.
+    fn record_store_check(&self, manager: &ReplicaManager, failure: Option<&StoreCheckError>) {
+        match failure.map(|error| error.step) {
+            Some(CheckStep::Upload) => {}
+            Some(CheckStep::Read) => self.set_store_readable(manager, false),
+            Some(CheckStep::List | CheckStep::Delete) | None => {
+                self.set_store_readable(manager, true)
+            }
+        }
+
+        let metrics = &manager.context.metrics.tiered_storage;
+        metrics.store_check_failed.set(i64::from(failure.is_some()));
+        self.store_problems.lock().check = failure.cloned();
     }
 
     fn set_store_readable(&self, manager: &ReplicaManager, is_readable: bool) {
-        if self.is_store_readable.swap(is_readable, Ordering::Relaxed) != is_readable {
+        let was_readable = self.is_store_readable.swap(is_readable, Ordering::Relaxed);
+        if was_readable != is_readable {
             self.update_all_partitions(manager);
         }
     }
@@ -72,37 +91,32 @@ pub(super) async fn run_store_checks(
 ) {
     let context = &manager.context;
     let owner = format!("{}-{}", context.cluster_id, context.node_id);
-    let (mut retry_delay, mut has_passed) = (MIN_RETRY_DELAY, false);
+    let mut retry_delay = MIN_RETRY_DELAY;
+    let mut has_passed = false;
+
     loop {
-        let failure = remote_logs
-            .store
-            .check(&owner, context.clock.wall_time().0.cast_unsigned())
-            .await
-            .err();
-        let step = failure.as_ref().map(|error| error.step);
-        if step != Some(CheckStep::Upload) {
-            remote_logs.set_store_readable(&manager, step != Some(CheckStep::Read));
-        }
-        context
-            .metrics
-            .tiered_storage
-            .store_check_failed
-            .set(i64::from(failure.is_some()));
-        remote_logs.store_problems.lock().check.clone_from(&failure);
+        let seed = context.clock.wall_time().0.cast_unsigned();
+        let failure = remote_logs.store.check(&owner, seed).await.err();
+        remote_logs.record_store_check(&manager, failure.as_ref());
+
         if let Some(reason) = failure {
             tracing::error!(%reason, "object store check failed; retrying. Check the store, its permissions and the rsm.config.* settings");
             tokio::time::sleep(retry_delay).await;
-            (retry_delay, has_passed) = ((2 * retry_delay).min(MAX_RETRY_DELAY), false);
-        } else {
-            if !has_passed {
-                tracing::info!("object store check passed");
-            }
-            (retry_delay, has_passed) = (MIN_RETRY_DELAY, true);
-            let next_check = Instant::now() + CHECK_INTERVAL;
-            tokio::time::sleep(MIN_CHECK_INTERVAL).await;
-            // A request and the timeout both lead to the next check.
-            let _timed_out =
-                tokio::time::timeout_at(next_check, remote_logs.check_requested.notified()).await;
+            retry_delay = (2 * retry_delay).min(MAX_RETRY_DELAY);
+            has_passed = false;
+            continue;
         }
+
+        if !has_passed {
+            tracing::info!("object store check passed");
+        }
+        retry_delay = MIN_RETRY_DELAY;
+        has_passed = true;
+
+        let next_check = Instant::now() + CHECK_INTERVAL;
+        tokio::time::sleep(MIN_CHECK_INTERVAL).await;
+        // A request and the timeout both lead to the next check.
+        let _timed_out =
+            tokio::time::timeout_at(next_check, remote_logs.check_requested.notified()).await;
     }
 }

@@ -16,6 +16,7 @@ use remote_log::{
     DeletionState, RemoteLogMetadataEvent, RemoteSegment, SegmentState, TopicDefinition,
     TopicIdPartition,
 };
+use std::sync::Arc;
 use types::Uuid;
 
 const TOPIC_RESOURCE_TYPE: i8 = 2;
@@ -33,67 +34,74 @@ impl TieringWorker {
         };
 
         // A segment that is not adopted now is deleted with the old topic.
-        let from = (origin, key.1);
+        let old_key = PartitionKey {
+            topic_id: origin,
+            ..key
+        };
         self.topic
-            .await_committed_events(&self.remote_logs, from)
+            .await_committed_events(&self.remote_logs, old_key)
             .await?;
 
-        let found = self
-            .remote_logs
-            .metadata_cache
-            .lock()
-            .logs
-            .get(&from)
-            .map(|(tp, log)| {
-                let copies: Vec<RemoteSegment> = log.segments().cloned().collect();
-                (tp.clone(), copies)
-            });
-        let Some((old, copies)) = found else {
-            return Ok(true);
+        let (old_tp, segments) = {
+            let cache = self.remote_logs.metadata_cache.lock();
+            let Some((tp, log)) = cache.logs.get(&old_key) else {
+                return Ok(true);
+            };
+            (Arc::clone(tp), log.segments().cloned().collect())
         };
-        if *old.topic != *partition.tp.topic {
-            tracing::error!(partition = %partition.tp, was = %old.topic, "a deleted topic can only be restored under its original name");
+        if *old_tp.topic != *partition.tp.topic {
+            tracing::error!(partition = %partition.tp, was = %old_tp.topic, "a deleted topic can only be restored under its original name");
             return Ok(false);
         }
-        let new = self.topic_partition(key, partition);
-        let (mut adopted, mut left) = (Vec::new(), Vec::new());
-        for copy in copies {
-            let change = |state| {
-                let (broker, event_time) = (
-                    self.replica_manager.context.node_id,
-                    self.replica_manager.context.clock.wall_time(),
-                );
-                RemoteLogMetadataEvent::SegmentUpdated {
-                    id: copy.id,
-                    broker,
-                    event_time,
-                    custom_metadata: None,
-                    state,
-                }
-            };
-            if !self.remote_logs.is_uploaded(&new, copy.id) {
-                if copy.state != SegmentState::CopyFinished {
-                    // Skip a segment whose upload has not finished or whose deletion has started. It is deleted later
-                    // along with the rest of the old topic.
+
+        let new_tp = self.topic_partition(key, partition);
+        self.transfer_segments(&old_tp, &new_tp, segments).await?;
+        Ok(true)
+    }
+
+    /// Records the uploaded `segments` of `old_tp` under `new_tp`, and then removes them from `old_tp`.
+    async fn transfer_segments(
+        &self,
+        old_tp: &TopicIdPartition,
+        new_tp: &TopicIdPartition,
+        segments: Vec<RemoteSegment>,
+    ) -> Result<(), TieringError> {
+        let context = &self.replica_manager.context;
+        let mut adoptions = Vec::new();
+        let mut removals = Vec::new();
+
+        for segment in segments {
+            let id = segment.id;
+            let is_adopted = self.remote_logs.is_uploaded(new_tp, id);
+            if !is_adopted {
+                // Skip a segment whose upload has not finished or whose deletion has started. It is deleted later
+                // along with the rest of the old topic.
+                if segment.state != SegmentState::CopyFinished {
                     continue;
                 }
-                let context = &self.replica_manager.context;
-                let custom_metadata = Some(custom_metadata_referencing(&old, &copy));
-                let segment = RemoteSegment {
+
+                let adopted = RemoteSegment {
                     broker: context.node_id,
-                    custom_metadata,
-                    ..copy.clone()
+                    custom_metadata: Some(custom_metadata_referencing(old_tp, &segment)),
+                    ..segment
                 };
-                adopted.extend(RemoteLogMetadataEvent::adoption(
-                    segment,
-                    context.clock.wall_time(),
-                ));
+                let now = context.clock.wall_time();
+                adoptions.extend(RemoteLogMetadataEvent::adoption(adopted, now));
             }
-            left.extend([SegmentState::DeleteStarted, SegmentState::DeleteFinished].map(change));
+
+            for state in [SegmentState::DeleteStarted, SegmentState::DeleteFinished] {
+                removals.push(RemoteLogMetadataEvent::SegmentUpdated {
+                    id,
+                    broker: context.node_id,
+                    event_time: context.clock.wall_time(),
+                    custom_metadata: None,
+                    state,
+                });
+            }
         }
-        self.write_events(&new, &adopted, None).await?;
-        self.write_events(&old, &left, None).await?;
-        Ok(true)
+
+        self.write_events(new_tp, &adoptions, None).await?;
+        self.write_events(old_tp, &removals, None).await
     }
 
     pub(super) fn deletion_event(&self, state: DeletionState) -> RemoteLogMetadataEvent {
@@ -109,24 +117,27 @@ impl TieringWorker {
     pub(super) fn topic_definition_if_changed(&self, tp: &TopicIdPartition) -> Option<String> {
         let image = self.replica_manager.context.quorum.borrow_image();
         let topic = image.topics().by_id(tp.topic_id)?;
-        let first = topic.partition(0)?;
+        let first_partition = topic.partition(0)?;
+
+        // Exclude replicas that a reassignment is adding, so that the reassignment does not inflate the replication
+        // factor.
+        let replica_count = first_partition.replicas.len() - first_partition.adding.len();
         let configs = image
             .configs(TOPIC_RESOURCE_TYPE, topic.name())
-            .filter(|(name, _)| *name != RestoreSource::CONFIG_NAME);
-        let now = TopicDefinition {
+            .filter(|(name, _)| *name != RestoreSource::CONFIG_NAME)
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let definition = TopicDefinition {
             partitions: i32::try_from(topic.partition_count()).unwrap_or(i32::MAX),
-            // Exclude replicas that a reassignment is adding, so that the reassignment does not inflate the replication
-            // factor.
-            replicas: i16::try_from(first.replicas.len() - first.adding.len()).unwrap_or(i16::MAX),
-            configs: configs
-                .map(|(name, value)| (name.to_owned(), value.to_owned()))
-                .collect(),
+            replicas: i16::try_from(replica_count).unwrap_or(i16::MAX),
+            configs: configs.collect(),
         };
-        let (now, known) = (now.to_json(), self.remote_logs.metadata_cache.lock());
-        let recorded = known.topic_definitions.get(&(tp.topic_id, tp.partition));
-        recorded
-            .is_none_or(|recorded| **recorded != *now)
-            .then_some(now)
+        let json = definition.to_json();
+
+        let cache = self.remote_logs.metadata_cache.lock();
+        match cache.topic_definitions.get(&tp.key()) {
+            Some(recorded) if **recorded == *json => None,
+            Some(_) | None => Some(json),
+        }
     }
 
     /// Saves the topic's definition (partition count, replication factor and configs) in the remote log metadata. This
@@ -138,37 +149,31 @@ impl TieringWorker {
         deletions: &[Uuid],
     ) -> Result<(), TieringError> {
         let newest = {
-            let known = self.remote_logs.metadata_cache.lock();
-            known
-                .logs
-                .get(&(tp.topic_id, tp.partition))
-                .and_then(|(_, log)| log.latest_segment().cloned())
+            let cache = self.remote_logs.metadata_cache.lock();
+            cache
+                .log(tp.key())
+                .and_then(|log| log.latest_segment().cloned())
         };
-        let newest = newest.filter(|segment| !deletions.contains(&segment.id));
-        let Some((newest, definition)) = newest.zip(self.topic_definition_if_changed(tp)) else {
+        let Some(newest) = newest else {
             return Ok(());
         };
+        if deletions.contains(&newest.id) {
+            return Ok(());
+        }
+
+        let Some(definition) = self.topic_definition_if_changed(tp) else {
+            return Ok(());
+        };
+
         // Store the topic definition by attaching it to a metadata update for the newest segment. The update does not
         // change the segment's state, so Kafka treats it as a harmless retry.
-        let RemoteSegment {
-            id,
-            broker,
-            updated_at: event_time,
-            custom_metadata,
-            state,
-            ..
-        } = newest;
-        self.write_events(
-            tp,
-            &[RemoteLogMetadataEvent::SegmentUpdated {
-                id,
-                broker,
-                event_time,
-                custom_metadata,
-                state,
-            }],
-            Some(&definition),
-        )
-        .await
+        let update = RemoteLogMetadataEvent::SegmentUpdated {
+            id: newest.id,
+            broker: newest.broker,
+            event_time: newest.updated_at,
+            custom_metadata: newest.custom_metadata,
+            state: newest.state,
+        };
+        self.write_events(tp, &[update], Some(&definition)).await
     }
 }
