@@ -3,6 +3,7 @@
 
 use crate::request::caller::Caller;
 use controller::ControllerRequest;
+use forwarding::send_to_controller;
 use network::{ProtocolError, Reply};
 use node_context::NodeContext;
 use protocol::wire::{Encode, Response};
@@ -21,6 +22,7 @@ pub(crate) fn check_item_count(limits: &LimitMetrics, named: usize) -> Result<()
     if named <= MAX_REQUEST_ITEMS {
         return Ok(());
     }
+
     limits.record(HardLimit::RequestItems, 1);
     Err(
         format!("request contains {named} topics or partitions; the limit is {MAX_REQUEST_ITEMS}")
@@ -39,51 +41,42 @@ where
     R: ControllerRequest + Encode + 'static,
     R::Response<'static>: Response,
 {
-    let (context, caller) = (Arc::clone(context), caller.clone());
+    let context = Arc::clone(context);
+    let caller = caller.clone();
+
     Reply::Deferred(Box::pin(async move {
-        let outcome = crate::api::forwarding::send_to_controller(
-            &context,
-            &caller,
-            timeout_ms,
-            caller.version(),
-            &request,
-        )
-        .await;
-        caller.encode_delayed(
-            &outcome.unwrap_or_else(|error| request.error_response(caller.version(), &error)),
-        )
+        let result =
+            send_to_controller(&context, &caller, timeout_ms, caller.version(), &request).await;
+        caller.encode_delayed_result(&request, result)
     }))
 }
 
-/// Like [`reply_via_controller`], but for a request in which this node has already rejected some items. `request`
-/// contains only the remaining items, and `finish` adds the errors for the rejected items to the response. If `is_left`
-/// is false, no items remain and nothing is sent to the controller.
+/// Like [`reply_via_controller`], but for a request in which this node may already have rejected some items. `accepted`
+/// is the request with only the remaining items. If it is `None`, all items were rejected and nothing is sent to the
+/// controller. `finish` adds the errors for the rejected items to the response.
 fn forward_accepted_items<R>(
     context: &Arc<NodeContext>,
     caller: &Caller,
     timeout_ms: i32,
-    (request, is_left): (R, bool),
+    accepted: Option<R>,
     finish: impl FnOnce(&Caller, &mut R::Response<'static>) + 'static,
 ) -> Reply
 where
     R: ControllerRequest + Encode + 'static,
     R::Response<'static>: Response + Default,
 {
-    let (context, caller) = (Arc::clone(context), caller.clone());
+    let context = Arc::clone(context);
+    let caller = caller.clone();
+
     Reply::Deferred(Box::pin(async move {
-        let mut response = R::Response::default();
-        if is_left {
-            let outcome = crate::api::forwarding::send_to_controller(
-                &context,
-                &caller,
-                timeout_ms,
-                caller.version(),
-                &request,
-            )
-            .await;
-            response =
-                outcome.unwrap_or_else(|error| request.error_response(caller.version(), &error));
-        }
+        let version = caller.version();
+        let mut response = match &accepted {
+            Some(request) => send_to_controller(&context, &caller, timeout_ms, version, request)
+                .await
+                .unwrap_or_else(|error| request.error_response(version, &error)),
+            None => R::Response::default(),
+        };
+
         finish(&caller, &mut response);
         caller.encode_delayed(&response)
     }))

@@ -3,6 +3,7 @@
 //! An API is served and advertised if and only if [`handler_for`] has an entry for it. Any other API closes the
 //! connection, as in Kafka.
 
+use crate::api::cluster::api_versions::unsupported_version_reply;
 use crate::api::error_responses;
 use crate::authentication::sasl;
 use crate::request::caller::Caller;
@@ -46,12 +47,13 @@ pub fn supported_apis() -> Vec<(ApiKey, RangeInclusive<i16>)> {
 
 /// Returns whether `key` is served on a listener of this kind.
 pub(crate) fn is_enabled_on_listener(key: ApiKey, controller_listener: bool) -> bool {
-    let belongs = if controller_listener {
+    let belongs_to_listener = if controller_listener {
         key.on_controller()
     } else {
         key.on_broker()
     };
-    belongs && handler_for(key).is_some()
+
+    belongs_to_listener && handler_for(key).is_some()
 }
 
 /// Returns the versions of API `key` that this node supports, which are all versions that Kafka marks as stable.
@@ -67,16 +69,17 @@ pub(crate) fn handle_request(
     now: MonotonicTime,
     trace: &Rc<RequestTrace>,
 ) -> Reply {
-    if let Some(login) = cx.session.sasl().and_then(|sasl| sasl.verified.take()) {
+    if let Some(sasl_state) = cx.session.sasl()
+        && let Some(login) = sasl_state.verified.take()
+    {
         cx.session.apply_login(login);
     }
-    if cx
-        .session
-        .sasl()
-        .is_some_and(|login| login.expects_raw_token())
+    if let Some(sasl_state) = cx.session.sasl()
+        && sasl_state.expects_raw_token()
     {
         return sasl::handle_raw_token(broker, cx, bytes);
     }
+
     let mut reader = Reader::new(bytes);
     let header = match frame::decode_request_header(&mut reader) {
         Ok(header) => header,
@@ -85,59 +88,90 @@ pub(crate) fn handle_request(
             correlation_id,
             ..
         }) if key == ApiKey::ApiVersions.code() => {
-            return api::cluster::api_versions::unsupported_version_reply(correlation_id);
+            return unsupported_version_reply(correlation_id);
         }
         Err(error) => return Reply::Close(error.to_string()),
     };
     let Some(key) = ApiKey::from_code(header.key) else {
         return Reply::Close(format!("unknown API key {}", header.key));
     };
+
     if let Err(reason) = cx.session.check_request_allowed(key, now) {
         return Reply::Close(reason.into());
     }
-    let to = ReplyTo {
+
+    let reply_to = ReplyTo {
         key,
         version: header.version,
         correlation_id: header.correlation_id,
     };
-    let handler = handler_for(key)
-        .filter(|_| is_enabled_on_listener(key, cx.session.is_on_controller_listener()));
-    let Some(handler) = handler else {
-        return Reply::Close(format!(
+    let handler = match select_handler(broker, cx, reply_to) {
+        Ok(handler) => handler,
+        Err(rejection) => return rejection,
+    };
+
+    let caller = cx
+        .session
+        .caller_for_request(header.client_id.as_deref(), reply_to)
+        .with_next_request_pending(cx.has_next_frame)
+        .with_trace(trace);
+    handler(broker, &caller, Some(cx), &mut reader).unwrap_or_else(|rejection| rejection)
+}
+
+/// Returns the handler for a request, or the reply that rejects it if this listener cannot serve it now.
+fn select_handler(
+    broker: &Broker,
+    cx: &ConnectionContext<Session>,
+    reply_to: ReplyTo,
+) -> Result<Handler, Reply> {
+    let ReplyTo {
+        key,
+        version,
+        correlation_id,
+    } = reply_to;
+    let is_controller_listener = cx.session.is_on_controller_listener();
+
+    let Some(handler) = enabled_handler(key, is_controller_listener) else {
+        let reason = format!(
             "{} is not enabled on listener {}",
             key.name(),
             cx.peer.listener
-        ));
-    };
-    if !supported_versions(key).is_some_and(|versions| versions.contains(&header.version)) {
-        if key == ApiKey::ApiVersions {
-            return api::cluster::api_versions::unsupported_version_reply(header.correlation_id);
-        }
-        return Reply::Close(format!(
-            "{} version {} is not supported",
-            key.name(),
-            header.version
-        ));
-    }
-    if !broker.context.was_ever_unfenced() && !cx.session.is_on_controller_listener() {
-        return Reply::Close(
-            "the broker is not ready for requests: it is still catching up with the cluster"
-                .to_owned(),
         );
+        return Err(Reply::Close(reason));
+    };
+
+    let is_supported = supported_versions(key).is_some_and(|versions| versions.contains(&version));
+    if !is_supported {
+        if key == ApiKey::ApiVersions {
+            return Err(unsupported_version_reply(correlation_id));
+        }
+        let reason = format!("{} version {version} is not supported", key.name());
+        return Err(Reply::Close(reason));
     }
+
+    if !is_controller_listener && !broker.context.was_ever_unfenced() {
+        let reason =
+            "the broker is not ready for requests: it is still catching up with the cluster";
+        return Err(Reply::Close(reason.to_owned()));
+    }
+
     // A broker with a stalled disk may not learn that it has lost its leaderships. It would keep naming itself as the
     // leader and acknowledge `acks=1` records that are later truncated. Closing makes clients ask another broker.
-    if broker.context.wants_fencing() && !cx.session.is_on_controller_listener() {
-        return Reply::Close(
-            "the broker is out of service: one of its disks has stalled".to_owned(),
-        );
+    if !is_controller_listener && broker.context.wants_fencing() {
+        let reason = "the broker is out of service: one of its disks has stalled";
+        return Err(Reply::Close(reason.to_owned()));
     }
-    let caller = cx
-        .session
-        .caller_for_request(header.client_id.as_deref(), to)
-        .with_next_request_pending(cx.has_next_frame)
-        .with_trace(trace);
-    handler(broker, &caller, Some(cx), &mut reader).unwrap_or_else(|reply| reply)
+
+    Ok(handler)
+}
+
+/// Returns the handler for `key`, if a listener of this kind serves it.
+fn enabled_handler(key: ApiKey, is_controller_listener: bool) -> Option<Handler> {
+    if !is_enabled_on_listener(key, is_controller_listener) {
+        return None;
+    }
+
+    handler_for(key)
 }
 
 /// Handles a request that another broker forwarded in an Envelope. `body` starts after the request header.
@@ -146,10 +180,13 @@ pub(crate) fn handle_forwarded(
     caller: &Caller,
     body: &mut Reader<'_>,
 ) -> Reply {
-    match handler_for(caller.api_key()).filter(|_| is_enabled_on_listener(caller.api_key(), true)) {
-        Some(handler) => handler(broker, caller, None, body).unwrap_or_else(|reply| reply),
-        None => Reply::Close(format!("{} is not supported", caller.api_key().name())),
-    }
+    let key = caller.api_key();
+    let is_controller_listener = true;
+    let Some(handler) = enabled_handler(key, is_controller_listener) else {
+        return Reply::Close(format!("{} is not supported", key.name()));
+    };
+
+    handler(broker, caller, None, body).unwrap_or_else(|rejection| rejection)
 }
 
 /// Decodes a request and checks the cluster-level ACL that its API requires, if any.
@@ -173,30 +210,37 @@ where
     T: Request + Decode<'a>,
     T::Response<'static>: Response,
 {
-    let (name, version) = (caller.api_key().name(), caller.version());
+    let key = caller.api_key();
+    let version = caller.version();
+
     let request = T::decode(body, version).map_err(|error| {
+        let name = key.name();
         Reply::Close(format!(
             "failed to decode {name} v{version} request: {error}"
         ))
     })?;
-    match required_cluster_operation(caller.api_key()).map_or(Ok(()), |operation| {
-        caller.check(operation, Resource::CLUSTER)
-    }) {
-        Ok(()) => Ok(request),
-        Err(api_error) => Err(caller.reply_now(&error_response(&request, &api_error))),
+
+    if let Some(operation) = required_cluster_operation(key)
+        && let Err(error) = caller.check(operation, Resource::CLUSTER)
+    {
+        return Err(caller.reply_now(&error_response(&request, &error)));
     }
+
+    Ok(request)
 }
 
 /// Returns the operation on the cluster resource that a caller must be authorized for to use this API, if any. ACLs on
 /// topics, groups and other resources are checked by the handlers.
 fn required_cluster_operation(key: ApiKey) -> Option<Operation> {
     use ApiKey as Key;
+
     let operation = match key {
         Key::DescribeAcls
         | Key::DescribeMirrors
         | Key::DescribeQuorum
         | Key::DescribeUserScramCredentials
         | Key::ListPartitionReassignments => Operation::Describe,
+
         Key::AddRaftVoter
         | Key::AlterMirror
         | Key::AlterPartitionReassignments
@@ -210,8 +254,10 @@ fn required_cluster_operation(key: ApiKey) -> Option<Operation> {
         | Key::UnregisterController
         | Key::UpdateFeatures
         | Key::VerifyMirror => Operation::Alter,
+
         Key::DescribeClientQuotas | Key::ListConfigResources => Operation::DescribeConfigs,
         Key::AlterClientQuotas => Operation::AlterConfigs,
+
         Key::AllocateProducerIds
         | Key::AlterMirrorTopics
         | Key::AlterPartition
@@ -234,8 +280,10 @@ fn required_cluster_operation(key: ApiKey) -> Option<Operation> {
         | Key::UpdateRaftVoter
         | Key::Vote
         | Key::WriteShareGroupState => Operation::ClusterAction,
+
         _ => return None,
     };
+
     Some(operation)
 }
 
@@ -250,21 +298,38 @@ fn require_connection<'a>(
     })
 }
 
+/// Handles a Fetch, which reads the metadata log on a controller listener and topics on any other listener.
+fn handle_fetch(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    cx: OptionalConnection<'_>,
+    body: &mut Reader<'_>,
+) -> Result<Reply, Reply> {
+    let request = decode(caller, body)?;
+
+    if !caller.is_on_controller_listener() {
+        let session = cx.map(|cx| &mut cx.session);
+        return Ok(api::records::fetch::handle(
+            broker, caller, session, &request,
+        ));
+    }
+
+    if let Err(error) = caller.check(Operation::ClusterAction, Resource::CLUSTER) {
+        return Err(caller.reply_error(&request, &error));
+    }
+    Ok(api::nodes::handle_metadata_fetch(
+        &broker.context,
+        caller,
+        &request,
+    ))
+}
+
 /// Returns the handler for an API. This is the only list of served APIs.
 #[rustfmt::skip] // the table is easier to read with one line per API
 fn handler_for(key: ApiKey) -> Option<Handler> {
     let handler: Handler = match key {
         ApiKey::Produce => |broker, caller, _, body| Ok(api::records::produce::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::Fetch => |broker, caller, cx, body| Ok(match caller.is_on_controller_listener() {
-            true => {
-                let request = decode(caller, body)?;
-                match caller.check(Operation::ClusterAction, Resource::CLUSTER) {
-                    Ok(()) => api::nodes::handle_metadata_fetch(&broker.context, caller, &request),
-                    Err(error) => caller.reply_error(&request, &error),
-                }
-            }
-            false => api::records::fetch::handle(broker, caller, cx.map(|cx| &mut cx.session), &decode(caller, body)?),
-        }),
+        ApiKey::Fetch => handle_fetch,
         ApiKey::ListOffsets => |broker, caller, _, body| Ok(api::records::list_offsets::handle(broker, caller, decode(caller, body)?)),
         ApiKey::Metadata => |broker, caller, cx, body| Ok(api::topics::metadata::handle(broker, caller, cx.map(|cx| &cx.client), decode(caller, body)?)),
         ApiKey::ApiVersions => |broker, caller, cx, body| Ok(api::cluster::api_versions::handle(&broker.context, caller, require_connection(cx)?, &decode(caller, body)?)),

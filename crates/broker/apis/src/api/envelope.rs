@@ -11,7 +11,9 @@ use protocol::custom_tagged_fields::IMPERSONATOR_TAG;
 use protocol::messages::default_principal_data::DefaultPrincipalData;
 use protocol::messages::envelope_request::EnvelopeRequest;
 use protocol::messages::envelope_response::EnvelopeResponse;
-use protocol::wire::{Decode, DecodeError, Encode, FromApiError, Reader, Request, Writer};
+use protocol::wire::{
+    Decode, DecodeError, Encode, EncodeError, FromApiError, Reader, Request, Writer,
+};
 use protocol::{ApiKey, frame};
 use raft_runtime::RequestAttempt;
 use std::borrow::Cow;
@@ -34,27 +36,16 @@ pub(crate) fn wrap_request<R: Request + Encode>(
     version: i16,
     request: &R,
 ) -> Result<EnvelopeRequest<'static>, ApiError> {
-    let unwritten = |error| {
+    let encode_error = |error| {
         ApiError::new(
             ErrorCode::InvalidRequest,
             format!("failed to forward the request: {error}"),
         )
     };
-    let sealed = frame::encode_request(R::KEY, version, 0, Some(caller.client_id()), request)
-        .map_err(unwritten)?;
-    let principal = DefaultPrincipalData {
-        type_: Cow::Borrowed(caller.principal().principal_type),
-        name: Cow::Borrowed(caller.principal().name),
-        token_authenticated: caller.identity().auth_method == AuthenticationMethod::Token,
-        ..DefaultPrincipalData::default()
-    };
-    let mut writer = Writer {
-        buf: PRINCIPAL_VERSION.to_be_bytes().to_vec(),
-        ..Writer::default()
-    };
-    principal
-        .encode(&mut writer, PRINCIPAL_VERSION)
-        .map_err(unwritten)?;
+    let frame = frame::encode_request(R::KEY, version, 0, Some(caller.client_id()), request)
+        .map_err(encode_error)?;
+    let principal = encode_principal(caller).map_err(encode_error)?;
+
     let address = match caller.address() {
         IpAddr::V4(address) => address.octets().to_vec(),
         IpAddr::V6(address) => address.octets().to_vec(),
@@ -66,11 +57,29 @@ pub(crate) fn wrap_request<R: Request + Encode>(
     }
 
     Ok(EnvelopeRequest {
-        request_data: Cow::Owned(sealed[SIZE_PREFIX_BYTES..].to_vec()),
-        request_principal: Some(Cow::Owned(writer.buf)),
+        request_data: Cow::Owned(frame[SIZE_PREFIX_BYTES..].to_vec()),
+        request_principal: Some(Cow::Owned(principal)),
         client_host_address: Cow::Owned(address),
         unknown_tags,
     })
+}
+
+/// Serializes the caller's principal, prefixed with the version of the format.
+fn encode_principal(caller: &Caller) -> Result<Vec<u8>, EncodeError> {
+    let principal = DefaultPrincipalData {
+        type_: Cow::Borrowed(caller.principal().principal_type),
+        name: Cow::Borrowed(caller.principal().name),
+        token_authenticated: caller.identity().auth_method == AuthenticationMethod::Token,
+        ..DefaultPrincipalData::default()
+    };
+
+    let mut writer = Writer {
+        buf: PRINCIPAL_VERSION.to_be_bytes().to_vec(),
+        ..Writer::default()
+    };
+    principal.encode(&mut writer, PRINCIPAL_VERSION)?;
+
+    Ok(writer.buf)
 }
 
 /// Extracts the response from an envelope response.
@@ -79,91 +88,84 @@ pub(crate) fn wrap_request<R: Request + Encode>(
 /// Returns the controller's error if it did not process the request.
 pub(crate) fn unwrap_response<R: Request>(
     version: i16,
-    resp: &EnvelopeResponse<'_>,
+    envelope: &EnvelopeResponse<'_>,
 ) -> Result<R::Response<'static>, ApiError> {
-    let code = ErrorCode::from_code(resp.error_code).unwrap_or(ErrorCode::UnknownServerError);
-    let Some(response) = resp
-        .response_data
-        .as_deref()
-        .filter(|_| code == ErrorCode::None)
-    else {
-        return Err(ApiError::new(
-            code,
-            "the active controller did not process the request",
-        ));
+    let code = ErrorCode::from_code(envelope.error_code).unwrap_or(ErrorCode::UnknownServerError);
+    let response_data = match &envelope.response_data {
+        Some(response_data) if code == ErrorCode::None => response_data,
+        _ => {
+            let reason = "the active controller did not process the request";
+            return Err(ApiError::new(code, reason));
+        }
     };
-    let mut reader = Reader::new(response);
-    let response = frame::decode_response_header(&mut reader, R::KEY, version)
-        .and_then(|_| R::Response::decode(&mut reader, version));
-    let unreadable = |error| {
-        ApiError::new(
-            ErrorCode::UnknownServerError,
-            format!("failed to decode the controller's response: {error}"),
-        )
+
+    let decode_error = |error: DecodeError| {
+        let reason = format!("failed to decode the controller's response: {error}");
+        ApiError::new(ErrorCode::UnknownServerError, reason)
     };
-    response.map(R::owned).map_err(unreadable)
+
+    let mut reader = Reader::new(response_data);
+    frame::decode_response_header(&mut reader, R::KEY, version).map_err(decode_error)?;
+    let response = R::Response::decode(&mut reader, version).map_err(decode_error)?;
+
+    Ok(R::owned(response))
 }
 
+/// Executes the request in an envelope, and wraps its response in an envelope response.
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     caller: &Caller,
     request: &EnvelopeRequest<'_>,
 ) -> Reply {
-    match execute_enclosed_request(broker, caller, request) {
-        Ok(reply) => {
-            let caller = caller.clone();
-            Reply::Deferred(Box::pin(async move {
-                let response = await_response(&caller, reply).await?;
-                let response_data = Some(Cow::Borrowed(&response.bytes[SIZE_PREFIX_BYTES..]));
-                caller.encode_delayed(&EnvelopeResponse {
-                    response_data,
-                    ..EnvelopeResponse::default()
-                })
-            }))
-        }
-        Err(error) => caller.reply_now(&EnvelopeResponse::from_error(&error)),
-    }
+    let enclosed_reply = match execute_enclosed_request(broker, caller, request) {
+        Ok(reply) => reply,
+        Err(error) => return caller.reply_now(&EnvelopeResponse::from_error(&error)),
+    };
+
+    let caller = caller.clone();
+    Reply::Deferred(Box::pin(async move {
+        let response = await_response(&caller, enclosed_reply).await?;
+        let response_data = &response.bytes[SIZE_PREFIX_BYTES..];
+
+        caller.encode_delayed(&EnvelopeResponse {
+            response_data: Some(Cow::Borrowed(response_data)),
+            ..EnvelopeResponse::default()
+        })
+    }))
 }
 
-/// Executes the request in an envelope.
+/// Executes the request in an envelope with the identity of the client that sent it.
 fn execute_enclosed_request(
     broker: &Arc<Broker>,
     caller: &Caller,
     request: &EnvelopeRequest<'_>,
 ) -> Result<Reply, ApiError> {
     if !broker.context.controller.is_local() {
-        return Err(ApiError::new(
-            ErrorCode::NotController,
-            "this node is not the active controller",
-        ));
+        let reason = "this node is not the active controller";
+        return Err(ApiError::new(ErrorCode::NotController, reason));
     }
-    let invalid = |reason: &'static str| ApiError::new(ErrorCode::InvalidRequest, reason);
-    let unreadable = |_| {
-        ApiError::new(
-            ErrorCode::PrincipalDeserializationFailure,
-            "the principal in the Envelope request is missing or invalid",
-        )
-    };
-    let (principal, auth_method) =
-        decode_principal(request.request_principal.as_deref().unwrap_or_default())
-            .map_err(unreadable)?;
-    let address = decode_ip_address(&request.client_host_address).ok_or_else(|| {
-        invalid("the client address in the Envelope request is missing or invalid")
-    })?;
-    let mut reader = Reader::new(&request.request_data);
-    let header = frame::decode_request_header(&mut reader).map_err(|_| {
-        invalid("the request header inside the Envelope request is missing or invalid")
-    })?;
-    let key = ApiKey::from_code(header.key).filter(|key| key.forwardable());
-    let key = key.ok_or_else(|| invalid("requests of this type cannot be forwarded"))?;
 
-    let impersonator = match request.unknown_tags.get(IMPERSONATOR_TAG) {
-        Some(tag) => {
-            let impersonator = PrincipalAndHost::from_tag(tag)
-                .ok_or_else(|| invalid("the impersonator in the Envelope request is invalid"))?;
-            Some(Box::new(impersonator))
-        }
-        None => None,
+    let principal_bytes = request.request_principal.as_deref().unwrap_or_default();
+    let Ok((principal, auth_method)) = decode_principal(principal_bytes) else {
+        let reason = "the principal in the Envelope request is missing or invalid";
+        return Err(ApiError::new(
+            ErrorCode::PrincipalDeserializationFailure,
+            reason,
+        ));
+    };
+    let Some(address) = decode_ip_address(&request.client_host_address) else {
+        let reason = "the client address in the Envelope request is missing or invalid";
+        return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
+    };
+
+    let mut reader = Reader::new(&request.request_data);
+    let Ok(header) = frame::decode_request_header(&mut reader) else {
+        let reason = "the request header inside the Envelope request is missing or invalid";
+        return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
+    };
+    let Some(key) = ApiKey::from_code(header.key).filter(|key| key.forwardable()) else {
+        let reason = "requests of this type cannot be forwarded";
+        return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
     };
 
     let identity = Identity {
@@ -175,18 +177,31 @@ fn execute_enclosed_request(
         listener: caller.listener().into(),
         is_controller_listener: true,
         forwarded_attempt: RequestAttempt::from_tags(&request.unknown_tags),
-        impersonator,
+        impersonator: decode_impersonator(request)?,
     };
-    let to = ReplyTo {
+    let reply_to = ReplyTo {
         key,
         version: header.version,
         correlation_id: header.correlation_id,
     };
-    Ok(dispatch::handle_forwarded(
-        broker,
-        &caller.for_embedded_request(identity, to),
-        &mut reader,
-    ))
+
+    let client = caller.for_embedded_request(identity, reply_to);
+    Ok(dispatch::handle_forwarded(broker, &client, &mut reader))
+}
+
+/// Returns the user that impersonates the client, if the envelope names one.
+fn decode_impersonator(
+    request: &EnvelopeRequest<'_>,
+) -> Result<Option<Box<PrincipalAndHost>>, ApiError> {
+    let Some(tag) = request.unknown_tags.get(IMPERSONATOR_TAG) else {
+        return Ok(None);
+    };
+
+    let Some(impersonator) = PrincipalAndHost::from_tag(tag) else {
+        let reason = "the impersonator in the Envelope request is invalid";
+        return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
+    };
+    Ok(Some(Box::new(impersonator)))
 }
 
 /// Decodes the client principal from an Envelope request. The forwarding broker has already authenticated the client,
@@ -195,6 +210,7 @@ fn decode_principal(bytes: &[u8]) -> Result<(Principal, AuthenticationMethod), D
     let mut reader = Reader::new(bytes);
     let version = reader.i16()?;
     let principal = DefaultPrincipalData::decode(&mut reader, version)?;
+
     let auth_method = if principal.token_authenticated {
         AuthenticationMethod::Token
     } else {
@@ -207,8 +223,10 @@ fn decode_principal(bytes: &[u8]) -> Result<(Principal, AuthenticationMethod), D
 }
 
 fn decode_ip_address(bytes: &[u8]) -> Option<IpAddr> {
-    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
-        .ok()
-        .map(|address| address.to_canonical())
+    if let Ok(octets) = <[u8; 4]>::try_from(bytes) {
+        return Some(IpAddr::from(octets));
+    }
+
+    let octets = <[u8; 16]>::try_from(bytes).ok()?;
+    Some(IpAddr::from(octets).to_canonical())
 }

@@ -30,12 +30,16 @@ pub(super) fn elect_leaders(
     }
 }
 
+/// Builds an AlterPartitionReassignments error response that repeats the error for each requested partition.
 pub(super) fn alter_reassignments(
     request: &AlterPartitionReassignmentsRequest<'_>,
     error: &ApiError,
 ) -> AlterPartitionReassignmentsResponse<'static> {
-    let (error_code, error_message) = (error.code.code(), Some(error.message.clone()));
-    let responses = request.topics.iter().map(|topic| {
+    let error_code = error.code.code();
+    let error_message = Some(error.message.clone());
+
+    let mut responses = Vec::new();
+    for topic in &request.topics {
         let partitions = topic
             .partitions
             .iter()
@@ -45,14 +49,16 @@ pub(super) fn alter_reassignments(
                 error_message: error_message.clone(),
                 ..ReassignablePartitionResponse::default()
             });
-        ReassignableTopicResponse {
+
+        responses.push(ReassignableTopicResponse {
             name: Cow::Owned(topic.name.to_string()),
             partitions: partitions.collect(),
             ..ReassignableTopicResponse::default()
-        }
-    });
+        });
+    }
+
     AlterPartitionReassignmentsResponse {
-        responses: responses.collect(),
+        responses,
         error_code,
         error_message,
         ..AlterPartitionReassignmentsResponse::default()
@@ -65,20 +71,20 @@ pub(super) fn describe_scram(
     request: &DescribeUserScramCredentialsRequest<'_>,
     error: &ApiError,
 ) -> DescribeUserScramCredentialsResponse<'static> {
-    let (error_code, error_message) = (error.code.code(), Some(error.message.clone()));
-    let results = request
-        .users
-        .iter()
-        .flatten()
-        .map(|_| DescribeUserScramCredentialsResult {
-            error_code,
-            error_message: error_message.clone(),
-            ..DescribeUserScramCredentialsResult::default()
-        });
-    DescribeUserScramCredentialsResponse {
-        results: results.collect(),
+    let error_code = error.code.code();
+    let error_message = Some(error.message.clone());
+
+    let user_count = request.users.as_ref().map_or(0, Vec::len);
+    let user_result = DescribeUserScramCredentialsResult {
         error_code,
         error_message: error_message.clone(),
+        ..DescribeUserScramCredentialsResult::default()
+    };
+
+    DescribeUserScramCredentialsResponse {
+        results: vec![user_result; user_count],
+        error_code,
+        error_message,
         ..DescribeUserScramCredentialsResponse::default()
     }
 }

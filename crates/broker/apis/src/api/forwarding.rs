@@ -7,11 +7,11 @@ use crate::api::envelope;
 use crate::request::caller::Caller;
 use crate::request::change_authorization::authorize_records;
 use crate::request::change_logging;
-use controller::ControllerRequest;
+use controller::{ControllerRequest, VersionedRecord};
 use metadata::MetadataImage;
 use node_context::NodeContext;
 use protocol::wire::{Encode, Request, Response};
-use raft_runtime::{RequestAttempt, RequestCaller, unknown_outcome_error};
+use raft_runtime::{PendingResponse, RequestAttempt, RequestCaller, unknown_outcome_error};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -22,6 +22,8 @@ const ELECTION_BACKOFF: Duration = Duration::from_millis(20);
 /// The number of records at which a metadata change counts as large. A large change uses a lot of temporary memory,
 /// which is released once the change is complete.
 const LARGE_CHANGE_MIN_RECORDS: usize = 256;
+/// The version of the Envelope requests that this node sends.
+const ENVELOPE_VERSION: i16 = 0;
 const UNCOMMITTED_MESSAGE: &str = "the change was accepted but not committed within the request timeout; it may still take effect";
 
 /// Sends a caller's request to the controller and waits until the result is committed and published. Each change is
@@ -38,24 +40,26 @@ where
     R::Response<'static>: Response,
 {
     if timeout_ms <= 0 {
-        return Err(ApiError::new(
-            ErrorCode::RequestTimedOut,
-            "the request timeout is zero or negative; nothing was changed",
-        ));
+        let reason = "the request timeout is zero or negative; nothing was changed";
+        return Err(ApiError::new(ErrorCode::RequestTimedOut, reason));
     }
+
     let deadline = Instant::now() + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
     let mut attempt = first_attempt(context, caller);
+
     if context.controller.is_local() {
-        match execute_locally(context, caller, attempt, version, request, deadline).await {
-            Err(error)
-                if error.code == ErrorCode::NotController
-                    && !caller.is_on_controller_listener() =>
-            {
-                attempt = attempt.map(RequestAttempt::retry);
-            }
-            outcome => return outcome,
+        let result = execute_locally(context, caller, attempt, version, request, deadline).await;
+
+        // Requests from other nodes are not forwarded: those nodes find the controller themselves.
+        let has_controller_moved =
+            matches!(&result, Err(error) if error.code == ErrorCode::NotController);
+        if !has_controller_moved || caller.is_on_controller_listener() {
+            return result;
         }
+
+        attempt = attempt.map(RequestAttempt::retry);
     }
+
     forward_until(context, caller, attempt, version, request, deadline).await
 }
 
@@ -67,9 +71,8 @@ fn first_attempt(context: &NodeContext, caller: &Caller) -> Option<RequestAttemp
     } else if caller.is_on_controller_listener() {
         caller.identity().forwarded_attempt
     } else {
-        context
-            .controller
-            .new_attempt(BrokerEpoch(context.epoch.load(Ordering::Acquire)))
+        let broker_epoch = BrokerEpoch(context.epoch.load(Ordering::Acquire));
+        context.controller.new_attempt(broker_epoch)
     }
 }
 
@@ -88,22 +91,52 @@ where
 {
     let now = context.clock.monotonic();
     let principal = caller.principal().to_string();
-    let spend = |partitions| {
-        caller
-            .quota_manager()
-            .charge_mutations(caller, now, partitions)
-    };
-    let by = RequestCaller {
+    let quotas = caller.quota_manager();
+    let request_caller = RequestCaller {
         principal: &principal,
         host: Some(caller.address()),
-        charge_quota: &spend,
+        charge_quota: &|partitions| quotas.charge_mutations(caller, now, partitions),
         attempt,
     };
 
-    let mut changed = Vec::<String>::new();
-    let mut warnings = Vec::<String>::new();
-    let mut record_count = 0_usize;
-    let inspect = |before: &MetadataImage, records: &[_]| {
+    let mut changes = AdmittedChanges::default();
+    let submission = context.controller.submit_and_inspect(
+        request_caller,
+        version,
+        request,
+        |before, records| changes.admit(caller, before, records),
+    );
+    let submitted = tokio::time::timeout_at(deadline, submission).await;
+
+    let (response, pending) = match submitted {
+        Ok(Ok(decision)) => decision,
+        Ok(Err(error)) => return Err(changes.forbid_unsafe_repetition(error, attempt)),
+        Err(_elapsed) => return Err(changes.timeout_error()),
+    };
+    changes.log(caller);
+
+    match wait_for_commit(context, pending, deadline).await {
+        Ok(()) => Ok(response),
+        Err(error) => Err(changes.forbid_unsafe_repetition(error, attempt)),
+    }
+}
+
+/// The metadata changes of one request that the local controller has been allowed to append.
+#[derive(Default)]
+struct AdmittedChanges {
+    descriptions: Vec<String>,
+    warnings: Vec<String>,
+    record_count: usize,
+}
+
+impl AdmittedChanges {
+    /// Checks that the caller may append `records` to the metadata in `before`, and remembers them for the log.
+    fn admit(
+        &mut self,
+        caller: &Caller,
+        before: &MetadataImage,
+        records: &[VersionedRecord],
+    ) -> Result<(), ApiError> {
         if records.is_empty() {
             return Ok(());
         }
@@ -111,66 +144,79 @@ where
         authorize_records(caller, before, records)?;
         caller.authorization().audit.check_room_for_change(caller)?;
 
-        changed.extend(change_logging::describe_changes(before, records));
-        warnings.extend(change_logging::no_effect_warnings(records));
-        record_count += records.len();
+        self.descriptions
+            .extend(change_logging::describe_changes(before, records));
+        self.warnings
+            .extend(change_logging::no_effect_warnings(records));
+        self.record_count += records.len();
         Ok(())
-    };
+    }
 
-    let decided = tokio::time::timeout_at(
-        deadline,
-        context
-            .controller
-            .submit_and_inspect(by, version, request, inspect),
-    )
-    .await;
-    let timed_out = || {
-        let reason = match record_count {
+    fn log(&self, caller: &Caller) {
+        change_logging::log_changes(caller, &self.descriptions);
+
+        for warning in &self.warnings {
+            tracing::warn!(by = %caller, "{warning}");
+        }
+    }
+
+    /// Returns the error for a request that timed out before the controller had finished deciding on it.
+    fn timeout_error(&self) -> ApiError {
+        let reason = match self.record_count {
             0 => "timed out while the controller was waiting for its disk; nothing was changed",
             _ => UNCOMMITTED_MESSAGE,
         };
         ApiError::new(ErrorCode::RequestTimedOut, reason)
-    };
-    // Clients repeat a request after NOT_CONTROLLER, and without an ID the next controller would execute it again.
-    let forbid_repetition = |error: ApiError| {
-        let is_unsafe =
-            error.code == ErrorCode::NotController && record_count > 0 && attempt.is_none();
-        if is_unsafe {
+    }
+
+    /// Replaces NOT_CONTROLLER if records may have been appended for a request without an ID. Clients repeat a request
+    /// after that error, and without an ID the next controller would execute it again.
+    fn forbid_unsafe_repetition(
+        &self,
+        error: ApiError,
+        attempt: Option<RequestAttempt>,
+    ) -> ApiError {
+        let could_execute_twice = self.record_count > 0 && attempt.is_none();
+
+        if error.code == ErrorCode::NotController && could_execute_twice {
             unknown_outcome_error()
         } else {
             error
         }
-    };
-    let (reply, decided) = decided
-        .map_err(|_| timed_out())?
-        .map_err(forbid_repetition)?;
-    change_logging::log_changes(caller, &changed);
-    warnings
-        .iter()
-        .for_each(|warning| tracing::warn!(by = %caller, "{warning}"));
-    let committed =
-        tokio::time::timeout_at(deadline, context.controller.wait_for_commit(decided)).await;
-    if decided.records >= LARGE_CHANGE_MIN_RECORDS {
-        if matches!(committed, Ok(Ok(()))) {
-            // Let this node create its new logs first, so that a client cannot create topics faster than the disks do.
-            // The change has succeeded in any case, so leave half of the time left for the response to reach the
-            // client.
-            let created = context.quorum.wait_for_deferred_work();
-            let _timed_out = tokio::time::timeout(
-                deadline.saturating_duration_since(Instant::now()) / 2,
-                created,
-            )
-            .await;
-        }
-        (context.release_memory)(true);
     }
-    match committed {
-        Ok(committed) => committed.map(|()| reply).map_err(forbid_repetition),
-        Err(_) => Err(ApiError::new(
+}
+
+/// Waits until a change is committed, or until `deadline`. Releases the temporary memory of a large change afterward.
+async fn wait_for_commit(
+    context: &NodeContext,
+    pending: PendingResponse,
+    deadline: Instant,
+) -> Result<(), ApiError> {
+    let commit = context.controller.wait_for_commit(pending);
+    let result = match tokio::time::timeout_at(deadline, commit).await {
+        Ok(result) => result,
+        Err(_elapsed) => Err(ApiError::new(
             ErrorCode::RequestTimedOut,
             UNCOMMITTED_MESSAGE,
         )),
+    };
+
+    if pending.records < LARGE_CHANGE_MIN_RECORDS {
+        return result;
     }
+
+    if result.is_ok() {
+        // Let this node create its new logs first, so that a client cannot create topics faster than the disks do. The
+        // change has succeeded in any case, so leave half of the time left for the response to reach the client.
+        let logs_created = context.quorum.wait_for_deferred_work();
+        let time_left = deadline.saturating_duration_since(Instant::now());
+        let _timed_out = tokio::time::timeout(time_left / 2, logs_created).await;
+    }
+
+    let release_all = true;
+    (context.release_memory)(release_all);
+
+    result
 }
 
 /// Forwards a request that the quorum's leader handles without the controller: DescribeQuorum or a voter change.
@@ -185,15 +231,8 @@ where
     R: Request + Encode,
     R::Response<'static>: Response,
 {
-    forward_until(
-        context,
-        caller,
-        None,
-        version,
-        request,
-        Instant::now() + timeout,
-    )
-    .await
+    let deadline = Instant::now() + timeout;
+    forward_until(context, caller, None, version, request, deadline).await
 }
 
 /// Forwards a caller's request to the active controller, and retries until `deadline` while there is none.
@@ -211,41 +250,50 @@ where
 {
     // Requests from other nodes are not forwarded: those nodes find the controller themselves.
     if caller.is_on_controller_listener() {
-        return Err(ApiError::new(
-            ErrorCode::NotController,
-            "this node is not the active controller",
-        ));
+        let reason = "this node is not the active controller";
+        return Err(ApiError::new(ErrorCode::NotController, reason));
     }
-    let mut was_sent = attempt.is_some_and(RequestAttempt::is_retry);
+
+    let mut may_have_executed = attempt.is_some_and(RequestAttempt::is_retry);
     loop {
-        let left = deadline.saturating_duration_since(Instant::now());
+        let time_left = deadline.saturating_duration_since(Instant::now());
         let has_controller = context.quorum.status().leader != NodeId::NONE;
-        let resp = forward(context, caller, attempt, version, request, left).await;
-        let is_undecided = match &resp {
-            // A voter change has no ID. It cannot take effect twice, but its first attempt may be why it now fails.
-            Ok(response) if was_sent && response.has_error_matching(is_voter_already_changed) => {
-                return Err(unknown_outcome_error());
-            }
-            Ok(response) => {
-                response.has_error_matching(|code| code == ErrorCode::NotController.code())
-            }
-            Err(error) => error.code == ErrorCode::NotController,
-        };
-        if !is_undecided {
-            return resp;
+        let result = forward(context, caller, attempt, version, request, time_left).await;
+
+        // A voter change has no ID. It cannot take effect twice, but its first attempt may be why it now fails.
+        if may_have_executed
+            && let Ok(response) = &result
+            && response.has_error_matching(is_voter_already_changed)
+        {
+            return Err(unknown_outcome_error());
         }
+
+        if !is_not_controller(&result) {
+            return result;
+        }
+
         if has_controller {
-            (was_sent, attempt) = (true, attempt.map(RequestAttempt::retry));
+            may_have_executed = true;
+            attempt = attempt.map(RequestAttempt::retry);
         }
+
         if Instant::now() + ELECTION_BACKOFF >= deadline {
             // After NOT_CONTROLLER, the client would repeat the request under a new ID.
-            return if was_sent && attempt.is_some() {
-                Err(unknown_outcome_error())
-            } else {
-                resp
-            };
+            if may_have_executed && attempt.is_some() {
+                return Err(unknown_outcome_error());
+            }
+            return result;
         }
+
         tokio::time::sleep(ELECTION_BACKOFF).await;
+    }
+}
+
+/// Returns whether a request, or any item in it, failed with NOT_CONTROLLER.
+fn is_not_controller(result: &Result<impl Response, ApiError>) -> bool {
+    match result {
+        Ok(response) => response.has_error_matching(|code| code == ErrorCode::NotController.code()),
+        Err(error) => error.code == ErrorCode::NotController,
     }
 }
 
@@ -269,9 +317,11 @@ where
     if caller.is_node() {
         return context.controller.forward(version, request, timeout).await;
     }
+
     let envelope = envelope::wrap_request(caller, attempt, version, request)?;
-    envelope::unwrap_response::<R>(
-        version,
-        &context.controller.forward(0, &envelope, timeout).await?,
-    )
+    let response = context
+        .controller
+        .forward(ENVELOPE_VERSION, &envelope, timeout)
+        .await?;
+    envelope::unwrap_response::<R>(version, &response)
 }

@@ -41,16 +41,12 @@ pub(super) type ShardResult = Result<group_coordinator::Reply, ApiError>;
 
 /// Checks that the KIP-848 consumer protocol is enabled. This requires `group.version` 1 or later in the cluster, and
 /// `consumer` in this node's `group.coordinator.rebalance.protocols`.
-fn consumer_protocol(coordinators: &Coordinators) -> Result<(), ApiError> {
-    if coordinators.group_protocols.consumer
-        && coordinators
-            .context
-            .image()
-            .feature_level(metadata::GROUP_VERSION)
-            >= 1
+fn check_consumer_protocol_enabled(coordinators: &Coordinators) -> Result<(), ApiError> {
+    if coordinators.group_protocols.consumer && is_finalized(coordinators, metadata::GROUP_VERSION)
     {
         return Ok(());
     }
+
     let reason = "the consumer protocol requires group.version 1 and `consumer` in group.coordinator.rebalance.protocols";
     Err(ApiError::new(ErrorCode::UnsupportedVersion, reason))
 }
@@ -62,30 +58,50 @@ pub(super) fn split_by_authorization<'a>(
     operation: Operation,
     ids: impl Iterator<Item = &'a str>,
 ) -> (Vec<&'a str>, Vec<(&'a str, ErrorCode)>) {
-    let (mut allowed, mut denied) = (Vec::new(), Vec::new());
+    let mut allowed = Vec::new();
+    let mut denied = Vec::new();
+
     for id in ids {
         match caller.check(operation, Resource::group(id)) {
             Ok(()) => allowed.push(id),
             Err(error) => denied.push((id, error.code)),
         }
     }
+
     (allowed, denied)
 }
 
 /// Checks that the KIP-1071 streams protocol is enabled: finalized in the cluster and not disabled in the node's
 /// config.
-fn streams_protocol(coordinators: &Coordinators) -> Result<(), ApiError> {
-    if coordinators.group_protocols.streams
-        && coordinators
-            .context
-            .image()
-            .feature_level(metadata::STREAMS_VERSION)
-            >= 1
+fn check_streams_protocol_enabled(coordinators: &Coordinators) -> Result<(), ApiError> {
+    if coordinators.group_protocols.streams && is_finalized(coordinators, metadata::STREAMS_VERSION)
     {
         return Ok(());
     }
+
     let reason = "the streams protocol requires streams.version 1 and `streams` in group.coordinator.rebalance.protocols";
     Err(ApiError::new(ErrorCode::UnsupportedVersion, reason))
+}
+
+fn is_finalized(coordinators: &Coordinators, feature: &str) -> bool {
+    coordinators.context.image().feature_level(feature) >= 1
+}
+
+/// Checks that `group_id` is not empty, and then that the caller may perform `operation` on the group.
+fn check_group_access(
+    caller: &Caller,
+    operation: Operation,
+    group_id: &str,
+) -> Result<(), ApiError> {
+    if group_id.is_empty() {
+        return Err(empty_group_id_error());
+    }
+
+    caller.check(operation, Resource::group(group_id))
+}
+
+fn empty_group_id_error() -> ApiError {
+    ApiError::new(ErrorCode::InvalidGroupId, "the group ID must not be empty")
 }
 
 fn not_coordinator_error() -> ApiError {
@@ -99,12 +115,16 @@ fn not_coordinator_error() -> ApiError {
 /// appearance: `[a, b, a]` gives `[0, 1, 0]`.
 /// Uses a map instead of a linear search, because a client may list a million keys.
 fn group_indexes<K: Ord>(keys: impl Iterator<Item = K>) -> Vec<usize> {
-    let mut first: BTreeMap<K, usize> = BTreeMap::new();
-    keys.map(|key| {
-        let next = first.len();
-        *first.entry(key).or_insert(next)
-    })
-    .collect()
+    let mut index_by_key: BTreeMap<K, usize> = BTreeMap::new();
+    let mut indexes = Vec::new();
+
+    for key in keys {
+        let next_index = index_by_key.len();
+        let index = *index_by_key.entry(key).or_insert(next_index);
+        indexes.push(index);
+    }
+
+    indexes
 }
 
 /// Returns the internal error for a coordinator reply whose type does not match the request. This should never happen.
@@ -124,35 +144,41 @@ pub(super) fn run_on_group<R: Response>(
     decide: impl FnOnce(&mut GroupShardState, RequestContext<'_>, &mut Effects<GroupShardState>),
     respond: impl FnOnce(ShardResult) -> R + 'static,
 ) -> Reply {
-    match run_or_defer(coordinators, caller, group, decide) {
-        Ok(outcome) => caller.reply_now(&respond(outcome)),
-        Err(pending) => {
-            let (caller, timeout) = (caller.clone(), commit_timeout(coordinators, caller));
-            Reply::Deferred(Box::pin(async move {
-                let outcome = match timeout {
-                    Some(timeout) => caller.timers().timeout(timeout, await_reply(pending)).await,
-                    None => Some(await_reply(pending).await),
-                };
-                caller.encode_delayed(&respond(
-                    outcome.unwrap_or_else(|| Err(commit_timeout_error())),
-                ))
-            }))
-        }
+    let mut pending = match submit_to_group(coordinators, caller, group, decide) {
+        Ok(pending) => pending,
+        Err(error) => return caller.reply_now(&respond(Err(error))),
+    };
+    if let Some(result) = try_take_reply(&mut pending) {
+        return caller.reply_now(&respond(result));
     }
+
+    let caller = caller.clone();
+    let timeout = commit_timeout(coordinators, &caller);
+
+    Reply::Deferred(Box::pin(async move {
+        let result = match timeout {
+            Some(timeout) => caller
+                .timers()
+                .timeout(timeout, await_reply(pending))
+                .await
+                .unwrap_or_else(|| Err(commit_timeout_error())),
+            None => await_reply(pending).await,
+        };
+        caller.encode_delayed(&respond(result))
+    }))
 }
 
 /// Returns `offsets.commit.timeout.ms` if the request is an OffsetCommit.
 fn commit_timeout(coordinators: &Coordinators, caller: &Caller) -> Option<Duration> {
-    let timeout = || {
-        Duration::from_millis(
-            coordinators
-                .context
-                .config
-                .get_i64("offsets.commit.timeout.ms")
-                .unsigned_abs(),
-        )
-    };
-    (caller.api_key() == ApiKey::OffsetCommit).then(timeout)
+    if caller.api_key() != ApiKey::OffsetCommit {
+        return None;
+    }
+
+    let timeout_ms = coordinators
+        .context
+        .config
+        .get_i64("offsets.commit.timeout.ms");
+    Some(Duration::from_millis(timeout_ms.unsigned_abs()))
 }
 
 /// Returns the error for an offset commit that timed out but may still succeed. Clients retry this code, as in Kafka.
@@ -172,49 +198,54 @@ pub(super) fn run_on_group_detached<R: Response + 'static>(
     decide: impl FnOnce(&mut GroupShardState, RequestContext<'_>, &mut Effects<GroupShardState>),
     respond: impl FnOnce(ShardResult) -> R + 'static,
 ) -> Reply {
-    match run_or_defer(coordinators, caller, group, decide) {
-        Ok(outcome) => caller.reply_now(&respond(outcome)),
-        Err(pending) => {
-            let response =
-                tokio::task::spawn_local(async move { respond(await_reply(pending).await) });
-            let caller = caller.clone();
-            Reply::Deferred(Box::pin(async move {
-                caller.encode_delayed(&response.await.ok()?)
-            }))
-        }
+    let mut pending = match submit_to_group(coordinators, caller, group, decide) {
+        Ok(pending) => pending,
+        Err(error) => return caller.reply_now(&respond(Err(error))),
+    };
+    if let Some(result) = try_take_reply(&mut pending) {
+        return caller.reply_now(&respond(result));
     }
+
+    // The task keeps running if the connection drops the reply.
+    let task = tokio::task::spawn_local(async move { respond(await_reply(pending).await) });
+
+    let caller = caller.clone();
+    Reply::Deferred(Box::pin(async move {
+        let response = task.await.ok()?;
+        caller.encode_delayed(&response)
+    }))
 }
 
-/// Submits an operation to the coordinator shard that owns `group`. Returns `Ok` if the result is available
-/// immediately. Otherwise returns `Err` with a receiver that yields the result once the operation's records are
-/// committed to the log.
-fn run_or_defer(
+/// Submits an operation to the coordinator shard that owns `group`. The receiver yields the result once the operation's
+/// records are committed to the log.
+fn submit_to_group(
     coordinators: &Coordinators,
     caller: &Caller,
     group: &str,
     decide: impl FnOnce(&mut GroupShardState, RequestContext<'_>, &mut Effects<GroupShardState>),
-) -> Result<ShardResult, ReplyReceiver<GroupShardState>> {
-    let submitted =
-        GroupCoordinator::partition_for(&coordinators.context.image(), group).and_then(|index| {
-            let check = |partition: &Partition| check_writable(caller, partition);
-            let decide = |groups: &mut GroupShardState,
-                          now,
-                          ticket,
-                          effects: &mut Effects<GroupShardState>,
-                          ()| {
-                decide(groups, caller.group_request_context(now, ticket), effects);
-            };
-            coordinators
-                .groups
-                .check_and_submit(index, check, decide, None)
-        });
-    match submitted {
-        Ok(mut pending) => match pending.try_recv() {
-            Ok(outcome) => Ok(outcome),
-            Err(TryRecvError::Closed) => Ok(Err(not_coordinator_error())),
-            Err(TryRecvError::Empty) => Err(pending),
+) -> Result<ReplyReceiver<GroupShardState>, ApiError> {
+    let shard = GroupCoordinator::partition_for(&coordinators.context.image(), group)?;
+
+    coordinators.groups.check_and_submit(
+        shard,
+        |partition| check_writable(caller, partition),
+        |groups, now, request_id, effects, ()| {
+            decide(
+                groups,
+                caller.group_request_context(now, request_id),
+                effects,
+            );
         },
-        Err(error) => Ok(Err(error)),
+        None,
+    )
+}
+
+/// Returns the result of a submitted operation if it is available without waiting.
+fn try_take_reply(pending: &mut ReplyReceiver<GroupShardState>) -> Option<ShardResult> {
+    match pending.try_recv() {
+        Ok(result) => Some(result),
+        Err(TryRecvError::Closed) => Some(Err(not_coordinator_error())),
+        Err(TryRecvError::Empty) => None,
     }
 }
 
@@ -225,6 +256,7 @@ fn check_writable(caller: &Caller, partition: &Partition) -> Result<(), ApiError
     if caller.api_key() != ApiKey::OffsetCommit {
         return Ok(());
     }
+
     partition
         .check_min_isr()
         .map_err(|error| ApiError::new(ErrorCode::CoordinatorNotAvailable, error.message))
@@ -245,53 +277,54 @@ pub(super) async fn await_submitted_reply(
 }
 
 /// Runs an operation on many groups, with one call to each shard that owns some of them, and merges the results.
-/// `parts` extracts the per-group results from a shard's reply. If a shard fails, `failed` builds the result for each
-/// of its groups.
+/// `extract_results` takes the per-group results from a shard's reply. If a shard fails, `error_result` builds the
+/// result for each of its groups.
 pub(super) fn run_on_shards<'a, T: 'static>(
     coordinators: &Coordinators,
     caller: &Caller,
     ids: impl Iterator<Item = &'a str>,
     decide: impl Fn(&mut GroupShardState, RequestContext<'_>, &[&str], &mut Effects<GroupShardState>),
-    parts: fn(group_coordinator::Reply) -> Option<Vec<T>>,
-    failed: fn(&str, ErrorCode) -> T,
+    extract_results: fn(group_coordinator::Reply) -> Option<Vec<T>>,
+    error_result: fn(&str, ErrorCode) -> T,
 ) -> Pin<Box<dyn Future<Output = Vec<T>>>> {
     let image = coordinators.context.image();
-    let (mut shards, mut results): (BTreeMap<i32, Vec<&str>>, Vec<T>) = Default::default();
+    let mut results = Vec::new();
+
+    let mut ids_by_shard: BTreeMap<i32, Vec<&str>> = BTreeMap::new();
     for id in ids {
         match GroupCoordinator::partition_for(&image, id) {
-            Ok(index) => shards.entry(index).or_default().push(id),
-            Err(error) => results.push(failed(id, error.code)),
+            Ok(shard) => ids_by_shard.entry(shard).or_default().push(id),
+            Err(error) => results.push(error_result(id, error.code)),
         }
     }
-    let submit = |(index, ids): (i32, Vec<&str>)| {
+
+    let mut submitted = Vec::new();
+    for (shard, shard_ids) in ids_by_shard {
         let pending = coordinators
             .groups
-            .submit(index, |groups, now, ticket, effects| {
-                decide(
-                    groups,
-                    caller.group_request_context(now, ticket),
-                    &ids,
-                    effects,
-                );
+            .submit(shard, |groups, now, request_id, effects| {
+                let cx = caller.group_request_context(now, request_id);
+                decide(groups, cx, &shard_ids, effects);
             });
-        (
-            ids.into_iter().map(str::to_owned).collect::<Vec<_>>(),
-            pending,
-        )
-    };
-    let submitted: Vec<_> = shards.into_iter().map(submit).collect();
+
+        let shard_ids: Vec<String> = shard_ids.into_iter().map(str::to_owned).collect();
+        submitted.push((shard_ids, pending));
+    }
+
     Box::pin(async move {
-        for (ids, pending) in submitted {
-            let code = match await_submitted_reply(pending).await.map(parts) {
-                Ok(Some(parts)) => {
-                    results.extend(parts);
-                    continue;
+        for (shard_ids, pending) in submitted {
+            let reply = await_submitted_reply(pending).await;
+            let shard_results =
+                reply.and_then(|reply| extract_results(reply).ok_or_else(unexpected_reply_error));
+
+            match shard_results {
+                Ok(shard_results) => results.extend(shard_results),
+                Err(error) => {
+                    results.extend(shard_ids.iter().map(|id| error_result(id, error.code)))
                 }
-                Ok(None) => unexpected_reply_error().code,
-                Err(error) => error.code,
-            };
-            results.extend(ids.iter().map(|id| failed(id, code)));
+            }
         }
+
         results
     })
 }

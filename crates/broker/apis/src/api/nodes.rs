@@ -5,18 +5,19 @@ use controller::ControllerRequest;
 use network::Reply;
 use node_context::NodeContext;
 use protocol::messages::begin_quorum_epoch_request::BeginQuorumEpochRequest;
-use protocol::messages::begin_quorum_epoch_response as begun;
+use protocol::messages::begin_quorum_epoch_response;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::end_quorum_epoch_request::EndQuorumEpochRequest;
-use protocol::messages::end_quorum_epoch_response as ended;
+use protocol::messages::end_quorum_epoch_response;
 use protocol::messages::fetch_request::FetchRequest;
-use protocol::messages::fetch_response as fetched;
+use protocol::messages::fetch_response;
 use protocol::messages::fetch_snapshot_request::FetchSnapshotRequest;
-use protocol::messages::fetch_snapshot_response as snapshot;
+use protocol::messages::fetch_snapshot_response;
 use protocol::messages::vote_request::VoteRequest;
-use protocol::messages::vote_response as voted;
+use protocol::messages::vote_response;
 use protocol::wire::Response;
 use raft_runtime::PendingResponse;
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -24,6 +25,10 @@ use types::{ApiError, ErrorCode};
 
 /// The first Fetch version that identifies topics by ID.
 const TOPIC_IDS_MIN_VERSION: i16 = 13;
+/// The first Fetch version whose response has the leader's endpoint.
+const FETCH_ENDPOINTS_MIN_VERSION: i16 = 16;
+/// The first version of the other Raft APIs whose response has the leader's endpoint.
+const RAFT_ENDPOINTS_MIN_VERSION: i16 = 1;
 /// How long a request from another node waits for its result to be committed to the metadata log. The sending node
 /// retries before this timeout expires.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -39,7 +44,9 @@ where
     R: ControllerRequest + 'static,
     R::Response<'static>: Response,
 {
-    let (context, caller) = (Arc::clone(context), caller.clone());
+    let context = Arc::clone(context);
+    let caller = caller.clone();
+
     let mut deciding = Box::pin(async move {
         let decided = context
             .controller
@@ -47,11 +54,11 @@ where
             .await;
         reply_when_committed(context, caller, request, decided)
     });
-    // If the controller is busy, block later requests on this connection so that requests are processed in order.
-    match deciding
-        .as_mut()
-        .poll(&mut Context::from_waker(Waker::noop()))
-    {
+
+    // Poll once to see whether the controller decides immediately. If it is busy, block later requests on this
+    // connection so that requests are processed in order.
+    let mut poll_context = Context::from_waker(Waker::noop());
+    match deciding.as_mut().poll(&mut poll_context) {
         Poll::Ready(reply) => reply,
         Poll::Pending => Reply::Blocking(deciding),
     }
@@ -69,6 +76,7 @@ pub(crate) fn handle_broker_heartbeat(
     }
 }
 
+/// Replies with the controller's decision once its records are committed, or with the error that prevented this.
 fn reply_when_committed<R>(
     context: Arc<NodeContext>,
     caller: Caller,
@@ -80,27 +88,25 @@ where
     R::Response<'static>: Response,
 {
     Reply::Deferred(Box::pin(async move {
-        let outcome = match decided {
-            Ok((reply, decided)) => {
-                let committed = tokio::time::timeout(
-                    COMMIT_TIMEOUT,
-                    context.controller.wait_for_commit(decided),
-                )
-                .await;
-                let late = || {
-                    ApiError::new(
-                        ErrorCode::RequestTimedOut,
-                        "timed out waiting for a quorum majority to commit the change",
-                    )
-                };
-                committed.unwrap_or_else(|_| Err(late())).map(|()| reply)
-            }
+        let result = match decided {
+            Ok((response, pending)) => wait_for_commit(&context, pending).await.map(|()| response),
             Err(error) => Err(error),
         };
-        caller.encode_delayed(
-            &outcome.unwrap_or_else(|error| request.error_response(caller.version(), &error)),
-        )
+        caller.encode_delayed_result(&request, result)
     }))
+}
+
+/// Waits up to [`COMMIT_TIMEOUT`] until the records of a request are committed.
+async fn wait_for_commit(context: &NodeContext, pending: PendingResponse) -> Result<(), ApiError> {
+    let commit = context.controller.wait_for_commit(pending);
+
+    match tokio::time::timeout(COMMIT_TIMEOUT, commit).await {
+        Ok(result) => result,
+        Err(_elapsed) => {
+            let reason = "timed out waiting for a quorum majority to commit the change";
+            Err(ApiError::new(ErrorCode::RequestTimedOut, reason))
+        }
+    }
 }
 
 /// Handles Vote (KIP-595, KIP-996).
@@ -109,22 +115,24 @@ pub(crate) fn handle_vote(
     caller: &Caller,
     request: &VoteRequest<'_>,
 ) -> Reply {
-    let (response, context, caller) = (
-        context.quorum.handle_vote(request),
-        Arc::clone(context),
-        caller.clone(),
-    );
+    let pending = context.quorum.handle_vote(request);
+    let context = Arc::clone(context);
+    let caller = caller.clone();
+
     Reply::Deferred(Box::pin(async move {
-        let mut response = response.await;
-        if caller.version() >= 1 {
-            response.node_endpoints =
-                quorum_leader_endpoints(&context, |node_id, host, port| voted::NodeEndpoint {
+        let mut response = pending.await;
+
+        if caller.version() >= RAFT_ENDPOINTS_MIN_VERSION {
+            response.node_endpoints = quorum_leader_endpoints(&context, |node_id, host, port| {
+                vote_response::NodeEndpoint {
                     node_id,
                     host,
                     port,
-                    ..voted::NodeEndpoint::default()
-                });
+                    ..Default::default()
+                }
+            });
         }
+
         caller.encode_delayed(&response)
     }))
 }
@@ -135,22 +143,24 @@ pub(crate) fn begin_quorum_epoch(
     caller: &Caller,
     request: &BeginQuorumEpochRequest<'_>,
 ) -> Reply {
-    let (response, context, caller) = (
-        context.quorum.handle_begin_quorum_epoch(request),
-        Arc::clone(context),
-        caller.clone(),
-    );
+    let pending = context.quorum.handle_begin_quorum_epoch(request);
+    let context = Arc::clone(context);
+    let caller = caller.clone();
+
     Reply::Deferred(Box::pin(async move {
-        let mut response = response.await;
-        if caller.version() >= 1 {
-            response.node_endpoints =
-                quorum_leader_endpoints(&context, |node_id, host, port| begun::NodeEndpoint {
+        let mut response = pending.await;
+
+        if caller.version() >= RAFT_ENDPOINTS_MIN_VERSION {
+            response.node_endpoints = quorum_leader_endpoints(&context, |node_id, host, port| {
+                begin_quorum_epoch_response::NodeEndpoint {
                     node_id,
                     host,
                     port,
-                    ..begun::NodeEndpoint::default()
-                });
+                    ..Default::default()
+                }
+            });
         }
+
         caller.encode_delayed(&response)
     }))
 }
@@ -161,22 +171,24 @@ pub(crate) fn end_quorum_epoch(
     caller: &Caller,
     request: &EndQuorumEpochRequest<'_>,
 ) -> Reply {
-    let (response, context, caller) = (
-        context.quorum.end_quorum_epoch(request),
-        Arc::clone(context),
-        caller.clone(),
-    );
+    let pending = context.quorum.end_quorum_epoch(request);
+    let context = Arc::clone(context);
+    let caller = caller.clone();
+
     Reply::Deferred(Box::pin(async move {
-        let mut response = response.await;
-        if caller.version() >= 1 {
-            response.node_endpoints =
-                quorum_leader_endpoints(&context, |node_id, host, port| ended::NodeEndpoint {
+        let mut response = pending.await;
+
+        if caller.version() >= RAFT_ENDPOINTS_MIN_VERSION {
+            response.node_endpoints = quorum_leader_endpoints(&context, |node_id, host, port| {
+                end_quorum_epoch_response::NodeEndpoint {
                     node_id,
                     host,
                     port,
-                    ..ended::NodeEndpoint::default()
-                });
+                    ..Default::default()
+                }
+            });
         }
+
         caller.encode_delayed(&response)
     }))
 }
@@ -187,21 +199,25 @@ pub(crate) fn handle_metadata_fetch(
     caller: &Caller,
     request: &FetchRequest<'_>,
 ) -> Reply {
-    let response = context
-        .quorum
-        .handle_fetch(request, caller.version() >= TOPIC_IDS_MIN_VERSION);
-    let (context, caller) = (Arc::clone(context), caller.clone());
+    let uses_topic_ids = caller.version() >= TOPIC_IDS_MIN_VERSION;
+    let pending = context.quorum.handle_fetch(request, uses_topic_ids);
+    let context = Arc::clone(context);
+    let caller = caller.clone();
+
     Reply::Deferred(Box::pin(async move {
-        let mut response = response.await;
-        if caller.version() >= 16 {
-            response.node_endpoints =
-                quorum_leader_endpoints(&context, |node_id, host, port| fetched::NodeEndpoint {
+        let mut response = pending.await;
+
+        if caller.version() >= FETCH_ENDPOINTS_MIN_VERSION {
+            response.node_endpoints = quorum_leader_endpoints(&context, |node_id, host, port| {
+                fetch_response::NodeEndpoint {
                     node_id,
                     host,
                     port: i32::from(port),
-                    ..fetched::NodeEndpoint::default()
-                });
+                    ..Default::default()
+                }
+            });
         }
+
         caller.encode_delayed(&response)
     }))
 }
@@ -212,22 +228,24 @@ pub(crate) fn fetch_snapshot(
     caller: &Caller,
     request: FetchSnapshotRequest<'_>,
 ) -> Reply {
-    let (response, context, caller) = (
-        context.quorum.fetch_snapshot(request.into_owned()),
-        Arc::clone(context),
-        caller.clone(),
-    );
+    let pending = context.quorum.fetch_snapshot(request.into_owned());
+    let context = Arc::clone(context);
+    let caller = caller.clone();
+
     Reply::Deferred(Box::pin(async move {
-        let mut response = response.await;
-        if caller.version() >= 1 {
-            response.node_endpoints =
-                quorum_leader_endpoints(&context, |node_id, host, port| snapshot::NodeEndpoint {
+        let mut response = pending.await;
+
+        if caller.version() >= RAFT_ENDPOINTS_MIN_VERSION {
+            response.node_endpoints = quorum_leader_endpoints(&context, |node_id, host, port| {
+                fetch_snapshot_response::NodeEndpoint {
                     node_id,
                     host,
                     port,
-                    ..snapshot::NodeEndpoint::default()
-                });
+                    ..Default::default()
+                }
+            });
         }
+
         caller.encode_delayed(&response)
     }))
 }
@@ -236,11 +254,10 @@ pub(crate) fn fetch_snapshot(
 /// converts the endpoint to the type that the response uses.
 fn quorum_leader_endpoints<T>(
     context: &NodeContext,
-    build: impl FnOnce(i32, std::borrow::Cow<'static, str>, u16) -> T,
+    build: impl FnOnce(i32, Cow<'static, str>, u16) -> T,
 ) -> Vec<T> {
-    let known = context.quorum.leader_endpoint();
-    known
-        .map(|(node, host, port)| build(node.0, host, port))
-        .into_iter()
-        .collect()
+    match context.quorum.leader_endpoint() {
+        Some((node, host, port)) => vec![build(node.0, host, port)],
+        None => Vec::new(),
+    }
 }

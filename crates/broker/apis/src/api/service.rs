@@ -45,27 +45,27 @@ impl Service for NodeService {
     type Session = Session;
 
     fn create_session(&self, peer: &ConnectionInfo) -> Session {
-        let is_controller = self
-            .broker
-            .context
-            .config
-            .listener(&peer.listener)
-            .is_some_and(|listener| listener.is_controller);
+        let listener = self.broker.context.config.listener(&peer.listener);
+        let is_controller = listener.is_some_and(|listener| listener.is_controller);
         let mut session = Session::new(
             Arc::clone(&peer.listener),
             is_controller,
             peer.remote.ip(),
             Rc::clone(&self.event_loop_state),
         );
+
         let authentication = &self.broker.authentication;
         if let Some(reason) = authentication.rejection_reason(&peer.listener) {
             session.reject_all(reason.to_owned());
             return session;
         }
-        if !authentication.mechanisms(&peer.listener).is_empty() {
+
+        let uses_sasl = !authentication.mechanisms(&peer.listener).is_empty();
+        if uses_sasl {
             session.require_authentication();
             return session;
         }
+
         match authentication.user_from_certificate(peer) {
             Ok(Some(user)) => {
                 session.set_principal(Principal::user(user), AuthenticationMethod::UserCredentials)
@@ -77,19 +77,18 @@ impl Service for NodeService {
     }
 
     fn request_bytes_max(&self, session: &Session) -> Option<usize> {
-        session
-            .needs_authentication()
-            .then_some(self.broker.authentication.max_unauthenticated_bytes)
+        if session.needs_authentication() {
+            Some(self.broker.authentication.max_unauthenticated_bytes)
+        } else {
+            None
+        }
     }
 
     fn call(&self, cx: &mut ConnectionContext<Session>, frame: &[u8]) -> Reply {
         let started = self.broker.context.clock.monotonic();
-        let key = frame
-            .first_chunk::<2>()
-            .and_then(|key| ApiKey::from_code(i16::from_be_bytes(*key)));
-        let accounting = Rc::clone(&self.accounting);
+        let key = peek_api_key(frame);
         let trace = Rc::new(RequestTrace::start(
-            accounting,
+            Rc::clone(&self.accounting),
             key,
             frame.len(),
             cx.queue_time,
@@ -97,10 +96,11 @@ impl Service for NodeService {
         ));
 
         let mut reply = dispatch::handle_request(&self.broker, cx, frame, started, &trace);
-        if let Some(key) = key.filter(|_| {
-            self.broker.throttle.is_enabled() && !cx.session.is_on_controller_listener()
-        }) {
-            let mut charge = QuotaUsage {
+
+        let has_quotas =
+            self.broker.throttle.is_enabled() && !cx.session.is_on_controller_listener();
+        if has_quotas && let Some(key) = key {
+            let mut usage = QuotaUsage {
                 accounting: Rc::clone(&self.accounting),
                 identity: Arc::clone(cx.session.identity()),
                 connection_throttle: cx.throttle.clone(),
@@ -109,9 +109,9 @@ impl Service for NodeService {
                 busy_time: self.broker.context.clock.monotonic().since(started),
             };
             if key == ApiKey::Produce {
-                charge.charge_produced_bytes(started, frame.len());
+                usage.charge_produced_bytes(started, frame.len());
             }
-            reply = charge.apply_to(reply);
+            reply = usage.apply_to(reply);
         }
 
         trace_reply(trace, reply)
@@ -141,6 +141,12 @@ impl Service for NodeService {
     }
 }
 
+/// Returns the API key with which a request frame starts, if it is a known one.
+fn peek_api_key(frame: &[u8]) -> Option<ApiKey> {
+    let key_bytes = frame.first_chunk()?;
+    ApiKey::from_code(i16::from_be_bytes(*key_bytes))
+}
+
 /// Makes `trace` follow the reply until its response has been sent.
 fn trace_reply(trace: Rc<RequestTrace>, reply: Reply) -> Reply {
     match reply {
@@ -149,19 +155,21 @@ fn trace_reply(trace: Rc<RequestTrace>, reply: Reply) -> Reply {
             outgoing.has_error = true;
             Reply::RespondAndClose(trace_response(trace, outgoing), reason)
         }
+
         Reply::Close(reason) => {
-            trace.on_no_response(true);
+            trace.on_closed();
             Reply::Close(reason)
         }
         Reply::NoResponse => {
-            trace.on_no_response(false);
+            trace.on_no_response();
             Reply::NoResponse
         }
+
         Reply::Deferred(pending) => {
             trace.on_deferred();
             Reply::Deferred(Box::pin(async move {
                 let Some(outgoing) = pending.await else {
-                    trace.on_no_response(true);
+                    trace.on_closed();
                     return None;
                 };
                 Some(trace_response(trace, outgoing))

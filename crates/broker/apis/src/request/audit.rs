@@ -51,18 +51,18 @@ impl AuditLog {
     /// # Errors
     /// Fails if the file cannot be written, or if no authorizer is configured.
     pub(crate) fn new(config: &NodeConfig, clock: &Arc<dyn Clock>) -> Result<Self, ConfigError> {
-        let Some(path) = config
-            .value("thalweg.audit.log")
-            .filter(|path| !path.is_empty())
-        else {
+        let path = config.value("thalweg.audit.log").unwrap_or_default();
+        if path.is_empty() {
             return Ok(Self(None));
-        };
+        }
+
         if !config.has_authorizer {
             return Err(
                 "thalweg.audit.log records authorizer decisions; also set authorizer.class.name"
                     .into(),
             );
         }
+
         let allowed = config
             .value("thalweg.audit.log.allowed")
             .unwrap_or_default();
@@ -74,9 +74,12 @@ impl AuditLog {
             clock: Arc::clone(clock),
             state: Mutex::default(),
         };
+
+        // Writing nothing creates the file, so that an unwritable path fails at startup.
         audit
             .write(&[])
             .map_err(|error| format!("failed to write the audit log {path}: {error}"))?;
+
         Ok(Self(Some(audit)))
     }
 
@@ -92,17 +95,17 @@ impl AuditLog {
         is_allowed: bool,
         decision_reason: &dyn fmt::Display,
     ) -> Result<(), ApiError> {
-        let is_routine = is_routine(operation);
-        let Some(on) = self
-            .0
-            .as_ref()
-            .filter(|on| on.should_log(is_routine, is_allowed))
-        else {
+        let Some(log) = &self.0 else {
             return Ok(());
         };
 
+        let is_routine = is_routine(operation);
+        if !log.should_log(is_routine, is_allowed) {
+            return Ok(());
+        }
+
         let kind = if is_allowed && !is_routine {
-            on.admit_change(caller)?
+            log.admit_change(caller)?
         } else {
             LineKind::Routine
         };
@@ -118,7 +121,7 @@ impl AuditLog {
             is_allowed,
             decision_reason,
         };
-        on.record(&decision, caller.identity().impersonator.as_deref(), kind);
+        log.record(&decision, caller.identity().impersonator.as_deref(), kind);
         Ok(())
     }
 
@@ -128,7 +131,7 @@ impl AuditLog {
     /// Returns REQUEST_TIMED_OUT, which clients retry, while too many of the caller's lines are unwritten.
     pub(crate) fn check_room_for_change(&self, caller: &Caller) -> Result<(), ApiError> {
         match &self.0 {
-            Some(on) if !caller.is_node() => on.admit_change(caller).map(drop),
+            Some(log) if !caller.is_node() => log.admit_change(caller).map(drop),
             _ => Ok(()),
         }
     }
@@ -136,17 +139,18 @@ impl AuditLog {
     /// Records a change that the caller has made after [`Caller::check`] or [`AuditLog::check_room_for_change`]. Such
     /// lines are never merged.
     pub(crate) fn record_change(&self, caller: &Caller, change: &str) {
-        if let Some(on) = self
-            .0
-            .as_ref()
-            .filter(|on| on.logs_changes && !caller.is_node())
-        {
-            let line = change_line(on.clock.wall_time(), caller, change);
-
-            // If the caller would be refused now, the change was admitted earlier, so its line must be kept.
-            let kind = on.admit_change(caller).unwrap_or(LineKind::Change);
-            on.state.lock().buffer_line(&line, kind);
+        let Some(log) = &self.0 else {
+            return;
+        };
+        if !log.logs_changes || caller.is_node() {
+            return;
         }
+
+        let line = change_line(log.clock.wall_time(), caller, change);
+
+        // If the caller would be refused now, the change was admitted earlier, so its line must be kept.
+        let kind = log.admit_change(caller).unwrap_or(LineKind::Change);
+        log.state.lock().buffer_line(&line, kind);
     }
 
     /// Records a change that an authorized caller requests with an API that applications also use routinely. Requests
@@ -160,13 +164,17 @@ impl AuditLog {
         resource: Resource<'_>,
         describe: impl FnOnce() -> String,
     ) -> Result<(), ApiError> {
-        let Some(on) = self.0.as_ref().filter(|on| on.logs_changes) else {
+        let Some(log) = &self.0 else {
             return Ok(());
         };
-        let principal = caller.principal();
-        let kind = on.admit_change(caller)?;
+        if !log.logs_changes {
+            return Ok(());
+        }
 
-        let key = on.hasher.hash_one((
+        let kind = log.admit_change(caller)?;
+
+        let principal = caller.principal();
+        let key = log.hasher.hash_one((
             principal.principal_type,
             principal.name,
             caller.address(),
@@ -174,34 +182,37 @@ impl AuditLog {
             caller.api_key().name(),
             resource.name,
         ));
-        let now = on.clock.wall_time();
+
+        let now = log.clock.wall_time();
         let mut line = change_line(now, caller, &describe());
         line["resource"] = resource.to_string().into();
 
-        let mut state = on.state.lock();
-        if !state.merge_change(key, &line) {
+        let mut state = log.state.lock();
+        let is_merged = state.merge_change(key, &line);
+        if !is_merged {
             state.buffer_first_line(key, now, line, kind);
         }
+
         Ok(())
     }
 
     /// Records a decision made outside of a Kafka request, such as by another service in this process.
     pub fn record_non_kafka_decision(&self, decision: &AuditEvent<'_>) {
-        let is_routine = decision.is_routine();
-        let Some(on) = self
-            .0
-            .as_ref()
-            .filter(|on| on.should_log(is_routine, decision.is_allowed))
-        else {
+        let Some(log) = &self.0 else {
             return;
         };
+
+        let is_routine = decision.is_routine();
+        if !log.should_log(is_routine, decision.is_allowed) {
+            return;
+        }
 
         let kind = if decision.is_allowed && !is_routine {
             LineKind::UnrefusableChange
         } else {
             LineKind::Routine
         };
-        on.record(decision, None, kind);
+        log.record(decision, None, kind);
     }
 
     /// Records that the service `api` rejected a login. It counts as a denial of the anonymous user, because a client
@@ -209,18 +220,20 @@ impl AuditLog {
     pub fn record_failed_login(&self, api: &str, host: IpAddr, claimed_user: &str) {
         const PRINCIPAL: &str = "User:ANONYMOUS";
 
-        let Some(on) = &self.0 else {
+        let Some(log) = &self.0 else {
             return;
         };
 
-        let key = on.hasher.hash_one((api, host, claimed_user));
-        let mut state = on.state.lock();
-        if state.count_repeat(key) {
+        let key = log.hasher.hash_one((api, host, claimed_user));
+        let mut state = log.state.lock();
+        let is_repeat = state.count_repeat(key);
+        if is_repeat {
             return;
         }
 
-        let written_at = on.clock.wall_time();
-        if !state.admit_denial(written_at, PRINCIPAL) {
+        let written_at = log.clock.wall_time();
+        let is_within_budget = state.admit_denial(written_at, PRINCIPAL);
+        if !is_within_budget {
             return;
         }
 
@@ -237,11 +250,11 @@ impl AuditLog {
         state.buffer_first_line(key, written_at, line, LineKind::Routine);
     }
 
-    /// Writes the buffered audit lines, and the repeat count of each entry whose deduplication window has ended. If
-    /// `stops` is set, the node is shutting down and all repeat counts are written.
-    pub fn flush(&self, stops: bool, log_dirs: &[LogDirHandle]) {
-        if let Some(on) = &self.0 {
-            on.flush(stops, log_dirs);
+    /// Writes the buffered audit lines, and the repeat count of each entry whose deduplication window has ended. If the
+    /// node `is_stopping`, all repeat counts are written.
+    pub fn flush(&self, is_stopping: bool, log_dirs: &[LogDirHandle]) {
+        if let Some(log) = &self.0 {
+            log.flush(is_stopping, log_dirs);
         }
     }
 }
@@ -317,6 +330,33 @@ impl AuditEvent<'_> {
 
         is_routine(self.operation) && !is_registration
     }
+
+    /// Returns the log line for this decision.
+    fn to_line(&self, written_at: Timestamp) -> Value {
+        // Any client can choose the name of a resource that it is denied.
+        let name = if self.is_allowed {
+            self.resource.name.into()
+        } else {
+            shorten(self.resource.name)
+        };
+        let resource = Resource {
+            name: &name,
+            ..self.resource
+        };
+
+        json!({
+            "timestamp": written_at.0,
+            "principal": self.principal.to_string(),
+            "host": self.host.to_string(),
+            "client_id": shorten(self.client_id),
+            "listener": self.listener,
+            "api": self.api,
+            "operation": self.operation.name(),
+            "resource": resource.to_string(),
+            "allowed": self.is_allowed,
+            "reason": self.decision_reason.to_string(),
+        })
+    }
 }
 
 impl EnabledAuditLog {
@@ -355,73 +395,49 @@ impl EnabledAuditLog {
         Err(ApiError::new(ErrorCode::RequestTimedOut, reason))
     }
 
+    /// Buffers a line for a decision, unless it repeats a recent one or is a denial beyond its principal's budget.
     fn record(
         &self,
         decision: &AuditEvent<'_>,
         impersonator: Option<&PrincipalAndHost>,
         kind: LineKind,
     ) {
-        let AuditEvent {
-            principal,
-            host,
-            client_id,
-            listener,
-            api,
-            operation,
-            resource,
-            is_allowed,
-            decision_reason,
-        } = decision;
-        let key = (
-            principal.principal_type,
-            principal.name,
-            host,
+        let key = self.hasher.hash_one((
+            decision.principal.principal_type,
+            decision.principal.name,
+            decision.host,
             impersonator,
-            api,
-            operation,
-            resource.resource_type,
-            resource.name,
-        );
-        let key = self.hasher.hash_one((key, is_allowed));
+            decision.api,
+            decision.operation,
+            decision.resource.resource_type,
+            decision.resource.name,
+            decision.is_allowed,
+        ));
+
         let mut state = self.state.lock();
-        if state.count_repeat(key) {
+        let is_repeat = state.count_repeat(key);
+        if is_repeat {
             return;
         }
 
         let written_at = self.clock.wall_time();
-        let principal = principal.to_string();
-        if !is_allowed && !state.admit_denial(written_at, &principal) {
-            return;
+        if !decision.is_allowed {
+            let is_within_budget = state.admit_denial(written_at, &decision.principal.to_string());
+            if !is_within_budget {
+                return;
+            }
         }
 
-        let name = if *is_allowed {
-            resource.name.into()
-        } else {
-            shorten(resource.name)
-        };
-        let resource = Resource {
-            name: &name,
-            ..*resource
-        };
-        let mut line = json!({
-            "timestamp": written_at.0,
-            "principal": principal,
-            "host": host.to_string(),
-            "client_id": shorten(client_id),
-            "listener": listener,
-            "api": api,
-            "operation": operation.name(),
-            "resource": resource.to_string(),
-            "allowed": is_allowed,
-            "reason": decision_reason.to_string(),
-        });
-
+        let mut line = decision.to_line(written_at);
         add_impersonator(&mut line, impersonator);
         state.buffer_first_line(key, written_at, line, kind);
     }
 
-    fn flush(&self, stops: bool, log_dirs: &[LogDirHandle]) {
-        let batch = self.state.lock().start_write(self.clock.wall_time(), stops);
+    fn flush(&self, is_stopping: bool, log_dirs: &[LogDirHandle]) {
+        let batch = self
+            .state
+            .lock()
+            .start_write(self.clock.wall_time(), is_stopping);
         if batch.lines.is_empty() {
             return;
         }
@@ -441,21 +457,22 @@ impl EnabledAuditLog {
 
     /// Claims space from the log directory that shares the file's disk, if there is one.
     fn claim_space(&self, log_dirs: &[LogDirHandle], bytes: usize) -> std::io::Result<()> {
-        let mut online = log_dirs.iter().filter(|handle| !handle.is_offline());
-        let Some(handle) =
-            online.find(|handle| partition_log::is_same_file_system(handle.dir.path(), &self.path))
-        else {
+        let shared_dir = log_dirs.iter().find(|handle| {
+            !handle.is_offline()
+                && partition_log::is_same_file_system(handle.dir.path(), &self.path)
+        });
+        let Some(handle) = shared_dir else {
             return Ok(());
         };
 
-        if handle
+        let is_claimed = handle
             .space_budget
-            .try_claim(DiskWriter::AuditLog, bytes as u64)
-        {
-            Ok(())
-        } else {
-            Err(std::io::ErrorKind::StorageFull.into())
+            .try_claim(DiskWriter::AuditLog, bytes as u64);
+        if !is_claimed {
+            return Err(std::io::ErrorKind::StorageFull.into());
         }
+
+        Ok(())
     }
 
     fn write(&self, lines: &[u8]) -> std::io::Result<()> {

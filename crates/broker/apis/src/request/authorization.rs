@@ -16,6 +16,7 @@ use config::{DERIVED_FROM_CONFIG, NodeConfig, list_items};
 use group_coordinator::TopicAuthorizer;
 use metadata::MetadataImage;
 use node_context::TOPIC_CONFIGS;
+use protocol::messages::access_control_entry_record::AccessControlEntryRecord;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use types::{ApiError, Clock, ConfigError, ErrorCode, Uuid};
@@ -44,6 +45,22 @@ struct AuthorizerState {
 }
 
 impl AuthorizerState {
+    /// Creates an authorizer without ACLs.
+    fn new(config: &NodeConfig) -> Result<Self, ConfigError> {
+        let super_users = config.value("super.users").unwrap_or_default();
+        let super_users = Arc::new(SuperUsers::parse(super_users)?);
+        let allow_everyone_if_no_acl =
+            config.value("allow.everyone.if.no.acl.found") == Some("true");
+
+        let authorizer = Authorizer::new(Arc::clone(&super_users), allow_everyone_if_no_acl, &[]);
+        Ok(Self {
+            super_users,
+            allow_everyone_if_no_acl,
+            current: ArcSwap::from_pointee(authorizer),
+            version: AtomicU64::new(0),
+        })
+    }
+
     fn replace(&self, authorizer: Authorizer) {
         self.current.store(Arc::new(authorizer));
         self.version.fetch_add(1, Ordering::Release);
@@ -57,22 +74,11 @@ impl Authorization {
     /// Fails if a list of users has an invalid principal, or if the audit log cannot be written.
     pub fn new(config: &NodeConfig, clock: &Arc<dyn Clock>) -> Result<Self, ConfigError> {
         let authorizer = if config.has_authorizer {
-            let super_users = Arc::new(SuperUsers::parse(
-                config.value("super.users").unwrap_or_default(),
-            )?);
-            let allow_everyone_if_no_acl =
-                config.value("allow.everyone.if.no.acl.found") == Some("true");
-            let current = Authorizer::new(Arc::clone(&super_users), allow_everyone_if_no_acl, &[]);
-            let (current, version) = (ArcSwap::from_pointee(current), AtomicU64::new(0));
-            Some(AuthorizerState {
-                super_users,
-                allow_everyone_if_no_acl,
-                current,
-                version,
-            })
+            Some(AuthorizerState::new(config)?)
         } else {
             None
         };
+
         Ok(Self {
             authorizer,
             impersonators: Impersonators::new(config)?,
@@ -85,16 +91,12 @@ impl Authorization {
         let Some(state) = &self.authorizer else {
             return;
         };
-        let acls = image.acls().filter_map(|r| {
-            let codes = [
-                r.resource_type,
-                r.pattern_type,
-                r.operation,
-                r.permission_type,
-            ];
-            Acl::from_codes(codes, &r.resource_name, &r.principal, &r.host).map(Arc::new)
-        });
-        let acls: Vec<Arc<Acl>> = acls.collect();
+
+        let acls: Vec<Arc<Acl>> = image
+            .acls()
+            .filter_map(acl_from_record)
+            .map(Arc::new)
+            .collect();
         let next = Authorizer::new(
             Arc::clone(&state.super_users),
             state.allow_everyone_if_no_acl,
@@ -117,16 +119,12 @@ impl Authorization {
         let current = state.current.load();
 
         let mut origins = TopicOrigins::new();
-        let mut load = |topic: &str| {
-            for (name, value) in image.configs(TOPIC_CONFIGS, topic) {
-                if name == DERIVED_FROM_CONFIG {
-                    let listed = list_items(value).map(str::to_owned);
-                    origins.insert(topic.to_owned(), listed.collect());
-                }
-            }
-        };
-        changed.for_each(&mut load);
-        current.topic_origins().keys().for_each(|topic| load(topic));
+        for topic in changed {
+            load_topic_origins(image, topic, &mut origins);
+        }
+        for topic in current.topic_origins().keys() {
+            load_topic_origins(image, topic, &mut origins);
+        }
 
         if origins != **current.topic_origins() {
             state.replace(current.with_topic_origins(Arc::new(origins)));
@@ -153,40 +151,58 @@ impl Authorization {
         let Some(state) = &self.authorizer else {
             return true;
         };
+
         let current = state.current.load();
-        let AuthorizationResult {
-            is_allowed,
-            reason: decision_reason,
-        } = authorize_action(&current, action);
-        let Action {
-            principal,
-            host,
-            operation,
-            resource,
-        } = *action;
-        let (client_id, listener, decision_reason) = ("", "", &decision_reason);
+        let result = authorize_action(&current, action);
+
         self.audit.record_non_kafka_decision(&AuditEvent {
-            principal,
-            host,
-            client_id,
-            listener,
+            principal: action.principal,
+            host: action.host,
+            client_id: "",
+            listener: "",
             api,
-            operation,
-            resource,
-            is_allowed,
-            decision_reason,
+            operation: action.operation,
+            resource: action.resource,
+            is_allowed: result.is_allowed,
+            decision_reason: &result.reason,
         });
-        is_allowed
+
+        result.is_allowed
     }
 
     fn can_describe_topic(&self, identity: &Identity, topic: &str) -> bool {
-        let (principal, host) = (identity.principal.as_borrowed(), identity.address);
         self.is_allowed(&Action {
-            principal,
-            host,
+            principal: identity.principal.as_borrowed(),
+            host: identity.address,
             operation: Operation::Describe,
             resource: Resource::topic(topic),
         })
+    }
+}
+
+/// Converts a metadata record to an ACL. Returns `None` if the record is not a valid ACL for this version.
+pub(crate) fn acl_from_record(record: &AccessControlEntryRecord<'_>) -> Option<Acl> {
+    let codes = [
+        record.resource_type,
+        record.pattern_type,
+        record.operation,
+        record.permission_type,
+    ];
+    Acl::from_codes(
+        codes,
+        &record.resource_name,
+        &record.principal,
+        &record.host,
+    )
+}
+
+/// Adds the topics that `topic` is derived from to `origins`, if it has the config that lists them.
+fn load_topic_origins(image: &MetadataImage, topic: &str, origins: &mut TopicOrigins) {
+    for (name, value) in image.configs(TOPIC_CONFIGS, topic) {
+        if name == DERIVED_FROM_CONFIG {
+            let listed = list_items(value).map(str::to_owned);
+            origins.insert(topic.to_owned(), listed.collect());
+        }
     }
 }
 
@@ -206,6 +222,7 @@ impl Caller {
         let Some(state) = &self.authorization().authorizer else {
             return Ok(());
         };
+
         let current = state.current.load();
         let result = authorize_caller(&current, self, operation, resource);
         self.authorization().audit.record(
@@ -215,6 +232,7 @@ impl Caller {
             result.is_allowed,
             &result.reason,
         )?;
+
         if result.is_allowed {
             Ok(())
         } else {
@@ -262,12 +280,13 @@ impl Caller {
         image: &MetadataImage,
         id: Uuid,
     ) -> Result<(), ApiError> {
-        match image.topics().by_id(id) {
-            Some(topic) if self.has_authorizer() => {
-                self.check(operation, Resource::topic(topic.name()))
-            }
-            _ => Ok(()),
+        if self.has_authorizer()
+            && let Some(topic) = image.topics().by_id(id)
+        {
+            return self.check(operation, Resource::topic(topic.name()));
         }
+
+        Ok(())
     }
 
     /// Returns whether the caller may perform `operation` on `resource`, without recording a denial in the audit log.
@@ -298,31 +317,25 @@ impl Caller {
     /// Returns a filter that accepts the topics that the caller may describe. The filter can outlive the request.
     /// Returns `None` if no authorizer is configured, in which case all topics are allowed.
     pub(crate) fn topic_filter(&self) -> Option<TopicAuthorizer> {
-        self.has_authorizer().then(|| {
-            let (authorization, identity) = (
-                Arc::clone(self.authorization()),
-                Arc::clone(self.identity()),
-            );
-            TopicAuthorizer(Arc::new(move |topic| {
-                authorization.can_describe_topic(&identity, topic)
-            }))
-        })
+        if !self.has_authorizer() {
+            return None;
+        }
+
+        let authorization = Arc::clone(self.authorization());
+        let identity = Arc::clone(self.identity());
+        let filter = move |topic: &str| authorization.can_describe_topic(&identity, topic);
+        Some(TopicAuthorizer(Arc::new(filter)))
     }
 
     /// Returns the caller's authorized operations on a resource, as a bit set of operation codes (KIP-430).
     pub(crate) fn authorized_operations(&self, resource: Resource<'_>) -> i32 {
-        match &self.authorization().authorizer {
-            Some(state) => state.current.load().authorized_operations(
-                self.principal(),
-                self.address(),
-                resource,
-            ),
-            None => resource
-                .resource_type
-                .operations()
-                .iter()
-                .fold(0, |bits, operation| bits | (1 << operation.code())),
-        }
+        let Some(state) = &self.authorization().authorizer else {
+            let all_operations = resource.resource_type.operations().iter();
+            return all_operations.fold(0, |bits, operation| bits | (1 << operation.code()));
+        };
+
+        let current = state.current.load();
+        current.authorized_operations(self.principal(), self.address(), resource)
     }
 
     /// Returns the caller's authorized operations on the cluster. As in Kafka, the result is empty if the caller may
@@ -342,37 +355,39 @@ fn authorize_caller<'a>(
     operation: Operation,
     resource: Resource<'a>,
 ) -> AuthorizationResult<'a> {
-    authorize_action(
-        authorizer,
-        &Action {
-            principal: caller.principal(),
-            host: caller.address(),
-            operation,
-            resource,
-        },
-    )
+    let action = Action {
+        principal: caller.principal(),
+        host: caller.address(),
+        operation,
+        resource,
+    };
+    authorize_action(authorizer, &action)
 }
 
+/// Decides on `action` by the ACLs, with a stricter rule for writes to the SQL topics.
 fn authorize_action<'a>(
     authorizer: &'a Authorizer,
     action: &Action<'a>,
 ) -> AuthorizationResult<'a> {
     let result = authorizer.authorize(action);
+
     // Writing to the SQL topics also requires CLUSTER_ACTION. Their records name the user that a persistent query runs
     // as and report its errors, so anyone who can write them could act as any user or hide a failure.
-    let is_sql_topic = || {
-        SQL_TOPICS
-            .into_iter()
-            .any(|topic| action.resource == Resource::topic(topic))
-    };
-    if result.is_allowed && action.operation == Operation::Write && is_sql_topic() {
+    if result.is_allowed && action.operation == Operation::Write && is_sql_topic(action.resource) {
         return authorizer.authorize(&Action {
             operation: Operation::ClusterAction,
             resource: Resource::CLUSTER,
             ..*action
         });
     }
+
     result
+}
+
+fn is_sql_topic(resource: Resource<'_>) -> bool {
+    SQL_TOPICS
+        .into_iter()
+        .any(|topic| resource == Resource::topic(topic))
 }
 
 fn authorization_error(caller: &Caller, operation: Operation, resource: Resource<'_>) -> ApiError {

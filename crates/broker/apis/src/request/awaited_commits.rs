@@ -21,7 +21,7 @@ pub(crate) const COMMIT_WAIT_MS_MAX: i64 = 5_000;
 /// together with the log end offset that it had when the request arrived.
 #[derive(Default)]
 pub(crate) struct AwaitedCommits {
-    open: BTreeMap<TopicPartition, (Arc<Partition>, AwaitedOffset)>,
+    pending: BTreeMap<TopicPartition, (Arc<Partition>, AwaitedOffset)>,
 }
 
 impl AwaitedCommits {
@@ -29,46 +29,60 @@ impl AwaitedCommits {
     /// offset.
     pub fn add(&mut self, partition: Arc<Partition>) {
         if let Some(end) = partition.unsynced_end_offset() {
-            self.open.insert(partition.tp.clone(), (partition, end));
+            self.pending.insert(partition.tp.clone(), (partition, end));
         }
     }
 
     /// Returns whether there is nothing to wait for.
     pub fn is_empty(&self) -> bool {
-        self.open.is_empty()
+        self.pending.is_empty()
     }
 
     /// Requests one group commit (a shared fsync) for all added partitions. Waits until each partition's high watermark
     /// has passed the awaited records or can no longer do so, or until the timeout expires.
     pub(crate) async fn wait(&mut self, manager: &ReplicaManager, timers: &TimerPool) {
-        let deadline = manager
-            .context
-            .clock
-            .monotonic()
-            .plus_millis(COMMIT_WAIT_MS_MAX);
+        let now = manager.context.clock.monotonic();
+        let deadline = now.plus_millis(COMMIT_WAIT_MS_MAX);
         let signal = Arc::new(WakeupSignal::default());
+
         loop {
-            signal.wake_after_notifications(self.open.len());
-            let mut group = CommitGroup::default();
-            self.open.retain(|_, (partition, end)| {
-                let waits = partition.wait_committed(*end, &signal, &mut group) == Ok(false);
-                if !waits {
-                    signal.notify_one();
-                }
-                waits
-            });
-            drop(group);
-            if self.open.is_empty() {
+            self.watch_pending(&signal);
+            if self.pending.is_empty() {
                 return;
             }
-            if !manager.wait_for_signal(timers, &signal, deadline).await {
-                self.open.retain(|_, (partition, end)| {
-                    partition.unwatch(&signal);
-                    partition.is_committed(*end) == Ok(false)
-                });
-                return;
+
+            let is_signaled = manager.wait_for_signal(timers, &signal, deadline).await;
+            if !is_signaled {
+                break;
             }
         }
+
+        // Only the partitions that are still uncommitted at the deadline count as timed out.
+        self.pending.retain(|_, (partition, end)| {
+            partition.unwatch(&signal);
+            partition.is_committed(*end) == Ok(false)
+        });
+    }
+
+    /// Forgets the partitions that need no more waiting, and requests one group commit for the others. `signal` wakes
+    /// its waiter once all of those have notified it.
+    fn watch_pending(&mut self, signal: &Arc<WakeupSignal>) {
+        signal.wake_after_notifications(self.pending.len());
+
+        let mut commit_group = CommitGroup::default();
+        self.pending.retain(|_, (partition, end)| {
+            let is_committed = partition.wait_committed(*end, signal, &mut commit_group);
+
+            let must_wait = is_committed == Ok(false);
+            if !must_wait {
+                // The signal counts this partition, which will not notify it.
+                signal.notify_one();
+            }
+            must_wait
+        });
+
+        // Dropping the group requests the sync.
+        drop(commit_group);
     }
 
     /// Checks, after the wait, whether the request can be served for `partition`.
@@ -76,9 +90,10 @@ impl AwaitedCommits {
     /// # Errors
     /// Returns REQUEST_TIMED_OUT if the partition's high watermark did not pass the awaited records in time.
     pub fn check_committed(&self, partition: &Partition) -> Result<(), ApiError> {
-        if !self.open.contains_key(&partition.tp) {
+        if !self.pending.contains_key(&partition.tp) {
             return Ok(());
         }
+
         let reason = format!(
             "the latest records of {} were not flushed to disk within {COMMIT_WAIT_MS_MAX} ms",
             partition.tp

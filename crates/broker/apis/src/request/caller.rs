@@ -203,7 +203,8 @@ impl Caller {
     /// if both of these hold: the previous Produce request on this event loop also went to `partition`, and the
     /// connection's next request has started to arrive.
     pub(crate) fn expects_same_partition_next(&self, partition: &Arc<Partition>) -> bool {
-        self.event_loop_state.record_produce_target(partition) && self.has_next_request
+        let is_same_as_previous = self.event_loop_state.record_produce_target(partition);
+        is_same_as_previous && self.has_next_request
     }
 
     /// Returns a caller that represents the node itself. Use it for work that this request triggers but that must run
@@ -290,12 +291,28 @@ impl Caller {
 
     /// Encodes the response to a delayed request. A return value of `None` means that the connection must be closed.
     pub(crate) fn encode_delayed(&self, response: &impl Response) -> Option<OutgoingResponse> {
-        let encoded = self.encode(response, Vec::new());
-        encoded
-            .inspect_err(
-                |reason| tracing::error!(%reason, caller = %self, "failed to encode a response"),
-            )
-            .ok()
+        match self.encode(response, Vec::new()) {
+            Ok(outgoing) => Some(outgoing),
+            Err(reason) => {
+                tracing::error!(%reason, caller = %self, "failed to encode a response");
+                None
+            }
+        }
+    }
+
+    /// Like [`Caller::encode_delayed`], but encodes an error as the error response for the entire `request`.
+    pub(crate) fn encode_delayed_result<R: Request>(
+        &self,
+        request: &R,
+        result: Result<R::Response<'static>, types::ApiError>,
+    ) -> Option<OutgoingResponse>
+    where
+        R::Response<'static>: Response,
+    {
+        match result {
+            Ok(response) => self.encode_delayed(&response),
+            Err(error) => self.encode_delayed(&request.error_response(self.version(), &error)),
+        }
     }
 
     /// Encodes `response`. If a record set in the response holds only a length, its bytes are sent directly from a
@@ -358,31 +375,26 @@ impl fmt::Display for Caller {
 impl fmt::Display for Identity {
     /// Formats the client for logs: `User:ANONYMOUS (client-7 at 127.0.0.1)`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Identity {
-            principal,
-            client_id,
-            host,
-            ..
-        } = self;
-        let client = if client_id.is_empty() {
+        let principal = self.principal.to_string();
+        let client = if self.client_id.is_empty() {
             "a client"
         } else {
-            client_id
+            &self.client_id
         };
+
         write!(
             f,
             "{} ({} at {})",
-            principal.to_string().escape_debug(),
+            principal.escape_debug(),
             telemetry::truncate_and_escape(client),
-            host.trim_start_matches('/')
+            self.host.trim_start_matches('/')
         )?;
 
-        match &self.impersonator {
-            Some(impersonator) => {
-                let name = impersonator.principal.to_string();
-                write!(f, " impersonated by {}", name.escape_debug())
-            }
-            None => Ok(()),
+        if let Some(impersonator) = &self.impersonator {
+            let name = impersonator.principal.to_string();
+            write!(f, " impersonated by {}", name.escape_debug())?;
         }
+
+        Ok(())
     }
 }

@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use types::{ApiError, Uuid};
 
 /// The config resource type for groups.
-const GROUP_CONFIGS: i8 = 32;
+pub(super) const GROUP_CONFIGS: i8 = 32;
 
 /// The permission that one record requires.
 #[derive(Debug, PartialEq, Eq)]

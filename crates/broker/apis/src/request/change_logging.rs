@@ -1,12 +1,15 @@
 //! Logs the metadata changes that a request made, with the client that requested them.
 
 use crate::request::caller::Caller;
+use crate::request::change_authorization::GROUP_CONFIGS;
 use authorizer::Acl;
 use controller::VersionedRecord;
 use metadata::MetadataImage;
+use node_context::{BROKER_CONFIGS, TOPIC_CONFIGS};
 use protocol::messages::access_control_entry_record::AccessControlEntryRecord;
 use protocol::messages::client_quota_record::ClientQuotaRecord;
 use protocol::messages::config_record::ConfigRecord;
+use protocol::messages::delegation_token_record::DelegationTokenRecord;
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use protocol::metadata_record::MetadataRecord;
 use std::collections::BTreeMap;
@@ -18,6 +21,8 @@ use types::Uuid;
 const MAX_LOGGED_CHANGES: usize = 20;
 /// The number of those further changes that share a line of the audit log, which omits none.
 const CHANGES_PER_AUDIT_LINE: usize = 100;
+/// The logged length of a name. It leaves room for any topic name and for a typical certificate subject.
+const MAX_NAME_CHARS: usize = 256;
 
 /// Writes each change to the log and the audit log, with the client that requested it.
 pub(crate) fn log_changes(by: &Caller, changes: &[String]) {
@@ -38,142 +43,166 @@ pub(crate) fn log_changes(by: &Caller, changes: &[String]) {
 /// Returns log messages that describe the controller's `records`. `before` is the metadata image before they are
 /// applied.
 pub(crate) fn describe_changes(before: &MetadataImage, records: &[VersionedRecord]) -> Vec<String> {
-    let mut partitions: BTreeMap<Uuid, usize> = BTreeMap::new();
+    let mut new_partition_counts: BTreeMap<Uuid, usize> = BTreeMap::new();
     for (record, _) in records {
         if let MetadataRecord::Partition(partition) = record {
-            *partitions.entry(partition.topic_id).or_default() += 1;
+            *new_partition_counts.entry(partition.topic_id).or_default() += 1;
         }
     }
-    let grown = partitions.iter().filter_map(|(id, count)| {
-        let topic = before.topics().by_id(*id)?;
-        Some(format!(
-            "increased topic {} to {} partitions",
-            topic.name(),
-            topic.partition_count() + count
-        ))
-    });
-    let others = records
+
+    let mut messages: Vec<String> = records
         .iter()
-        .filter_map(|(record, _)| describe_change(before, &partitions, record));
-    others.chain(grown).collect()
+        .filter_map(|(record, _)| describe_change(before, &new_partition_counts, record))
+        .collect();
+
+    // The partitions of a new topic are already part of the message about its creation.
+    for (topic_id, added) in new_partition_counts {
+        if let Some(topic) = before.topics().by_id(topic_id) {
+            let name = topic.name();
+            let total = topic.partition_count() + added;
+            messages.push(format!("increased topic {name} to {total} partitions"));
+        }
+    }
+
+    messages
 }
 
 /// Returns a warning for each config that `records` set although it has no effect.
 pub(crate) fn no_effect_warnings(records: &[VersionedRecord]) -> Vec<String> {
-    let warnings = records.iter().filter_map(|(record, _)| {
-        let MetadataRecord::Config(config) = record else {
-            return None;
-        };
-        let (name, value) = (&*config.name, config.value.as_deref()?);
-        let row = match config.resource_type {
-            2 => config::topic_row(name),
-            4 if name == "unclean.leader.election.enable" && !config.resource_name.is_empty() => {
-                return Some(format!(
-                    "{name} has no effect on a single broker: set it for a topic or for all brokers"
-                ));
-            }
-            4 => config::broker_config_def(name),
-            32 => config::group_row(name),
-            _ => None,
-        };
-        row?.no_effect_warning(&truncate_and_escape(name), value)
+    let warnings = records.iter().filter_map(|(record, _)| match record {
+        MetadataRecord::Config(config) => no_effect_warning(config),
+        _ => None,
     });
+
     warnings.take(MAX_LOGGED_CHANGES).collect()
+}
+
+/// Returns a warning if `record` sets a config that has no effect.
+fn no_effect_warning(record: &ConfigRecord<'_>) -> Option<String> {
+    let name = &*record.name;
+    let value = record.value.as_deref()?;
+
+    let is_single_broker =
+        record.resource_type == BROKER_CONFIGS && !record.resource_name.is_empty();
+    if is_single_broker && name == "unclean.leader.election.enable" {
+        return Some(format!(
+            "{name} has no effect on a single broker: set it for a topic or for all brokers"
+        ));
+    }
+
+    let definition = match record.resource_type {
+        TOPIC_CONFIGS => config::topic_row(name)?,
+        BROKER_CONFIGS => config::broker_config_def(name)?,
+        GROUP_CONFIGS => config::group_row(name)?,
+        _ => return None,
+    };
+    definition.no_effect_warning(&truncate_and_escape(name), value)
 }
 
 /// Returns at most `MAX_LOGGED_CHANGES` messages. If there are more, adds a final message with the number omitted.
 pub(crate) fn limit_messages(mut all: impl Iterator<Item = String>) -> Vec<String> {
     let mut messages: Vec<String> = all.by_ref().take(MAX_LOGGED_CHANGES).collect();
-    let left = all.count();
-    if left > 0 {
-        messages.push(format!("and {left} more changes by the same request"));
+
+    let omitted = all.count();
+    if omitted > 0 {
+        messages.push(format!("and {omitted} more changes by the same request"));
     }
+
     messages
 }
 
+/// Returns the log message for one record, or `None` if it needs none. `new_partition_counts` has the number of
+/// partitions that the request adds to each topic.
 fn describe_change(
     before: &MetadataImage,
-    partitions: &BTreeMap<Uuid, usize>,
+    new_partition_counts: &BTreeMap<Uuid, usize>,
     record: &MetadataRecord<'_>,
 ) -> Option<String> {
-    match record {
+    let message = match record {
         MetadataRecord::Topic(topic) => {
-            let count = partitions.get(&topic.topic_id).copied().unwrap_or_default();
-            Some(format!(
-                "created topic {} with {count} partitions",
-                topic.name
-            ))
+            let count = new_partition_counts.get(&topic.topic_id).unwrap_or(&0);
+            format!("created topic {} with {count} partitions", topic.name)
         }
         MetadataRecord::RemoveTopic(removed) => {
             let topic = before.topics().by_id(removed.topic_id)?;
-            Some(format!("deleted topic {}", topic.name()))
+            format!("deleted topic {}", topic.name())
         }
-        MetadataRecord::Config(config)
-            if config.resource_type == metadata::MIRROR_LINK_RESOURCE_TYPE =>
-        {
-            None
+        MetadataRecord::PartitionChange(change) => describe_reassignment(before, change)?,
+
+        MetadataRecord::Config(config) => {
+            if config.resource_type == metadata::MIRROR_LINK_RESOURCE_TYPE {
+                return None;
+            }
+            describe_config_change(config)
         }
-        MetadataRecord::Config(config) => Some(describe_config_change(config)),
-        MetadataRecord::PartitionChange(change) => describe_reassignment(before, change),
-        MetadataRecord::AccessControlEntry(acl) => {
-            Some(format!("created ACL {}", describe_acl(acl)?))
+        MetadataRecord::ClientQuota(quota) => describe_quota_change(quota),
+        MetadataRecord::FeatureLevel(feature) => {
+            let level = feature.feature_level;
+            format!("set feature {} to level {level}", feature.name)
         }
-        MetadataRecord::RemoveAccessControlEntry(removed) => Some(format!(
-            "deleted ACL {}",
-            describe_acl(before.acl(removed.id)?)?
-        )),
-        MetadataRecord::ClientQuota(quota) => Some(describe_quota_change(quota)),
-        MetadataRecord::UserScramCredential(credential) => Some(format!(
-            "set a SCRAM credential for user {}",
-            escape(&credential.name)
-        )),
-        MetadataRecord::RemoveUserScramCredential(removed) => Some(format!(
-            "deleted a SCRAM credential of user {}",
-            escape(&removed.name)
-        )),
+
+        MetadataRecord::AccessControlEntry(acl) => format!("created ACL {}", describe_acl(acl)?),
+        MetadataRecord::RemoveAccessControlEntry(removed) => {
+            let acl = before.acl(removed.id)?;
+            format!("deleted ACL {}", describe_acl(acl)?)
+        }
+
+        MetadataRecord::UserScramCredential(credential) => {
+            let user = escape(&credential.name);
+            format!("set a SCRAM credential for user {user}")
+        }
+        MetadataRecord::RemoveUserScramCredential(removed) => {
+            let user = escape(&removed.name);
+            format!("deleted a SCRAM credential of user {user}")
+        }
+
         // It is safe to log the token ID, because only the HMAC derived from it is secret.
-        MetadataRecord::DelegationToken(token) => {
-            let (owner, id) = (
-                truncate_and_escape(&token.owner),
-                truncate_and_escape(&token.token_id),
-            );
-            Some(match before.delegation_token(&token.token_id) {
-                None => format!("created delegation token {id} for {owner}"),
-                Some(_) => format!("changed the expiry time of delegation token {id} of {owner}"),
-            })
+        MetadataRecord::DelegationToken(token) => describe_token_change(before, token),
+        MetadataRecord::RemoveDelegationToken(removed) => {
+            let id = truncate_and_escape(&removed.token_id);
+            format!("removed delegation token {id}")
         }
-        MetadataRecord::RemoveDelegationToken(removed) => Some(format!(
-            "removed delegation token {}",
-            truncate_and_escape(&removed.token_id)
-        )),
-        MetadataRecord::FeatureLevel(feature) => Some(format!(
-            "set feature {} to level {}",
-            feature.name, feature.feature_level
-        )),
-        _ => None,
+
+        _ => return None,
+    };
+
+    Some(message)
+}
+
+fn describe_token_change(before: &MetadataImage, token: &DelegationTokenRecord<'_>) -> String {
+    let owner = truncate_and_escape(&token.owner);
+    let id = truncate_and_escape(&token.token_id);
+
+    match before.delegation_token(&token.token_id) {
+        None => format!("created delegation token {id} for {owner}"),
+        Some(_) => format!("changed the expiry time of delegation token {id} of {owner}"),
     }
 }
 
-/// Returns `None` for a change of only the leader or the ISR.
+/// Describes a change of a partition's replicas. Returns `None` for a change of only the leader or the ISR.
 fn describe_reassignment(before: &MetadataImage, change: &PartitionChangeRecord) -> Option<String> {
     let lists = [
         ("replicas", &change.replicas),
         ("adding", &change.adding_replicas),
         ("removing", &change.removing_replicas),
     ];
-    let parts: Vec<String> = lists
-        .into_iter()
-        .filter_map(|(label, brokers)| Some(format!("{label} {:?}", brokers.as_ref()?)))
-        .collect();
-    let topic = before
-        .topics()
-        .by_id(change.topic_id)
-        .filter(|_| !parts.is_empty())?;
+
+    let mut changed_lists = Vec::new();
+    for (label, brokers) in lists {
+        if let Some(brokers) = brokers {
+            changed_lists.push(format!("{label} {brokers:?}"));
+        }
+    }
+    if changed_lists.is_empty() {
+        return None;
+    }
+
+    let topic = before.topics().by_id(change.topic_id)?;
     Some(format!(
         "reassigned {}-{}: {}",
         topic.name(),
         change.partition_id,
-        parts.join(", ")
+        changed_lists.join(", ")
     ))
 }
 
@@ -184,15 +213,17 @@ fn describe_acl(record: &AccessControlEntryRecord<'_>) -> Option<String> {
         record.operation,
         record.permission_type,
     ];
-    let [name, principal, host] =
-        [&record.resource_name, &record.principal, &record.host].map(|text| escape(text));
+    let name = escape(&record.resource_name);
+    let principal = escape(&record.principal);
+    let host = escape(&record.host);
+
     Acl::from_codes(codes, &name, &principal, &host).map(|acl| acl.to_string())
 }
 
-/// Escapes a name for the log. The limit leaves room for any topic name and for a typical certificate subject.
+/// Escapes a name for the log, and truncates it to [`MAX_NAME_CHARS`].
 fn escape(name: &str) -> String {
     name.chars()
-        .take(256)
+        .take(MAX_NAME_CHARS)
         .flat_map(char::escape_debug)
         .collect()
 }
@@ -203,25 +234,30 @@ fn describe_quota_change(quota: &ClientQuotaRecord<'_>) -> String {
         None => format!("the default {}", part.entity_type),
     });
     let entity = parts.collect::<Vec<_>>().join(" and ");
-    match quota.remove {
-        true => format!("removed quota {} of {entity}", quota.key),
-        false => format!("set quota {} of {entity} to {}", quota.key, quota.value),
+
+    if quota.remove {
+        format!("removed quota {} of {entity}", quota.key)
+    } else {
+        format!("set quota {} of {entity} to {}", quota.key, quota.value)
     }
 }
 
+/// Describes a config change, without the value if it is a secret.
 fn describe_config_change(config: &ConfigRecord<'_>) -> String {
     let resource = escape(&config.resource_name);
     let resource_label = match config.resource_type {
-        2 => format!("topic {resource}"),
-        4 if resource.is_empty() => "all brokers".to_owned(),
-        4 => format!("broker {resource}"),
-        32 => format!("group {resource}"),
+        TOPIC_CONFIGS => format!("topic {resource}"),
+        BROKER_CONFIGS if resource.is_empty() => "all brokers".to_owned(),
+        BROKER_CONFIGS => format!("broker {resource}"),
+        GROUP_CONFIGS => format!("group {resource}"),
         metadata::MIRROR_RESOURCE_TYPE => format!("mirror {resource}"),
         kind => format!("resource {resource} of type {kind}"),
     };
+
     let name = truncate_and_escape(&config.name);
-    let is_secret = (config.resource_type == 4 && config::is_sensitive(&config.name))
+    let is_secret = (config.resource_type == BROKER_CONFIGS && config::is_sensitive(&config.name))
         || config::is_secret_mirror_setting(&config.name);
+
     match &config.value {
         None => format!("reset {name} of {resource_label} to its default"),
         Some(_) if is_secret => format!("set {name} of {resource_label}"),

@@ -4,13 +4,15 @@
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use telemetry::{ClientMetricLabels, ClientMetricName, read_points};
+use telemetry::{ClientMetricLabels, ClientMetricName, DataPoint, read_points};
 use types::{MonotonicTime, Uuid};
 
 /// The maximum number of tracked clients. A new client evicts the least recently seen one.
 const CLIENTS_MAX: usize = 10_000;
 /// The maximum length of a name or label value.
 const MAX_TEXT_LEN: usize = 200;
+/// The number of push intervals without contact after which a client is evicted.
+const EVICTION_INTERVALS: i64 = 3;
 
 /// The metrics that a client is asked to push.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,6 +52,45 @@ struct ClientTelemetry {
     series: BTreeMap<SeriesKey, f64>,
 }
 
+impl ClientTelemetry {
+    /// Returns whether a push at `now` is too early. Half of the interval is enough, to allow for clock and network
+    /// jitter.
+    fn is_too_early(&self, now: MonotonicTime) -> bool {
+        let min_gap_ms = i64::from(self.interval_ms) / 2;
+        self.last_push
+            .is_some_and(|last_push| now < last_push.plus_millis(min_gap_ms))
+    }
+
+    fn is_active(&self, now: MonotonicTime) -> bool {
+        let timeout_ms = EVICTION_INTERVALS * i64::from(self.interval_ms);
+        now < self.last_seen.plus_millis(timeout_ms)
+    }
+
+    /// Stores a data point, unless its name or a label value is too long. A delta is added to the `previous` value.
+    fn store_point(&mut self, point: &DataPoint<'_>, previous: &BTreeMap<SeriesKey, f64>) {
+        let has_long_label = point
+            .labels
+            .iter()
+            .any(|(_, value)| value.len() > MAX_TEXT_LEN);
+        if point.name.len() > MAX_TEXT_LEN || has_long_label {
+            return;
+        }
+
+        let labels = point
+            .labels
+            .iter()
+            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+        let series: SeriesKey = (point.name.to_owned(), labels.collect());
+
+        let base = if point.is_delta {
+            previous.get(&series).copied().unwrap_or(0.0)
+        } else {
+            0.0
+        };
+        self.series.insert(series, base + point.value);
+    }
+}
+
 /// The latest pushed metrics of all clients.
 pub struct ClientTelemetryStore {
     max_series: usize,
@@ -76,6 +117,7 @@ impl ClientTelemetryStore {
         let mut clients = self.clients.lock();
         let client = get_or_insert_client(&mut clients, id, name, now);
         client.interval_ms = subscription.interval_ms;
+
         // A client may push immediately after it receives a subscription.
         client.last_push = None;
         if subscription.metrics.is_empty() {
@@ -83,58 +125,40 @@ impl ClientTelemetryStore {
         }
     }
 
-    /// Replaces the metrics that the client pushed previously.
+    /// Replaces the metrics that the client pushed previously. A terminating client may push before its interval ends.
     pub fn store_pushed_metrics(
         &self,
         id: Uuid,
         name: &str,
         subscription: Subscription,
-        is_last: bool,
+        is_terminating: bool,
         now: MonotonicTime,
         metrics: &[u8],
     ) -> Result<(), PushTelemetryError> {
         let mut clients = self.clients.lock();
-        let known: usize = clients
+
+        let other_series_count: usize = clients
             .iter()
             .filter(|(other, _)| **other != id)
             .map(|(_, client)| client.series.len())
             .sum();
+        let series_max = self.max_series.saturating_sub(other_series_count);
+
         let client = get_or_insert_client(&mut clients, id, name, now);
         client.interval_ms = subscription.interval_ms;
-        // Reject a push as too early only if less than half the interval has passed, to allow for clock and network
-        // jitter.
-        let half = i64::from(subscription.interval_ms) / 2;
-        if !is_last
-            && client
-                .last_push
-                .is_some_and(|last| now < last.plus_millis(half))
-        {
+
+        if !is_terminating && client.is_too_early(now) {
             return Err(PushTelemetryError::TooEarly);
         }
         client.last_push = Some(now);
-        let capacity = self.max_series.saturating_sub(known);
-        let before = std::mem::take(&mut client.series);
-        let read = read_points(metrics, |point| {
-            let is_short_enough = |text: &str| text.len() <= MAX_TEXT_LEN;
-            if client.series.len() >= capacity
-                || !is_short_enough(point.name)
-                || !point.labels.iter().all(|(_, value)| is_short_enough(value))
-            {
-                return;
+
+        let previous = std::mem::take(&mut client.series);
+        read_points(metrics, |point| {
+            if client.series.len() < series_max {
+                client.store_point(point, &previous);
             }
-            let labels = point
-                .labels
-                .iter()
-                .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-            let series: SeriesKey = (point.name.to_owned(), labels.collect());
-            let sum = if point.is_delta {
-                before.get(&series).copied().unwrap_or(0.0)
-            } else {
-                0.0
-            };
-            client.series.insert(series, sum + point.value);
-        });
-        read.map_err(|_| PushTelemetryError::Malformed)
+        })
+        .map_err(|_| PushTelemetryError::Malformed)
     }
 
     /// Evicts inactive clients and returns every series, grouped by metric and labeled with its client ID and instance
@@ -144,33 +168,34 @@ impl ClientTelemetryStore {
         now: MonotonicTime,
     ) -> BTreeMap<ClientMetricName, BTreeMap<ClientMetricLabels, f64>> {
         let mut clients = self.clients.lock();
-        clients.retain(|_, client| {
-            now < client
-                .last_seen
-                .plus_millis(3 * i64::from(client.interval_ms))
-        });
-        let mut all: BTreeMap<ClientMetricName, BTreeMap<ClientMetricLabels, f64>> =
-            BTreeMap::new();
+        clients.retain(|_, client| client.is_active(now));
+
+        let mut series_by_metric = BTreeMap::<_, BTreeMap<_, _>>::new();
         for (id, client) in &*clients {
             let id = id.to_string();
+            let client_labels = [
+                ("client_id", client.name.as_str()),
+                ("client_instance_id", id.as_str()),
+            ];
+
             for ((name, labels), value) in &client.series {
-                let client_labels = [
-                    ("client_id", client.name.as_str()),
-                    ("client_instance_id", id.as_str()),
-                ];
                 let labels = labels
                     .iter()
                     .map(|(key, value)| (key.as_str(), value.as_str()))
                     .chain(client_labels);
-                all.entry(ClientMetricName::new(name))
-                    .or_default()
-                    .insert(ClientMetricLabels::new(labels), *value);
+
+                let series = series_by_metric
+                    .entry(ClientMetricName::new(name))
+                    .or_default();
+                series.insert(ClientMetricLabels::new(labels), *value);
             }
         }
-        all
+
+        series_by_metric
     }
 }
 
+/// Returns a client's entry and marks it as seen. If the store is full, a new client evicts the least recently seen.
 fn get_or_insert_client<'c>(
     clients: &'c mut BTreeMap<Uuid, ClientTelemetry>,
     id: Uuid,
@@ -178,21 +203,22 @@ fn get_or_insert_client<'c>(
     now: MonotonicTime,
 ) -> &'c mut ClientTelemetry {
     if clients.len() >= CLIENTS_MAX && !clients.contains_key(&id) {
-        let oldest = clients
-            .iter()
-            .min_by_key(|(_, client)| client.last_seen)
-            .map(|(id, _)| *id);
-        oldest.map(|oldest| clients.remove(&oldest));
+        let least_recently_seen = clients.iter().min_by_key(|(_, client)| client.last_seen);
+        if let Some((&evicted_id, _)) = least_recently_seen {
+            clients.remove(&evicted_id);
+        }
     }
-    let new = || ClientTelemetry {
+
+    let client = clients.entry(id).or_insert_with(|| ClientTelemetry {
         name: String::new(),
         interval_ms: 0,
         last_seen: now,
         last_push: None,
         series: BTreeMap::new(),
-    };
-    let client = clients.entry(id).or_insert_with(new);
-    (client.last_seen, client.name) = (now, name.chars().take(MAX_TEXT_LEN).collect());
+    });
+
+    client.last_seen = now;
+    client.name = name.chars().take(MAX_TEXT_LEN).collect();
     client
 }
 

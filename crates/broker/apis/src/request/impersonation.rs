@@ -49,7 +49,12 @@ impl Impersonators {
 
         let listener = config.inter_broker_listener();
         let uses_certificates = config.security_protocol_for(listener) == SecurityProtocol::Ssl;
-        let certificate_users = value(CERTIFICATE_ONLY_USERS).filter(|_| uses_certificates);
+        let certificate_users = if uses_certificates {
+            value(CERTIFICATE_ONLY_USERS)
+        } else {
+            None
+        };
+
         let super_users = if config.has_authorizer {
             Some(SuperUsers::parse(value("super.users").unwrap_or_default())?)
         } else {

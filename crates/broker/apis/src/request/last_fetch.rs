@@ -77,9 +77,11 @@ impl LastFetchSlot {
         // The last request holds a second reference until it has its response.
         if let Some(last) = self.0.as_mut().and_then(Rc::get_mut)
             && last.version == version
-            && last.partitions.get_mut().repeat(context, requested)
         {
-            return self.0.clone();
+            let is_repeat = last.partitions.get_mut().repeat(context, requested);
+            if is_repeat {
+                return self.0.clone();
+            }
         }
 
         self.clear();

@@ -40,14 +40,20 @@ pub(crate) async fn confirm_leadership(
     claimed: BTreeSet<LeaderEpochSnapshot>,
 ) -> BTreeSet<LeaderEpochSnapshot> {
     let mut confirmed = BTreeSet::new();
-    if !claimed.is_empty() {
-        let each = async {
-            for leadership in claimed {
-                confirmed.extend(leadership.is_confirmed(manager).await.then_some(leadership));
-            }
-        };
-        let _in_time = timers.timeout(CONFIRM_TIMEOUT, each).await;
+    if claimed.is_empty() {
+        return confirmed;
     }
+
+    let confirm_all = async {
+        for leadership in claimed {
+            if leadership.is_confirmed(manager).await {
+                confirmed.insert(leadership);
+            }
+        }
+    };
+
+    // After a timeout, the entries that have been confirmed so far are still valid.
+    let _in_time = timers.timeout(CONFIRM_TIMEOUT, confirm_all).await;
     confirmed
 }
 
@@ -68,38 +74,50 @@ impl LeaderEpochSnapshot {
         topic: &'static str,
         index: i32,
     ) -> Option<LeaderEpochSnapshot> {
-        let known = image.topics().by_name(topic)?;
-        let partition = known
-            .partition(index)
-            .filter(|partition| partition.replicas.len() > 1)?;
+        let topic_image = image.topics().by_name(topic)?;
+        let partition = topic_image.partition(index)?;
+        if partition.replicas.len() <= 1 {
+            return None;
+        }
+
         Some(LeaderEpochSnapshot {
             topic,
-            topic_id: known.id(),
+            topic_id: topic_image.id(),
             index,
             epoch: partition.leader_epoch,
         })
     }
 
+    /// Queries the nodes that could be the next leader until all have confirmed this epoch. Returns `false` as soon as
+    /// one of them, or this node, knows a newer epoch.
     async fn is_confirmed(&self, manager: &ReplicaManager) -> bool {
         let mut confirmed = BTreeSet::from([manager.context.node_id]);
+
         while let Some(candidates) = self.leader_candidates(manager) {
             for node in &candidates - &confirmed {
-                match self.query_replica(manager, node).await[..] {
+                let codes = self.query_replica(manager, node).await;
+
+                // The first code is for this epoch, and the second for the next one.
+                match codes[..] {
                     [
                         ErrorCode::NotLeaderOrFollower,
                         ErrorCode::UnknownLeaderEpoch,
-                    ] => drop(confirmed.insert(node)),
+                    ] => {
+                        confirmed.insert(node);
+                    }
                     [ErrorCode::FencedLeaderEpoch, _] => return false,
                     // Retry later. The replica is either dead and about to leave the ISR, or has not learned of this
                     // leader epoch yet.
                     _ => {}
                 }
             }
+
             if candidates.is_subset(&confirmed) {
                 return true;
             }
             tokio::time::sleep(RETRY_BACKOFF).await;
         }
+
         false
     }
 
@@ -110,15 +128,18 @@ impl LeaderEpochSnapshot {
             .partitions
             .get(self.topic_id, self.index)?
             .view(self.topic_id);
+        if !replica.is_local_leader || replica.leader_epoch != self.epoch {
+            return None;
+        }
+
         let image = manager.context.quorum.borrow_image();
-        let known = image.topics().by_id(self.topic_id)?.partition(self.index)?;
-        let all = known
-            .isr
-            .iter()
-            .chain(&known.elr)
-            .chain(&replica.maximal_isr);
-        (replica.is_local_leader && replica.leader_epoch == self.epoch)
-            .then(|| all.copied().collect())
+        let partition = image.topics().by_id(self.topic_id)?.partition(self.index)?;
+
+        let mut candidates = BTreeSet::new();
+        candidates.extend(partition.isr.iter());
+        candidates.extend(partition.elr.iter());
+        candidates.extend(replica.maximal_isr.iter());
+        Some(candidates)
     }
 
     /// Sends OffsetForLeaderEpoch to `node` for both this leader epoch and the next one, and returns the two error
@@ -126,6 +147,32 @@ impl LeaderEpochSnapshot {
     /// Both epochs are needed, because the first error code alone cannot distinguish a follower from a node that no
     /// longer hosts a replica.
     async fn query_replica(&self, manager: &ReplicaManager, node: NodeId) -> Vec<ErrorCode> {
+        let Some(address) = manager.context.broker_address(node) else {
+            return Vec::new();
+        };
+
+        let request = self.epoch_query(manager.context.node_id);
+        let result = manager.context.peers.epochs.send_request(
+            &address,
+            &request,
+            EPOCH_QUERY_VERSION,
+            REPLICA_REQUEST_TIMEOUT,
+            |response| {
+                let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+                partitions
+                    .filter_map(|partition| ErrorCode::from_code(partition.error_code))
+                    .collect()
+            },
+        );
+
+        result.await.unwrap_or_else(|error| {
+            tracing::debug!(%node, %error, "failed to query a replica's leader epoch");
+            Vec::new()
+        })
+    }
+
+    /// Builds a request that lists the partition twice: with this leader epoch as the current one, and with the next.
+    fn epoch_query(&self, local_node: NodeId) -> OffsetForLeaderEpochRequest<'static> {
         let partition_request = |current_leader_epoch| OffsetForLeaderPartition {
             partition: self.index,
             current_leader_epoch,
@@ -136,34 +183,17 @@ impl LeaderEpochSnapshot {
             partition_request(self.epoch.0),
             partition_request(self.epoch.0.saturating_add(1)),
         ];
-        let topics = vec![OffsetForLeaderTopic {
+
+        let topic = OffsetForLeaderTopic {
             topic: self.topic.into(),
             partitions,
             ..Default::default()
-        }];
-        let request = OffsetForLeaderEpochRequest {
-            replica_id: manager.context.node_id.0,
-            topics,
+        };
+
+        OffsetForLeaderEpochRequest {
+            replica_id: local_node.0,
+            topics: vec![topic],
             ..Default::default()
-        };
-        let Some(address) = manager.context.broker_address(node) else {
-            return Vec::new();
-        };
-        let result = manager.context.peers.epochs.send_request(
-            &address,
-            &request,
-            EPOCH_QUERY_VERSION,
-            REPLICA_REQUEST_TIMEOUT,
-            |response| {
-                let results = response.topics.iter().flat_map(|topic| &topic.partitions);
-                results
-                    .filter_map(|end_offset| ErrorCode::from_code(end_offset.error_code))
-                    .collect()
-            },
-        );
-        result.await.unwrap_or_else(|error| {
-            tracing::debug!(%node, %error, "failed to query a replica's leader epoch");
-            Vec::new()
-        })
+        }
     }
 }

@@ -72,45 +72,55 @@ impl BrokerWatches {
     pub fn on_metadata_update(&self, image: &MetadataImage) {
         let mut brokers = self.brokers.lock();
         brokers.retain(|node, _| image.broker(*node).is_some());
-        for other in image
-            .brokers()
-            .filter(|other| other.node() != self.local_node)
-        {
-            match brokers.get_mut(&other.node()) {
-                Some(watched) if other.is_fenced() => watched.connection = None,
-                Some(watched) if watched.epoch == other.epoch() && watched.connection.is_some() => {
+
+        for other in image.brokers() {
+            let node = other.node();
+            if node == self.local_node {
+                continue;
+            }
+
+            if other.is_fenced() {
+                if let Some(watched) = brokers.get_mut(&node) {
+                    watched.connection = None;
                 }
-                None if other.is_fenced() => {}
-                Some(_) | None => {
-                    brokers.insert(other.node(), self.watch(other));
-                }
+                continue;
+            }
+
+            let is_watched = brokers.get(&node).is_some_and(|watched| {
+                watched.epoch == other.epoch() && watched.connection.is_some()
+            });
+            if !is_watched {
+                brokers.insert(node, self.watch(other));
             }
         }
     }
 
+    /// Opens an idle connection to another broker, and tracks since when that connection has been lost.
     fn watch(&self, other: &BrokerRegistration) -> WatchedBroker {
         let lost_at: Arc<Mutex<Option<MonotonicTime>>> = Arc::default();
-        let (shared, clock) = (Arc::clone(&lost_at), Arc::clone(&self.clock));
+
+        let shared_lost_at = Arc::clone(&lost_at);
+        let clock = Arc::clone(&self.clock);
         let on_event = move |event: PeerWatchEvent| {
-            let mut lost_at = shared.lock();
-            *lost_at = match event {
-                PeerWatchEvent::Connected => None,
+            let mut lost_at = shared_lost_at.lock();
+            match event {
+                PeerWatchEvent::Connected => *lost_at = None,
                 PeerWatchEvent::Closed | PeerWatchEvent::Refused { .. } => {
-                    lost_at.or_else(|| Some(clock.monotonic()))
+                    // Failed reconnections do not extend the suspicion.
+                    lost_at.get_or_insert_with(|| clock.monotonic());
                 }
-            };
+            }
         };
-        let connection = other
-            .endpoint(&self.inter_broker_listener)
-            .map(|(host, port)| {
-                self.transport.watch_for_exit(
-                    &PeerAddress {
-                        host: host.to_owned(),
-                        port,
-                    },
-                    Box::new(on_event),
-                )
-            });
+
+        let endpoint = other.endpoint(&self.inter_broker_listener);
+        let connection = endpoint.map(|(host, port)| {
+            let address = PeerAddress {
+                host: host.to_owned(),
+                port,
+            };
+            self.transport.watch_for_exit(&address, Box::new(on_event))
+        });
+
         WatchedBroker {
             epoch: other.epoch(),
             connection,
@@ -120,12 +130,19 @@ impl BrokerWatches {
 
     /// Returns whether a broker that is unfenced in `image` is suspect.
     fn has_suspects(&self, image: &MetadataImage) -> bool {
-        self.brokers.lock().iter().any(|(node, watched)| {
-            let lost_at = *watched.lost_at.lock();
-            lost_at.is_some_and(|at| self.clock.monotonic().since(at) < SUSPICION_TIMEOUT)
-                && image
-                    .broker(*node)
-                    .is_some_and(|other| other.epoch() == watched.epoch && !other.is_fenced())
+        let brokers = self.brokers.lock();
+
+        brokers.iter().any(|(node, watched)| {
+            let Some(lost_at) = *watched.lost_at.lock() else {
+                return false;
+            };
+            if self.clock.monotonic().since(lost_at) >= SUSPICION_TIMEOUT {
+                return false;
+            }
+
+            image
+                .broker(*node)
+                .is_some_and(|other| other.epoch() == watched.epoch && !other.is_fenced())
         })
     }
 }
@@ -151,7 +168,9 @@ pub(crate) fn reply_without_suspects(
     caller: &Caller,
     respond: impl FnOnce(&Arc<Broker>, &Caller) -> Reply + 'static,
 ) -> Reply {
-    let (broker, caller) = (Arc::clone(broker), caller.clone());
+    let broker = Arc::clone(broker);
+    let caller = caller.clone();
+
     Reply::Blocking(Box::pin(async move {
         // After the timeout, an outdated response is better than none.
         let _in_time = caller
@@ -163,18 +182,20 @@ pub(crate) fn reply_without_suspects(
 }
 
 async fn wait_for_no_suspects(broker: &Arc<Broker>) {
+    let watches = &broker.broker_watches;
+
     loop {
-        let notified = broker.broker_watches.no_suspects.notified();
+        // Subscribe before the check, so that no notification is lost in between.
+        let notified = watches.no_suspects.notified();
         if !has_suspect_brokers(broker) {
             return;
         }
-        if !broker
-            .broker_watches
-            .is_polling
-            .swap(true, Ordering::AcqRel)
-        {
+
+        let was_polling = watches.is_polling.swap(true, Ordering::AcqRel);
+        if !was_polling {
             tokio::task::spawn_local(poll_suspects(Arc::clone(broker)));
         }
+
         notified.await;
     }
 }
@@ -183,11 +204,10 @@ async fn poll_suspects(broker: Arc<Broker>) {
     while has_suspect_brokers(&broker) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    broker
-        .broker_watches
-        .is_polling
-        .store(false, Ordering::Release);
-    broker.broker_watches.no_suspects.notify_waiters();
+
+    let watches = &broker.broker_watches;
+    watches.is_polling.store(false, Ordering::Release);
+    watches.no_suspects.notify_waiters();
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 //! To avoid this, responses report the new leaders immediately but keep listing the fenced broker for one session
 //! timeout. Apache Kafka also lists a dead broker for one session timeout.
 
-use metadata::{BrokerRegistration, MetadataImage};
+use metadata::MetadataImage;
 use network::ClientSoftware;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -16,9 +16,17 @@ use types::{Clock, MonotonicTime, NodeId};
 pub struct RecentlyFencedBrokers {
     clock: Arc<dyn Clock>,
     retention_ms: i64,
-    /// For each broker, the time until which it is still listed in Metadata responses after being fenced. `None` if the
-    /// broker is active.
-    brokers: Mutex<BTreeMap<NodeId, Option<MonotonicTime>>>,
+    brokers: Mutex<BTreeMap<NodeId, Listing>>,
+}
+
+/// Why a broker is listed in Metadata responses.
+#[derive(Clone, Copy)]
+enum Listing {
+    Active,
+    /// The broker is fenced, and stays listed until this time.
+    Fenced {
+        until: MonotonicTime,
+    },
 }
 
 impl RecentlyFencedBrokers {
@@ -35,22 +43,38 @@ impl RecentlyFencedBrokers {
     pub fn on_metadata_update(&self, image: &MetadataImage) {
         let until = self.clock.monotonic().plus_millis(self.retention_ms);
         let mut brokers = self.brokers.lock();
-        let state = |broker: &BrokerRegistration| match brokers.get(&broker.node()) {
-            _ if broker.is_shutting_down() => None,
-            _ if !broker.is_fenced() => Some((broker.node(), None)),
-            known => known.map(|listed| (broker.node(), listed.or(Some(until)))),
-        };
-        let now: BTreeMap<_, _> = image.brokers().filter_map(state).collect();
-        *brokers = now;
+
+        let mut updated = BTreeMap::new();
+        for broker in image.brokers() {
+            if broker.is_shutting_down() {
+                continue;
+            }
+
+            let listing = if broker.is_fenced() {
+                match brokers.get(&broker.node()) {
+                    Some(Listing::Active) => Listing::Fenced { until },
+                    Some(already_fenced @ Listing::Fenced { .. }) => *already_fenced,
+                    // The broker was never seen active, or it shut down in a controlled way.
+                    None => continue,
+                }
+            } else {
+                Listing::Active
+            };
+            updated.insert(broker.node(), listing);
+        }
+
+        *brokers = updated;
     }
 
     /// Returns whether a fenced broker should still be listed in Metadata responses.
     pub(crate) fn is_listed(&self, node: NodeId) -> bool {
         let now = self.clock.monotonic();
-        self.brokers
-            .lock()
-            .get(&node)
-            .is_some_and(|until| until.is_none_or(|until| now < until))
+
+        match self.brokers.lock().get(&node) {
+            Some(Listing::Active) => true,
+            Some(Listing::Fenced { until }) => now < *until,
+            None => false,
+        }
     }
 }
 

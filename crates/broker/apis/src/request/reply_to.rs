@@ -39,18 +39,17 @@ impl ReplyTo {
             &mut writer,
         )
         .map_err(|error| {
-            format!(
-                "failed to encode the {} v{} response: {error}",
-                self.key.name(),
-                self.version
-            )
+            let name = self.key.name();
+            let version = self.version;
+            format!("failed to encode the {name} v{version} response: {error}")
         })?;
+
         assert_eq!(
             writer.splices.len(),
             files.len(),
             "each record set that is sent from a file should have a file range"
         );
-        let files = writer.splices.iter().zip(files).map(|(splice, range)| {
+        let file_splices = writer.splices.iter().zip(files).map(|(splice, range)| {
             assert_eq!(
                 splice.len, range.len,
                 "each file range should have the same length as the record set that it provides"
@@ -62,8 +61,9 @@ impl ReplyTo {
                 len: range.len,
             }
         });
+
         Ok(OutgoingResponse {
-            files: files.collect(),
+            files: file_splices.collect(),
             bytes: writer.buf,
             has_error: response.has_error(),
             is_inter_broker: false,
@@ -79,6 +79,7 @@ pub(crate) async fn await_response(caller: &Caller, mut reply: Reply) -> Option<
     while let Reply::Blocking(undecided) = reply {
         reply = undecided.await;
     }
+
     match reply {
         Reply::Blocking(_) => unreachable!("a blocking reply should already have been resolved"),
         Reply::RespondAndClose(..) => {

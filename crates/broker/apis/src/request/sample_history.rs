@@ -7,8 +7,28 @@ use parking_lot::Mutex;
 use protocol::broker_history::{BrokerHistory, BrokerSample};
 use std::collections::VecDeque;
 
-/// The step and the retention of each resolution, in ms, finest first. Each step is a multiple of the first.
-const RESOLUTIONS: [(i64, i64); 3] = [(5_000, 900_000), (20_000, 3_600_000), (300_000, 86_400_000)];
+/// How often a sample is kept, and for how long.
+#[derive(Clone, Copy)]
+struct Resolution {
+    step_ms: i64,
+    retention_ms: i64,
+}
+
+/// The resolutions, finest first. Each step is a multiple of the first.
+const RESOLUTIONS: [Resolution; 3] = [
+    Resolution {
+        step_ms: 5_000,
+        retention_ms: 900_000,
+    },
+    Resolution {
+        step_ms: 20_000,
+        retention_ms: 3_600_000,
+    },
+    Resolution {
+        step_ms: 300_000,
+        retention_ms: 86_400_000,
+    },
+];
 
 /// A broker's recent samples.
 #[derive(Default)]
@@ -27,56 +47,71 @@ impl SampleRing {
             .back()
             .is_none_or(|last| last.at_ms / step_ms != now_ms / step_ms)
     }
+
+    /// Adds a sample and drops the expired ones, unless the ring already has a sample for this step.
+    fn record(&mut self, sample: BrokerSample, resolution: Resolution) {
+        let Resolution {
+            step_ms,
+            retention_ms,
+        } = resolution;
+
+        let brokers_online = match self.min_brokers_online.take() {
+            Some(min_online) => min_online.min(sample.brokers_online),
+            None => sample.brokers_online,
+        };
+        if !self.is_due(sample.at_ms, step_ms) {
+            self.min_brokers_online = Some(brokers_online);
+            return;
+        }
+
+        // This also drops samples from the future, which exist if the clock has moved backward.
+        let current_step = sample.at_ms / step_ms;
+        let retained_steps = (current_step - retention_ms / step_ms)..current_step;
+        self.samples
+            .retain(|old| retained_steps.contains(&(old.at_ms / step_ms)));
+
+        self.samples.push_back(BrokerSample {
+            brokers_online,
+            ..sample
+        });
+    }
 }
 
 impl SampleHistory {
     /// Returns whether a sample should be taken at `now_ms`, in ms since the Unix epoch.
     pub fn is_due(&self, now_ms: i64) -> bool {
-        self.0.lock()[0].is_due(now_ms, RESOLUTIONS[0].0)
+        self.0.lock()[0].is_due(now_ms, RESOLUTIONS[0].step_ms)
     }
 
     /// Adds a sample to each resolution that has none for the sample's step yet.
     pub fn record(&self, sample: BrokerSample) {
-        for (ring, (step_ms, retention_ms)) in self.0.lock().iter_mut().zip(RESOLUTIONS) {
-            let brokers_online = sample
-                .brokers_online
-                .min(ring.min_brokers_online.take().unwrap_or(u64::MAX));
-            if !ring.is_due(sample.at_ms, step_ms) {
-                ring.min_brokers_online = Some(brokers_online);
-                continue;
-            }
-            // This also drops samples from the future, which exist if the clock has moved backward.
-            let step = sample.at_ms / step_ms;
-            ring.samples.retain(|old| {
-                (step - retention_ms / step_ms..step).contains(&(old.at_ms / step_ms))
-            });
-            ring.samples.push_back(BrokerSample {
-                brokers_online,
-                ..sample
-            });
+        let mut rings = self.0.lock();
+
+        for (ring, resolution) in rings.iter_mut().zip(RESOLUTIONS) {
+            ring.record(sample, resolution);
         }
     }
 
     /// Returns the samples of the last `period_ms`, at the finest resolution that is retained for so long.
     pub(crate) fn last(&self, period_ms: i64) -> BrokerHistory {
-        let covering = RESOLUTIONS
+        let coarsest = RESOLUTIONS.len() - 1;
+        let index = RESOLUTIONS
             .iter()
-            .position(|(_, retention_ms)| *retention_ms >= period_ms);
-        let index = covering.unwrap_or(RESOLUTIONS.len() - 1);
-        let step_ms = RESOLUTIONS[index].0;
-        let rings = self.0.lock();
-        let all = &rings[index].samples;
+            .position(|resolution| resolution.retention_ms >= period_ms)
+            .unwrap_or(coarsest);
+        let step_ms = RESOLUTIONS[index].step_ms;
+
         // A rate needs the sample before the period too.
         let count = usize::try_from(period_ms / step_ms + 1).unwrap_or(0);
-        let samples = all
-            .iter()
-            .skip(all.len().saturating_sub(count))
-            .copied()
-            .collect();
+
+        let rings = self.0.lock();
+        let samples = &rings[index].samples;
+        let first = samples.len().saturating_sub(count);
+
         BrokerHistory {
             step_ms,
             latency_bounds_us: telemetry::BUCKET_BOUNDS_US,
-            samples,
+            samples: samples.iter().skip(first).copied().collect(),
         }
     }
 }

@@ -48,6 +48,7 @@ impl SaslSessionState {
         if matches!(key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) {
             return Ok(());
         }
+
         if !self.is_authenticated() && key != ApiKey::ApiVersions {
             return Err(format!(
                 "received a {} request before the client authenticated",
@@ -55,12 +56,13 @@ impl SaslSessionState {
             )
             .into());
         }
-        match self.reauth_deadline {
-            Some(ends) if ends <= now => {
-                Err("the SASL session expired and the client did not re-authenticate".into())
-            }
-            _ => Ok(()),
+
+        let has_expired = self.reauth_deadline.is_some_and(|deadline| deadline <= now);
+        if has_expired {
+            return Err("the SASL session expired and the client did not re-authenticate".into());
         }
+
+        Ok(())
     }
 
     /// Returns whether the next frame is a raw SASL token rather than a request.

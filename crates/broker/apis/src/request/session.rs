@@ -7,6 +7,7 @@ use crate::request::reply_to::ReplyTo;
 use crate::request::sasl_state::{SaslSessionState, VerifiedLogin};
 use crate::request::throttle::ClientQuotaManager;
 use coordinator_runtime::Coordinators;
+use coordinator_runtime::share_partitions::ConnectionShareSessions;
 use network::{ProtocolError, TimerPool};
 use partition::partition::Partition;
 use protocol::ApiKey;
@@ -84,7 +85,7 @@ pub struct Session {
     /// certificate maps to no principal.
     rejection_reason: Option<Box<str>>,
     /// The share group members that fetch on this connection.
-    share_members: Option<Box<coordinator_runtime::share_partitions::ConnectionShareSessions>>,
+    share_members: Option<Box<ConnectionShareSessions>>,
     /// The last Fetch without a session. It was authorized for `identity`, so a new principal or address clears it.
     last_fetch: LastFetchSlot,
     /// Each pending fetch that reads ahead holds another reference.
@@ -110,6 +111,7 @@ impl Session {
             forwarded_attempt: None,
             impersonator: None,
         };
+
         Self {
             identity: Arc::new(identity),
             sasl: None,
@@ -143,27 +145,22 @@ impl Session {
         auth_method: AuthenticationMethod,
     ) {
         let identity = Arc::make_mut(&mut self.identity);
-        (identity.principal, identity.auth_method) = (principal, auth_method);
+        identity.principal = principal;
+        identity.auth_method = auth_method;
 
         self.last_fetch.clear();
     }
 
     /// Attributes all further requests on the connection to the user of a SASL login.
-    pub(crate) fn apply_login(
-        &mut self,
-        VerifiedLogin {
-            user,
-            method,
-            reauth_deadline,
-        }: VerifiedLogin,
-    ) {
+    pub(crate) fn apply_login(&mut self, login: VerifiedLogin) {
         if let Some(sasl) = self.sasl() {
-            (sasl.user, sasl.reauth_deadline) = (Some(user.clone()), reauth_deadline);
+            sasl.user = Some(login.user.clone());
+            sasl.reauth_deadline = login.reauth_deadline;
         }
 
         // Re-authentication extends the impersonator's login, and must not give the connection its permissions back.
         if self.identity.impersonator.is_none() {
-            self.set_principal(Principal::user(user), method);
+            self.set_principal(Principal::user(login.user), login.method);
         }
     }
 
@@ -201,10 +198,13 @@ impl Session {
         key: ApiKey,
         now: MonotonicTime,
     ) -> Result<(), ProtocolError> {
-        match (&self.rejection_reason, &self.sasl) {
-            (Some(reason), _) => Err(reason.to_string().into()),
-            (None, Some(login)) => login.check_request_allowed(key, now),
-            (None, None) => Ok(()),
+        if let Some(reason) = &self.rejection_reason {
+            return Err(reason.to_string().into());
+        }
+
+        match &self.sasl {
+            Some(sasl) => sasl.check_request_allowed(key, now),
+            None => Ok(()),
         }
     }
 
@@ -212,12 +212,9 @@ impl Session {
     pub fn share_members(
         &mut self,
         coordinators: &Arc<Coordinators>,
-    ) -> &mut coordinator_runtime::share_partitions::ConnectionShareSessions {
-        self.share_members.get_or_insert_with(|| {
-            Box::new(
-                coordinator_runtime::share_partitions::ConnectionShareSessions::new(coordinators),
-            )
-        })
+    ) -> &mut ConnectionShareSessions {
+        self.share_members
+            .get_or_insert_with(|| Box::new(ConnectionShareSessions::new(coordinators)))
     }
 
     /// Remembers a Fetch without a session. See [`LastFetchSlot::remember`].
@@ -235,8 +232,11 @@ impl Session {
     pub(crate) fn register_continuation(&mut self, max: usize) -> Option<Rc<()>> {
         let counter = self.continuations.get_or_insert_default();
         let pending = Rc::strong_count(counter) - 1;
+        if pending >= max {
+            return None;
+        }
 
-        (pending < max).then(|| Rc::clone(counter))
+        Some(Rc::clone(counter))
     }
 
     /// Returns whether the connection was accepted by a controller listener.
@@ -256,6 +256,7 @@ impl Session {
         if self.identity.client_id != client_id {
             client_id.clone_into(&mut Arc::make_mut(&mut self.identity).client_id);
         }
+
         Caller::new(
             Arc::clone(&self.identity),
             to,

@@ -40,19 +40,23 @@ pub struct ClientQuotaManager {
 /// Builds the quota table from the cluster metadata.
 pub fn build_quota_table(image: &MetadataImage) -> QuotaTable {
     let mut table = QuotaTable::default();
+
     for entity in image.quota_entities() {
         let parts = entity
             .iter()
             .map(|(kind, name)| Some((EntityKind::from_name(kind)?, name.clone())));
+
         // Skip quotas with an unknown entity type, which another software version may have written. They cannot match
         // any client of this node.
         let Some(parts) = parts.collect::<Option<Entity>>() else {
             continue;
         };
-        image
-            .entity_quotas(entity)
-            .for_each(|(name, value)| table.set(&parts, name, value));
+
+        for (name, value) in image.entity_quotas(entity) {
+            table.set(&parts, name, value);
+        }
     }
+
     table
 }
 
@@ -72,8 +76,9 @@ impl ClientQuotaManager {
 
     /// Applies the quotas in `image`.
     pub fn on_metadata_update(&self, image: &MetadataImage) {
-        self.is_enabled
-            .store(image.quota_entities().next().is_some(), Ordering::Release);
+        let has_quotas = image.quota_entities().next().is_some();
+        self.is_enabled.store(has_quotas, Ordering::Release);
+
         let table = build_quota_table(image);
         *self.table.write() = table;
     }
@@ -133,17 +138,20 @@ impl ClientQuotaManager {
         else {
             return Ok(());
         };
+
+        let client_handles_error = strict_mutation_quota_min_version(caller.api_key())
+            .is_some_and(|min_version| caller.version() >= min_version);
+
         let mut meters = self.meters.lock();
-        let wait = meters.mutation_throttle_time(now, limit.clone());
-        let knows =
-            |(key, since): &(ApiKey, i16)| *key == caller.api_key() && caller.version() >= *since;
-        if !wait.is_zero() && CONTROLLER_MUTATION_APIS.iter().any(knows) {
+        let throttle_time = meters.mutation_throttle_time(now, limit.clone());
+        if client_handles_error && !throttle_time.is_zero() {
             let reason = format!(
                 "controller_mutation_rate quota exceeded; throttled for {} ms",
-                wait.as_millis()
+                throttle_time.as_millis()
             );
             return Err(ApiError::new(ErrorCode::ThrottlingQuotaExceeded, reason));
         }
+
         meters.record_mutations(now, limit, partitions as f64);
         Ok(())
     }
@@ -197,6 +205,7 @@ impl QuotaUsage {
                 self.charge_and_throttle(None);
                 Reply::NoResponse
             }
+
             Reply::Deferred(pending) => Reply::Deferred(Box::pin(async move {
                 let mut response = self.track_busy_time(pending).await;
                 if let Some(outgoing) = &mut response {
@@ -208,8 +217,9 @@ impl QuotaUsage {
                 let reply = self.track_busy_time(undecided).await;
                 self.apply_to(reply)
             })),
+
             // The connection is closing, so there is no client left to throttle.
-            last @ (Reply::RespondAndClose(..) | Reply::Close(_)) => last,
+            closing @ (Reply::RespondAndClose(..) | Reply::Close(_)) => closing,
         }
     }
 
@@ -223,49 +233,81 @@ impl QuotaUsage {
         .await
     }
 
+    /// Counts the request against the client's quotas. If one is exceeded, mutes the connection and sets the throttle
+    /// time in the response. Requests from other brokers are exempt.
     fn charge_and_throttle(&self, response: Option<&mut OutgoingResponse>) {
-        if response
-            .as_ref()
-            .is_some_and(|response| response.is_inter_broker)
+        if let Some(response) = &response
+            && response.is_inter_broker
         {
             return;
         }
-        let (now, quotas) = (self.accounting.clock.monotonic(), &self.accounting.quotas);
-        let count =
-            |quota: QuotaType, amount: f64| quotas.record(now, quota, &self.identity, amount);
-        let for_time = count(
+
+        let now = self.accounting.clock.monotonic();
+        let busy_percentage = self.busy_time.as_secs_f64() * 100.0;
+        let request_time_throttle = self.accounting.quotas.record(
+            now,
             QuotaType::RequestPercentage,
-            self.busy_time.as_secs_f64() * 100.0,
+            &self.identity,
+            busy_percentage,
         );
-        let for_rest = match self.key {
-            ApiKey::Fetch | ApiKey::ShareFetch => count(
-                QuotaType::ConsumerByteRate,
-                response.as_ref().map_or(0, |response| response.wire_len()) as f64,
-            ),
-            key if CONTROLLER_MUTATION_APIS
-                .iter()
-                .any(|(mutation, _)| *mutation == key) =>
-            {
-                let limit = quotas.client_quota(QuotaType::ControllerMutationRate, &self.identity);
-                limit.map_or(Duration::ZERO, |limit| {
-                    quotas.meters.lock().mutation_throttle_time(now, limit)
-                })
-            }
-            _ => Duration::ZERO,
-        };
-        let wait = for_time.max(for_rest);
-        let throttle_time = wait.max(self.produce_throttle_time);
+        let api_throttle = self.charge_api_quota(now, response.as_deref());
+
+        // The connection was already muted for the produced bytes when the request arrived.
+        let mute_time = request_time_throttle.max(api_throttle);
+        let throttle_time = mute_time.max(self.produce_throttle_time);
         if throttle_time.is_zero() {
             return;
         }
+
         self.accounting.metrics.throttled_requests.add(1);
-        if !wait.is_zero() {
-            self.connection_throttle.extend(wait);
+        if !mute_time.is_zero() {
+            self.connection_throttle.extend(mute_time);
         }
         if let Some(response) = response {
             response.raise_throttle_time(throttle_time);
         }
     }
+
+    /// Returns the throttle time from the quota that is specific to the request's API, if there is one. A fetch is
+    /// charged for the size of its response here, whereas the controller has already charged mutations.
+    fn charge_api_quota(
+        &self,
+        now: MonotonicTime,
+        response: Option<&OutgoingResponse>,
+    ) -> Duration {
+        let quotas = &self.accounting.quotas;
+
+        if matches!(self.key, ApiKey::Fetch | ApiKey::ShareFetch) {
+            let bytes = response.map_or(0, |response| response.wire_len());
+            return quotas.record(
+                now,
+                QuotaType::ConsumerByteRate,
+                &self.identity,
+                bytes as f64,
+            );
+        }
+
+        let is_mutation = CONTROLLER_MUTATION_APIS
+            .iter()
+            .any(|(api, _)| *api == self.key);
+        if is_mutation
+            && let Some(limit) =
+                quotas.client_quota(QuotaType::ControllerMutationRate, &self.identity)
+        {
+            return quotas.meters.lock().mutation_throttle_time(now, limit);
+        }
+
+        Duration::ZERO
+    }
+}
+
+/// Returns the version from which clients of `key` handle THROTTLING_QUOTA_EXCEEDED, or `None` if the API does not
+/// count against the `controller_mutation_rate` quota.
+fn strict_mutation_quota_min_version(key: ApiKey) -> Option<i16> {
+    let (_, min_version) = CONTROLLER_MUTATION_APIS
+        .iter()
+        .find(|(api, _)| *api == key)?;
+    Some(*min_version)
 }
 
 #[cfg(test)]

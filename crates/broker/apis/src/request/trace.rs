@@ -155,18 +155,21 @@ impl RequestTrace {
         self.enter_at(RequestPhase::Send, now);
     }
 
-    /// Counts the request, which gets no response, and ends the trace.
-    pub(crate) fn on_no_response(&self, failed: bool) {
+    /// Counts the request, which succeeded but gets no response, and ends the trace.
+    pub(crate) fn on_no_response(&self) {
+        let failed = false;
         let now = self.count_request(failed);
-        let outcome = if failed {
-            Outcome::Closed
-        } else {
-            Outcome::Completed
-        };
-        self.end(outcome, now);
+        self.end(Outcome::Completed, now);
     }
 
-    /// Returns the current time.
+    /// Counts the request, for which the node closes the connection instead of responding, and ends the trace.
+    pub(crate) fn on_closed(&self) {
+        let failed = true;
+        let now = self.count_request(failed);
+        self.end(Outcome::Closed, now);
+    }
+
+    /// Counts the request and its latency so far. Returns the current time.
     fn count_request(&self, failed: bool) -> MonotonicTime {
         let now = self.accounting.clock.monotonic();
         self.accounting
@@ -185,9 +188,8 @@ impl RequestTrace {
         let requests = &self.accounting.metrics.requests;
         requests.record_phases(self.kind.get(), &self.durations.borrow());
 
-        if requests
-            .slow_threshold()
-            .is_some_and(|threshold| self.latency() >= threshold)
+        if let Some(threshold) = requests.slow_threshold()
+            && self.latency() >= threshold
         {
             self.log_as_slow(outcome);
         }

@@ -2,8 +2,9 @@
 //! Kafka. MirrorMaker continues after that error, whereas it treats a closed connection as a failure.
 
 use crate::api::reply_via_controller;
+use crate::request::authorization::acl_from_record;
 use crate::request::caller::Caller;
-use authorizer::{Acl, AclFilter, PatternType, ResourceType};
+use authorizer::AclFilter;
 use network::Reply;
 use node_context::NodeContext;
 use protocol::messages::create_acls_request::CreateAclsRequest;
@@ -28,21 +29,22 @@ const UNKNOWN_ENUM_CODE: i8 = 0;
 /// The controller timeout. As in Kafka, these requests have no timeout field.
 const TIMEOUT_MS: i32 = 30_000;
 
+/// Handles DescribeAcls.
 pub(crate) fn describe(
     context: &NodeContext,
     caller: &Caller,
     request: &DescribeAclsRequest<'_>,
 ) -> Reply {
-    let r = request;
     let codes = [
-        r.resource_type_filter,
-        r.pattern_type_filter,
-        r.operation,
-        r.permission_type,
+        request.resource_type_filter,
+        request.pattern_type_filter,
+        request.operation,
+        request.permission_type,
     ];
     if codes.contains(&UNKNOWN_ENUM_CODE) {
         return close_connection(caller);
     }
+
     if !caller.has_authorizer() {
         return caller.reply_now(&DescribeAclsResponse {
             error_code: SECURITY_DISABLED_CODE,
@@ -50,11 +52,16 @@ pub(crate) fn describe(
             ..DescribeAclsResponse::default()
         });
     }
-    let text = |text: &Option<Cow<'_, str>>| text.as_deref().map(Box::from);
-    let texts = [&r.resource_name_filter, &r.principal_filter, &r.host_filter].map(text);
-    let Some(filter) = AclFilter::from_codes(codes, texts) else {
+
+    let patterns = [
+        request.resource_name_filter.as_deref().map(Box::from),
+        request.principal_filter.as_deref().map(Box::from),
+        request.host_filter.as_deref().map(Box::from),
+    ];
+    let Some(filter) = AclFilter::from_codes(codes, patterns) else {
         return close_connection(caller);
     };
+
     caller.reply_now(&DescribeAclsResponse {
         error_message: None,
         resources: matching_acls(context, &filter),
@@ -64,65 +71,66 @@ pub(crate) fn describe(
 
 /// Returns the ACLs that match a filter, grouped by resource.
 fn matching_acls(context: &NodeContext, filter: &AclFilter) -> Vec<DescribeAclsResource<'static>> {
-    let mut resources: BTreeMap<
-        (ResourceType, Box<str>, PatternType),
-        Vec<AclDescription<'static>>,
-    > = BTreeMap::new();
-    for r in context.image().acls() {
-        let codes = [
-            r.resource_type,
-            r.pattern_type,
-            r.operation,
-            r.permission_type,
-        ];
-        let acl = Acl::from_codes(codes, &r.resource_name, &r.principal, &r.host);
-        let Some(acl) = acl.filter(|acl| filter.matches(acl)) else {
+    let mut acls_by_resource = BTreeMap::<_, Vec<_>>::new();
+
+    for record in context.image().acls() {
+        let Some(acl) = acl_from_record(record) else {
             continue;
         };
-        resources
-            .entry((acl.resource_type, acl.name, acl.pattern))
+        if !filter.matches(&acl) {
+            continue;
+        }
+
+        let resource = (acl.resource_type, acl.name, acl.pattern);
+        let description = AclDescription {
+            principal: Cow::Owned(acl.principal.into()),
+            host: Cow::Owned(acl.host.into()),
+            operation: acl.operation.code(),
+            permission_type: acl.permission.code(),
+            ..AclDescription::default()
+        };
+        acls_by_resource
+            .entry(resource)
             .or_default()
-            .push(AclDescription {
-                principal: Cow::Owned(acl.principal.into()),
-                host: Cow::Owned(acl.host.into()),
-                operation: acl.operation.code(),
-                permission_type: acl.permission.code(),
-                ..AclDescription::default()
-            });
+            .push(description);
     }
-    let described =
-        resources
-            .into_iter()
-            .map(|((kind, name, pattern), acls)| DescribeAclsResource {
-                resource_type: kind.code(),
+
+    acls_by_resource
+        .into_iter()
+        .map(
+            |((resource_type, name, pattern), acls)| DescribeAclsResource {
+                resource_type: resource_type.code(),
                 resource_name: Cow::Owned(name.into()),
                 pattern_type: pattern.code(),
                 acls,
                 ..DescribeAclsResource::default()
-            });
-    described.collect()
+            },
+        )
+        .collect()
 }
 
+/// Handles CreateAcls.
 pub(crate) fn create(
     context: &Arc<NodeContext>,
     caller: &Caller,
     request: CreateAclsRequest<'_>,
 ) -> Reply {
-    let mut acls = request.creations.iter();
-    if acls.any(|a| {
-        [
-            a.resource_type,
-            a.resource_pattern_type,
-            a.operation,
-            a.permission_type,
-        ]
-        .contains(&UNKNOWN_ENUM_CODE)
-    }) {
-        return close_connection(caller);
+    for creation in &request.creations {
+        let codes = [
+            creation.resource_type,
+            creation.resource_pattern_type,
+            creation.operation,
+            creation.permission_type,
+        ];
+        if codes.contains(&UNKNOWN_ENUM_CODE) {
+            return close_connection(caller);
+        }
     }
+
     if caller.has_authorizer() {
         return reply_via_controller(context, caller, TIMEOUT_MS, request.into_owned());
     }
+
     let error_result = AclCreationResult {
         error_code: SECURITY_DISABLED_CODE,
         error_message: Some(Cow::Borrowed(NO_AUTHORIZER_FOR_ALTER)),
@@ -134,26 +142,28 @@ pub(crate) fn create(
     })
 }
 
+/// Handles DeleteAcls.
 pub(crate) fn delete(
     context: &Arc<NodeContext>,
     caller: &Caller,
     request: DeleteAclsRequest<'_>,
 ) -> Reply {
-    let mut filters = request.filters.iter();
-    if filters.any(|f| {
-        [
-            f.resource_type_filter,
-            f.pattern_type_filter,
-            f.operation,
-            f.permission_type,
-        ]
-        .contains(&UNKNOWN_ENUM_CODE)
-    }) {
-        return close_connection(caller);
+    for filter in &request.filters {
+        let codes = [
+            filter.resource_type_filter,
+            filter.pattern_type_filter,
+            filter.operation,
+            filter.permission_type,
+        ];
+        if codes.contains(&UNKNOWN_ENUM_CODE) {
+            return close_connection(caller);
+        }
     }
+
     if caller.has_authorizer() {
         return reply_via_controller(context, caller, TIMEOUT_MS, request.into_owned());
     }
+
     let error_result = DeleteAclsFilterResult {
         error_code: SECURITY_DISABLED_CODE,
         error_message: Some(Cow::Borrowed(NO_AUTHORIZER_FOR_ALTER)),

@@ -12,6 +12,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::{ApiError, ErrorCode, TopicPartition};
 
+/// Starts each requested move, and responds with one error code per partition.
 pub(crate) fn handle(
     manager: &ReplicaManager,
     caller: &Caller,
@@ -19,21 +20,16 @@ pub(crate) fn handle(
 ) -> Reply {
     // A topic may be listed under several directories but appears once in the response.
     let mut results: BTreeMap<&str, Vec<AlterReplicaLogDirPartitionResult>> = BTreeMap::new();
+
     for dir in &request.dirs {
         for topic in &dir.topics {
-            let partitions = topic.partitions.iter().map(|index| {
-                let started = start_replica_move(manager, &dir.path, &topic.name, *index).inspect_err(|error| {
-                    tracing::info!(topic = %telemetry::truncate_and_escape(&topic.name), index, %error, "failed to move a replica to another log directory");
-                });
-                AlterReplicaLogDirPartitionResult {
-                    partition_index: *index,
-                    error_code: started.map_or_else(|error| error.code, |()| ErrorCode::None).code(),
-                    ..AlterReplicaLogDirPartitionResult::default()
-                }
-            });
-            results.entry(&topic.name).or_default().extend(partitions);
+            let partitions = results.entry(&topic.name).or_default();
+            for &index in &topic.partitions {
+                partitions.push(alter_replica_dir(manager, &dir.path, &topic.name, index));
+            }
         }
     }
+
     let results = results
         .into_iter()
         .map(|(name, partitions)| AlterReplicaLogDirTopicResult {
@@ -47,6 +43,34 @@ pub(crate) fn handle(
     })
 }
 
+/// Starts one move, and logs the reason for a failure, because the response has only the error code.
+fn alter_replica_dir(
+    manager: &ReplicaManager,
+    path: &str,
+    topic: &str,
+    index: i32,
+) -> AlterReplicaLogDirPartitionResult {
+    let code = match start_replica_move(manager, path, topic, index) {
+        Ok(()) => ErrorCode::None,
+        Err(error) => {
+            tracing::info!(
+                topic = %telemetry::truncate_and_escape(topic),
+                index,
+                %error,
+                "failed to move a replica to another log directory"
+            );
+            error.code
+        }
+    };
+
+    AlterReplicaLogDirPartitionResult {
+        partition_index: index,
+        error_code: code.code(),
+        ..AlterReplicaLogDirPartitionResult::default()
+    }
+}
+
+/// Starts moving this node's replica of a partition to the log directory at `path`.
 fn start_replica_move(
     manager: &ReplicaManager,
     path: &str,
@@ -59,47 +83,47 @@ fn start_replica_move(
             "topic name is too long: the future replica's directory name would exceed 255 bytes";
         return Err(ApiError::new(ErrorCode::InvalidTopicException, reason));
     }
-    let to = manager.partitions.dir_index_by_path(path).ok_or_else(|| {
+
+    let Some(target_dir) = manager.partitions.dir_index_by_path(path) else {
         let reason = format!(
             "{} is not listed in log.dirs",
             telemetry::truncate_and_escape(path)
         );
-        ApiError::new(ErrorCode::LogDirNotFound, reason)
-    })?;
-    if manager.log_dirs[to].is_offline() {
-        return Err(ApiError::new(
-            ErrorCode::KafkaStorageError,
-            format!("log directory {path} is offline"),
-        ));
+        return Err(ApiError::new(ErrorCode::LogDirNotFound, reason));
+    };
+    if manager.log_dirs[target_dir].is_offline() {
+        let reason = format!("log directory {path} is offline");
+        return Err(ApiError::new(ErrorCode::KafkaStorageError, reason));
     }
-    let partition = manager
-        .partition_by_name(topic, index)
-        .inspect_err(|error| {
+
+    let partition = match manager.partition_by_name(topic, index) {
+        Ok(partition) => partition,
+        Err(error) if error.code == ErrorCode::NotLeaderOrFollower => {
             // Remember the requested log directory for later, because `kafka-reassign-partitions` sends this request
             // before this node hosts the replica.
-            if error.code == ErrorCode::NotLeaderOrFollower {
-                manager.partitions.set_preferred_dir(tp.clone(), to);
-            }
-        })?;
+            manager.partitions.set_preferred_dir(tp, target_dir);
+            return Err(error);
+        }
+        Err(error) => return Err(error),
+    };
+
     if manager.log_dirs[partition.log_dir_index()].is_offline() {
-        return Err(ApiError::new(
-            ErrorCode::KafkaStorageError,
-            "the replica is in an offline log dir",
-        ));
+        let reason = "the replica is in an offline log dir";
+        return Err(ApiError::new(ErrorCode::KafkaStorageError, reason));
     }
     if partition.is_tiered() {
         let reason = "replicas of topics with tiered storage cannot be moved between log dirs";
         return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
     }
-    let id = manager
-        .context
-        .image()
-        .topics()
-        .by_name(topic)
-        .map(metadata::TopicImage::id);
-    let id = id.ok_or_else(|| {
-        ApiError::new(ErrorCode::UnknownTopicOrPartition, "the topic was deleted")
-    })?;
-    manager.partitions.request_move((id, index), &partition, to);
+
+    let image = manager.context.image();
+    let Some(topic_id) = image.topics().by_name(topic).map(metadata::TopicImage::id) else {
+        let reason = "the topic was deleted";
+        return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, reason));
+    };
+
+    manager
+        .partitions
+        .request_move((topic_id, index), &partition, target_dir);
     Ok(())
 }

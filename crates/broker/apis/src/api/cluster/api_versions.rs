@@ -5,6 +5,7 @@ use crate::api::configs::describe_configs::resource::CLIENT_METRICS;
 use crate::request::caller::{Caller, PrincipalAndHost};
 use crate::request::reply_to::ReplyTo;
 use crate::request::session::Session;
+use metadata::MetadataImage;
 use network::{ClientSoftware, ConnectionContext, Reply};
 use node_context::NodeContext;
 use protocol::ApiKey;
@@ -15,62 +16,88 @@ use protocol::messages::api_versions_response::{
 };
 use protocol::wire::{FromApiError, UnknownTags};
 use std::borrow::Cow;
-use types::{ApiError, ErrorCode};
+use types::{ApiError, ErrorCode, NodeId};
 
+/// The first version in which the client names its software (KIP-511).
+const CLIENT_SOFTWARE_MIN_VERSION: i16 = 3;
+/// The first version whose clients accept a supported feature with a minimum level of 0 (KIP-584).
+const ZERO_FEATURE_LEVEL_MIN_VERSION: i16 = 4;
+/// The first version in which the client can name the cluster and node that it expects (KIP-1242).
+const EXPECTED_NODE_MIN_VERSION: i16 = 5;
+
+/// Records the client's software and requested identity on the connection, and responds with the supported APIs.
 pub(crate) fn handle(
     context: &NodeContext,
     caller: &Caller,
     cx: &mut ConnectionContext<Session>,
     request: &ApiVersionsRequest<'_>,
 ) -> Reply {
-    if caller.version() >= 3 {
-        if !is_software_name(&request.client_software_name)
-            || !is_software_name(&request.client_software_version)
-        {
-            return caller.reply_error(
-                request,
-                &ApiError::new(
-                    ErrorCode::InvalidRequest,
-                    "invalid client software name or version",
-                ),
-            );
-        }
-        cx.client = ClientSoftware {
-            name: request.client_software_name.to_string(),
-            version: request.client_software_version.to_string(),
-        };
-    }
-    // KIP-1242: a client that expects a different cluster or node at this address must rebootstrap.
-    match (caller.version(), &request.cluster_id, request.node_id) {
-        (..5, ..) | (_, None, -1) => {}
-        (_, None, _) | (_, Some(_), -1) => {
-            let reason = "cluster ID and node ID must both be set or both be omitted";
-            return caller.reply_error(request, &ApiError::new(ErrorCode::InvalidRequest, reason));
-        }
-        (_, Some(cluster), node)
-            if **cluster == *context.cluster_id && node == context.node_id.0 => {}
-        _ => {
-            let reason = "the cluster ID or node ID in the request does not match this node";
-            return caller.reply_error(
-                request,
-                &ApiError::new(ErrorCode::RebootstrapRequired, reason),
-            );
+    if caller.version() >= CLIENT_SOFTWARE_MIN_VERSION {
+        match client_software(request) {
+            Ok(software) => cx.client = software,
+            Err(error) => return caller.reply_error(request, &error),
         }
     }
-    match request
-        .unknown_tags
-        .get(IDENTITY_TAG)
-        .map(|requested_identity| {
-            apply_requested_identity(caller, &mut cx.session, requested_identity)
-        })
-        .transpose()
+
+    if caller.version() >= EXPECTED_NODE_MIN_VERSION
+        && let Err(error) = check_expected_node(context, request)
     {
-        Ok(tags) => caller.reply_now(&ApiVersionsResponse {
-            unknown_tags: tags.unwrap_or_default(),
-            ..build_response(context, caller, request.client_software_name == "thalweg")
-        }),
-        Err(error) => caller.reply_error(request, &error),
+        return caller.reply_error(request, &error);
     }
+
+    let mut unknown_tags = UnknownTags::default();
+    if let Some(requested_identity) = request.unknown_tags.get(IDENTITY_TAG) {
+        match apply_requested_identity(caller, &mut cx.session, requested_identity) {
+            Ok(identity_tag) => unknown_tags = identity_tag,
+            Err(error) => return caller.reply_error(request, &error),
+        }
+    }
+
+    let with_extensions = request.client_software_name == "thalweg";
+    caller.reply_now(&ApiVersionsResponse {
+        unknown_tags,
+        ..build_response(context, caller, with_extensions)
+    })
+}
+
+/// Validates and returns the software that the client names.
+fn client_software(request: &ApiVersionsRequest<'_>) -> Result<ClientSoftware, ApiError> {
+    let name = &request.client_software_name;
+    let version = &request.client_software_version;
+
+    if !is_software_name(name) || !is_software_name(version) {
+        let reason = "invalid client software name or version";
+        return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
+    }
+
+    Ok(ClientSoftware {
+        name: name.to_string(),
+        version: version.to_string(),
+    })
+}
+
+/// Makes a client rebootstrap if it expects a different cluster or node at this address (KIP-1242).
+fn check_expected_node(
+    context: &NodeContext,
+    request: &ApiVersionsRequest<'_>,
+) -> Result<(), ApiError> {
+    let expected_node = NodeId(request.node_id);
+
+    let has_node_id = expected_node != NodeId::NONE;
+    if request.cluster_id.is_some() != has_node_id {
+        let reason = "cluster ID and node ID must both be set or both be omitted";
+        return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
+    }
+
+    let Some(expected_cluster) = request.cluster_id.as_deref() else {
+        return Ok(());
+    };
+    if expected_cluster != context.cluster_id || expected_node != context.node_id {
+        let reason = "the cluster ID or node ID in the request does not match this node";
+        return Err(ApiError::new(ErrorCode::RebootstrapRequired, reason));
+    }
+
+    Ok(())
 }
 
 /// Makes the connection impersonate `requested_identity`, a host and principal that are then used to authorize its
@@ -105,34 +132,41 @@ fn apply_requested_identity(
 /// Returns the response to an unsupported ApiVersions version: a version 0 response with the error and the supported
 /// range (KIP-511).
 pub(crate) fn unsupported_version_reply(correlation_id: i32) -> Reply {
-    let to = ReplyTo {
-        key: ApiKey::ApiVersions,
-        version: 0,
-        correlation_id,
-    };
     let versions = crate::api::supported_versions(ApiKey::ApiVersions)
         .expect("ApiVersions should be supported on every listener");
-    let known = ApiVersion {
+    let supported_range = ApiVersion {
         api_key: ApiKey::ApiVersions.code(),
         min_version: *versions.start(),
         max_version: *versions.end(),
         ..ApiVersion::default()
     };
+
     let error = ApiError::new(
         ErrorCode::UnsupportedVersion,
         "unsupported ApiVersions version",
     );
-    to.reply_now(&ApiVersionsResponse {
-        api_keys: vec![known],
+    let response = ApiVersionsResponse {
+        api_keys: vec![supported_range],
         ..ApiVersionsResponse::from_error(&error)
-    })
+    };
+
+    let reply_to = ReplyTo {
+        key: ApiKey::ApiVersions,
+        version: 0,
+        correlation_id,
+    };
+    reply_to.reply_now(&response)
 }
 
 /// Returns whether `text` is a valid client software name or version under KIP-511.
 fn is_software_name(text: &str) -> bool {
-    let inner = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
-    let edge = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
-    edge(text.chars().next()) && edge(text.chars().next_back()) && text.chars().all(inner)
+    let is_alphanumeric = |c: char| c.is_ascii_alphanumeric();
+
+    text.starts_with(is_alphanumeric)
+        && text.ends_with(is_alphanumeric)
+        && text
+            .chars()
+            .all(|c| is_alphanumeric(c) || c == '-' || c == '.')
 }
 
 /// Builds the response. Thalweg's own APIs are listed only `with_extensions`, so other clients see exactly Kafka's.
@@ -141,68 +175,103 @@ fn build_response(
     caller: &Caller,
     with_extensions: bool,
 ) -> ApiVersionsResponse<'static> {
-    let served = ApiKey::ALL.iter().filter(|key| {
-        crate::api::is_enabled_on_listener(**key, caller.is_on_controller_listener())
-    });
-    let served = served.filter(|key| with_extensions || !key.is_extension());
     let image = context.image();
+
+    ApiVersionsResponse {
+        api_keys: advertised_apis(&image, caller, with_extensions),
+        supported_features: supported_features(caller.version()),
+        finalized_features_epoch: image.provenance().offset.0,
+        finalized_features: finalized_features(context, &image),
+        ..ApiVersionsResponse::default()
+    }
+}
+
+/// Returns the APIs to advertise on the caller's listener. Thalweg's own APIs are listed only `with_extensions`.
+fn advertised_apis(
+    image: &MetadataImage,
+    caller: &Caller,
+    with_extensions: bool,
+) -> Vec<ApiVersion> {
     // Advertise the client telemetry APIs (KIP-714) only if a metrics subscription exists, because librdkafka logs a
     // line whenever a broker offers them. Kafka likewise advertises them only when a metrics plugin is configured.
     let has_subscription = image.config_resources(CLIENT_METRICS).next().is_some();
-    let is_telemetry = |key: &ApiKey| {
-        matches!(
+
+    let mut apis = Vec::new();
+    for &key in ApiKey::ALL.iter() {
+        if !crate::api::is_enabled_on_listener(key, caller.is_on_controller_listener()) {
+            continue;
+        }
+        if key.is_extension() && !with_extensions {
+            continue;
+        }
+
+        let is_telemetry = matches!(
             key,
             ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry
-        )
-    };
-    let api_keys = served
-        .filter(|key| has_subscription || !is_telemetry(key))
-        .filter_map(|&key| {
-            let versions = crate::api::supported_versions(key)?;
-            // librdkafka before 2.12 treats a broker without Produce v0 as older than 0.8 (KAFKA-18659).
-            let min_version = if key == ApiKey::Produce {
-                0
-            } else {
-                *versions.start()
-            };
-            Some(ApiVersion {
-                api_key: key.code(),
-                min_version,
-                max_version: *versions.end(),
-                ..ApiVersion::default()
-            })
+        );
+        if is_telemetry && !has_subscription {
+            continue;
+        }
+
+        let Some(versions) = crate::api::supported_versions(key) else {
+            continue;
+        };
+
+        // librdkafka before 2.12 treats a broker without Produce v0 as older than 0.8 (KAFKA-18659).
+        let min_version = if key == ApiKey::Produce {
+            0
+        } else {
+            *versions.start()
+        };
+        apis.push(ApiVersion {
+            api_key: key.code(),
+            min_version,
+            max_version: *versions.end(),
+            ..ApiVersion::default()
         });
-    // Clients before version 4 treat a minimum of 0 as an error, so such features are omitted for them (KIP-584).
-    let supported = metadata::SUPPORTED_FEATURES
+    }
+
+    apis
+}
+
+/// Returns the range of levels that this node supports for each feature.
+fn supported_features(version: i16) -> Vec<SupportedFeatureKey<'static>> {
+    // Older clients treat a minimum of 0 as an error, so such features are omitted for them (KIP-584).
+    metadata::SUPPORTED_FEATURES
         .iter()
-        .filter(|feature| caller.version() >= 4 || feature.min > 0);
+        .filter(|feature| version >= ZERO_FEATURE_LEVEL_MIN_VERSION || feature.min > 0)
+        .map(|feature| SupportedFeatureKey {
+            name: Cow::Borrowed(feature.name),
+            min_version: feature.min,
+            max_version: feature.max,
+            ..SupportedFeatureKey::default()
+        })
+        .collect()
+}
+
+/// Returns the cluster's finalized feature levels.
+fn finalized_features(
+    context: &NodeContext,
+    image: &MetadataImage,
+) -> Vec<FinalizedFeatureKey<'static>> {
+    let mut levels: Vec<_> = image.finalized_features().collect();
+
     // Get the `kraft.version` level from the quorum, because it is stored in Raft control records. Level 0 is not
     // listed in the response (KIP-853).
-    let kraft_version = Some((metadata::KRAFT_VERSION, context.quorum.kraft_version()))
-        .filter(|(_, level)| *level > 0);
-    ApiVersionsResponse {
-        api_keys: api_keys.collect(),
-        supported_features: supported
-            .map(|feature| SupportedFeatureKey {
-                name: Cow::Borrowed(feature.name),
-                min_version: feature.min,
-                max_version: feature.max,
-                ..SupportedFeatureKey::default()
-            })
-            .collect(),
-        finalized_features_epoch: image.provenance().offset.0,
-        finalized_features: image
-            .finalized_features()
-            .chain(kraft_version)
-            .map(|(name, level)| FinalizedFeatureKey {
-                name: Cow::Owned(name.to_owned()),
-                max_version_level: level,
-                min_version_level: level,
-                ..FinalizedFeatureKey::default()
-            })
-            .collect(),
-        ..ApiVersionsResponse::default()
+    let kraft_version = context.quorum.kraft_version();
+    if kraft_version > 0 {
+        levels.push((metadata::KRAFT_VERSION, kraft_version));
     }
+
+    levels
+        .into_iter()
+        .map(|(name, level)| FinalizedFeatureKey {
+            name: Cow::Owned(name.to_owned()),
+            max_version_level: level,
+            min_version_level: level,
+            ..FinalizedFeatureKey::default()
+        })
+        .collect()
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use types::{ApiError, ErrorCode};
 /// How long RestoreMetadata waits for the controller.
 const TIMEOUT_MS: i32 = 60_000;
 
+/// Handles ClusterBackup, which describes the cluster's backups or starts a new one.
 pub(crate) fn describe_or_start(
     broker: &Broker,
     caller: &Caller,
@@ -27,19 +28,25 @@ pub(crate) fn describe_or_start(
     } else {
         Operation::Describe
     };
-    let allowed = caller
-        .check(operation, Resource::CLUSTER)
-        .and_then(|()| tiered_storage(broker));
-    match allowed.and_then(|remote_logs| {
-        remote_logs.describe_or_start_backup(&broker.context, request.start)
-    }) {
+    if let Err(error) = caller.check(operation, Resource::CLUSTER) {
+        return caller.reply_error(request, &error);
+    }
+
+    let remote_logs = match tiered_storage(broker) {
+        Ok(remote_logs) => remote_logs,
+        Err(error) => return caller.reply_error(request, &error),
+    };
+
+    match remote_logs.describe_or_start_backup(&broker.context, request.start) {
         Ok(response) => caller.reply_now(&response),
         Err(error) => caller.reply_error(request, &error),
     }
 }
 
 pub(crate) fn prepare(broker: &Broker, caller: &Caller, request: PrepareBackupRequest) -> Reply {
-    let (remote_logs, manager) = (tiered_storage(broker), Arc::clone(&broker.replica_manager));
+    let remote_logs = tiered_storage(broker);
+    let manager = Arc::clone(&broker.replica_manager);
+
     reply_later::<PrepareBackupRequest>(caller, async move {
         remote_logs?.prepare_backup(manager, request).await
     })
@@ -50,8 +57,10 @@ pub(crate) fn restore_partition(
     caller: &Caller,
     request: RestorePartitionRequest<'_>,
 ) -> Reply {
-    let (remote_logs, manager) = (tiered_storage(broker), Arc::clone(&broker.replica_manager));
+    let remote_logs = tiered_storage(broker);
+    let manager = Arc::clone(&broker.replica_manager);
     let request = request.into_owned();
+
     let restored = async move { remote_logs?.restore_partition(manager, request).await };
     reply_later::<RestorePartitionRequest<'_>>(caller, restored)
 }
@@ -78,6 +87,7 @@ fn tiered_storage(broker: &Broker) -> Result<Arc<RemoteLogManager>, ApiError> {
         .ok_or_else(|| ApiError::new(ErrorCode::InvalidConfig, reason))
 }
 
+/// Replies with the result of `work`. An error becomes the error response to an empty request of type `R`.
 fn reply_later<R>(
     caller: &Caller,
     work: impl Future<Output = Result<R::Response<'static>, ApiError>> + 'static,
@@ -87,11 +97,9 @@ where
     R::Response<'static>: Response,
 {
     let caller = caller.clone();
+
     Reply::Deferred(Box::pin(async move {
-        caller.encode_delayed(
-            &work
-                .await
-                .unwrap_or_else(|error| R::default().error_response(caller.version(), &error)),
-        )
+        let result = work.await;
+        caller.encode_delayed_result(&R::default(), result)
     }))
 }

@@ -13,7 +13,7 @@ use protocol::messages::push_telemetry_request::PushTelemetryRequest;
 use protocol::messages::push_telemetry_response::PushTelemetryResponse;
 use record::Codec;
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use types::{ApiError, ErrorCode, Uuid};
 
 use crate::api::configs::describe_configs::resource::CLIENT_METRICS;
@@ -26,6 +26,7 @@ const MAX_DECOMPRESSION_RATIO: usize = 8;
 /// The wildcard that subscribes to all metrics. If present, it must be the only requested metric in the response.
 const ALL_METRICS: &str = "*";
 
+/// Responds with the metrics that the client must push, and assigns it an instance ID if it has none.
 pub(crate) fn handle_get_subscriptions(
     broker: &Broker,
     caller: &Caller,
@@ -34,8 +35,9 @@ pub(crate) fn handle_get_subscriptions(
 ) -> Reply {
     let client_instance_id = match request.client_instance_id {
         Uuid::ZERO => random_id(broker),
-        known => known,
+        id => id,
     };
+
     let subscription = merge_matching_subscriptions(
         &broker.context.image(),
         caller,
@@ -48,13 +50,14 @@ pub(crate) fn handle_get_subscriptions(
         subscription.clone(),
         broker.context.clock.monotonic(),
     );
+
+    let bytes_max = broker.context.config.get_i64("telemetry.max.bytes");
     caller.reply_now(&GetTelemetrySubscriptionsResponse {
         client_instance_id,
         subscription_id: subscription.id(),
         accepted_compression_types: CODECS.iter().map(|codec| *codec as i8).collect(),
         push_interval_ms: subscription.interval_ms,
-        telemetry_max_bytes: i32::try_from(broker.context.config.get_i64("telemetry.max.bytes"))
-            .unwrap_or(i32::MAX),
+        telemetry_max_bytes: i32::try_from(bytes_max).unwrap_or(i32::MAX),
         // Prometheus needs cumulative values, not deltas.
         delta_temporality: false,
         requested_metrics: subscription.metrics.into_iter().map(Cow::Owned).collect(),
@@ -78,70 +81,37 @@ pub(crate) fn handle_push_telemetry(
     }
 }
 
+/// Validates a push against the client's subscription, and stores its metrics.
 fn accept_push(
     broker: &Broker,
     caller: &Caller,
     software: &ClientSoftware,
     request: &PushTelemetryRequest<'_>,
 ) -> Result<(), ApiError> {
-    let reject = |code: ErrorCode, reason: &'static str| Err(ApiError::new(code, reason));
-    if request.client_instance_id == Uuid::ZERO {
-        return reject(
-            ErrorCode::InvalidRequest,
-            "client instance ID is not set; request one with GetTelemetrySubscriptions",
-        );
+    let instance_id = request.client_instance_id;
+    if instance_id == Uuid::ZERO {
+        let reason = "client instance ID is not set; request one with GetTelemetrySubscriptions";
+        return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
     }
-    let subscription = merge_matching_subscriptions(
-        &broker.context.image(),
-        caller,
-        software,
-        request.client_instance_id,
-    );
+
+    let subscription =
+        merge_matching_subscriptions(&broker.context.image(), caller, software, instance_id);
     if request.subscription_id != subscription.id() {
-        return reject(
-            ErrorCode::UnknownSubscriptionId,
-            "the telemetry subscription has changed; request it again",
-        );
+        let reason = "the telemetry subscription has changed; request it again";
+        return Err(ApiError::new(ErrorCode::UnknownSubscriptionId, reason));
     }
-    let bytes_max =
-        usize::try_from(broker.context.config.get_i64("telemetry.max.bytes")).unwrap_or(usize::MAX);
-    if request.metrics.len() > bytes_max {
-        return reject(
-            ErrorCode::TelemetryTooLarge,
-            "the metrics payload is longer than telemetry.max.bytes",
-        );
-    }
-    let codec = CODECS
-        .into_iter()
-        .chain([Codec::None])
-        .find(|codec| *codec as i8 == request.compression_type);
-    let Some(codec) = codec else {
-        return reject(
-            ErrorCode::UnsupportedCompressionType,
-            "unsupported compression type",
-        );
-    };
-    let mut metrics = Vec::new();
-    if record::decompress(
-        codec,
-        &request.metrics,
-        MAX_DECOMPRESSION_RATIO.saturating_mul(bytes_max),
-        &mut metrics,
-    )
-    .is_err()
-    {
-        return reject(ErrorCode::InvalidRecord, "failed to decompress the metrics");
-    }
-    let (id, now) = (request.client_instance_id, broker.context.clock.monotonic());
-    let accepted = broker.client_telemetry.store_pushed_metrics(
-        id,
+
+    let metrics = decompress_metrics(broker, request)?;
+
+    let stored = broker.client_telemetry.store_pushed_metrics(
+        instance_id,
         caller.client_id(),
         subscription,
         request.terminating,
-        now,
+        broker.context.clock.monotonic(),
         &metrics,
     );
-    accepted.map_err(|reason| match reason {
+    stored.map_err(|error| match error {
         PushTelemetryError::TooEarly => ApiError::new(
             ErrorCode::ThrottlingQuotaExceeded,
             "the client pushed metrics before its push interval elapsed",
@@ -153,50 +123,66 @@ fn accept_push(
     })
 }
 
-/// Merges all subscriptions that match this client into one.
+/// Checks the size and the codec of the pushed metrics, and decompresses them.
+fn decompress_metrics(
+    broker: &Broker,
+    request: &PushTelemetryRequest<'_>,
+) -> Result<Vec<u8>, ApiError> {
+    let bytes_max = broker.context.config.get_i64("telemetry.max.bytes");
+    let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
+    if request.metrics.len() > bytes_max {
+        let reason = "the metrics payload is longer than telemetry.max.bytes";
+        return Err(ApiError::new(ErrorCode::TelemetryTooLarge, reason));
+    }
+
+    let mut accepted_codecs = CODECS.into_iter().chain([Codec::None]);
+    let Some(codec) = accepted_codecs.find(|codec| *codec as i8 == request.compression_type) else {
+        let reason = "unsupported compression type";
+        return Err(ApiError::new(ErrorCode::UnsupportedCompressionType, reason));
+    };
+
+    let decompressed_bytes_max = MAX_DECOMPRESSION_RATIO.saturating_mul(bytes_max);
+    let mut metrics = Vec::new();
+    record::decompress(
+        codec,
+        &request.metrics,
+        decompressed_bytes_max,
+        &mut metrics,
+    )
+    .map_err(|_| ApiError::new(ErrorCode::InvalidRecord, "failed to decompress the metrics"))?;
+
+    Ok(metrics)
+}
+
+/// Merges all subscriptions that match this client into one, with all of their metrics and their shortest interval.
 fn merge_matching_subscriptions(
     image: &MetadataImage,
     caller: &Caller,
     software: &ClientSoftware,
-    instance: Uuid,
+    instance_id: Uuid,
 ) -> Subscription {
-    let default =
-        config::client_metrics_row("interval.ms").and_then(|row| row.default?.parse().ok());
-    let default = default.unwrap_or(i32::MAX);
-    let instance = instance.to_string();
-    let (mut metrics, mut interval_ms) = (BTreeSet::new(), None);
+    let default_interval_ms = default_interval_ms();
+    let instance_id = instance_id.to_string();
+
+    let mut metrics = BTreeSet::new();
+    let mut intervals_ms = Vec::new();
     for name in image.config_resources(CLIENT_METRICS) {
-        let value = |config_key: &str| {
-            image
-                .configs(CLIENT_METRICS, name)
-                .find(|(key, _)| *key == config_key)
-                .map(|(_, value)| value)
-        };
-        let of_client = |key: &str| match key {
-            "client_id" => caller.client_id(),
-            "client_instance_id" => &instance,
-            "client_software_name" => &software.name,
-            "client_software_version" => &software.version,
-            _ => caller.host(),
-        };
-        // Parsing is not expected to fail, because the config value was validated when it was set.
-        let patterns =
-            config::parse_client_patterns(value("match").unwrap_or_default()).unwrap_or_default();
-        if patterns
-            .iter()
-            .all(|(key, regex)| regex.is_match(of_client(key)))
-        {
-            metrics.extend(
-                config::list_items(value("metrics").unwrap_or_default()).map(str::to_owned),
-            );
-            let configured_interval = value("interval.ms")
-                .and_then(|text| text.trim().parse().ok())
-                .unwrap_or(default);
-            interval_ms = Some(interval_ms.map_or(configured_interval, |known: i32| {
-                known.min(configured_interval)
-            }));
+        let configs: BTreeMap<&str, &str> = image.configs(CLIENT_METRICS, name).collect();
+
+        let patterns = configs.get("match").copied().unwrap_or_default();
+        if !matches_client(patterns, caller, software, &instance_id) {
+            continue;
         }
+
+        let subscribed = configs.get("metrics").copied().unwrap_or_default();
+        metrics.extend(config::list_items(subscribed).map(str::to_owned));
+
+        let interval_ms = configs
+            .get("interval.ms")
+            .and_then(|text| text.trim().parse().ok());
+        intervals_ms.push(interval_ms.unwrap_or(default_interval_ms));
     }
+
     let metrics = if metrics.contains(ALL_METRICS) {
         vec![ALL_METRICS.to_owned()]
     } else {
@@ -204,6 +190,37 @@ fn merge_matching_subscriptions(
     };
     Subscription {
         metrics,
-        interval_ms: interval_ms.unwrap_or(default),
+        interval_ms: intervals_ms
+            .into_iter()
+            .min()
+            .unwrap_or(default_interval_ms),
     }
+}
+
+fn default_interval_ms() -> i32 {
+    config::client_metrics_row("interval.ms")
+        .and_then(|row| row.default?.parse().ok())
+        .unwrap_or(i32::MAX)
+}
+
+/// Returns whether a client matches all `patterns`, which are the value of a subscription's `match` config.
+fn matches_client(
+    patterns: &str,
+    caller: &Caller,
+    software: &ClientSoftware,
+    instance_id: &str,
+) -> bool {
+    // Parsing is not expected to fail, because the config value was validated when it was set.
+    let patterns = config::parse_client_patterns(patterns).unwrap_or_default();
+
+    patterns.iter().all(|(attribute, regex)| {
+        let value = match *attribute {
+            "client_id" => caller.client_id(),
+            "client_instance_id" => instance_id,
+            "client_software_name" => &software.name,
+            "client_software_version" => &software.version,
+            _ => caller.host(),
+        };
+        regex.is_match(value)
+    })
 }

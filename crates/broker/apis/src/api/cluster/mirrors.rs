@@ -23,30 +23,38 @@ pub(crate) fn alter(
     caller: &Caller,
     request: AlterMirrorRequest<'_>,
 ) -> Reply {
-    let (broker, caller, mut request) = (Arc::clone(broker), caller.clone(), request.into_owned());
+    let broker = Arc::clone(broker);
+    let caller = caller.clone();
+    let request = request.into_owned();
+
     Reply::Deferred(Box::pin(async move {
-        let outcome = async {
-            if !caller.is_on_controller_listener() {
-                if request.operation == MirrorOperation::PreviewCreate.name() {
-                    return preview(&broker, &request).await;
-                }
-                check_source(&broker, &mut request).await?;
-            }
-            send_to_controller(
-                &broker.context,
-                &caller,
-                TIMEOUT_MS,
-                caller.version(),
-                &request,
-            )
-            .await
-        };
-        caller.encode_delayed(
-            &outcome
-                .await
-                .unwrap_or_else(|error| FromApiError::from_error(&error)),
-        )
+        let result = check_and_forward(&broker, &caller, request).await;
+        caller.encode_delayed(&result.unwrap_or_else(|error| FromApiError::from_error(&error)))
     }))
+}
+
+/// Sends an AlterMirror request to the controller. The broker that the client connected to serves a preview itself,
+/// and checks the source before it sends any other request.
+async fn check_and_forward(
+    broker: &Broker,
+    caller: &Caller,
+    mut request: AlterMirrorRequest<'static>,
+) -> Result<AlterMirrorResponse<'static>, ApiError> {
+    if !caller.is_on_controller_listener() {
+        if request.operation == MirrorOperation::PreviewCreate.name() {
+            return preview(broker, &request).await;
+        }
+        check_source(broker, &mut request).await?;
+    }
+
+    send_to_controller(
+        &broker.context,
+        caller,
+        TIMEOUT_MS,
+        caller.version(),
+        &request,
+    )
+    .await
 }
 
 /// Describes what the creation of a mirror would do.
@@ -75,48 +83,47 @@ async fn check_source(
     broker: &Broker,
     request: &mut AlterMirrorRequest<'_>,
 ) -> Result<(), ApiError> {
-    let existing = match (
-        MirrorOperation::from_name(&request.operation),
-        broker.context.image().mirror(&request.name),
-    ) {
-        (Some(MirrorOperation::Create), _) => None,
-        (Some(MirrorOperation::Alter), Some(mirror)) => Some(mirror),
+    let existing = match MirrorOperation::from_name(&request.operation) {
+        Some(MirrorOperation::Create) => None,
+        Some(MirrorOperation::Alter) => match broker.context.image().mirror(&request.name) {
+            Some(mirror) => Some(mirror),
+            None => return Ok(()),
+        },
         _ => return Ok(()),
     };
-    let settings = existing
-        .as_ref()
-        .map(|mirror| mirror.settings.clone())
-        .unwrap_or_default();
+
+    let settings = match &existing {
+        Some(mirror) => mirror.settings.clone(),
+        None => BTreeMap::new(),
+    };
     let (_, config) = controller::merged_mirror_settings(settings, request)?;
-    if !request
-        .settings
-        .iter()
-        .any(|one| one.name == "bootstrap.servers" || config.security.contains_key(&*one.name))
-    {
+
+    let changes_connection = request.settings.iter().any(|setting| {
+        setting.name == "bootstrap.servers" || config.security.contains_key(&*setting.name)
+    });
+    if !changes_connection {
         return Ok(());
     }
 
     let expected_id = existing.as_ref().map(|mirror| &*mirror.source_cluster_id);
-    request.source_cluster_id = broker
-        .mirrors
-        .check_source(&config, expected_id)
-        .await?
-        .into();
+    let source_cluster_id = broker.mirrors.check_source(&config, expected_id).await?;
+    request.source_cluster_id = source_cluster_id.into();
+
     Ok(())
 }
 
+/// Describes the mirror that the request names, or all mirrors if it names none.
 pub(crate) fn describe(
     broker: &Broker,
     caller: &Caller,
     request: &DescribeMirrorsRequest<'_>,
 ) -> Reply {
     let image = broker.context.image();
-    let selected = image.mirrors().filter(|mirror| {
-        request
-            .name
-            .as_ref()
-            .is_none_or(|name| *name == mirror.name)
-    });
+    let requested_name = request.name.as_deref();
+    let selected = image
+        .mirrors()
+        .filter(|mirror| requested_name.is_none_or(|name| name == mirror.name));
+
     caller.reply_now(&DescribeMirrorsResponse {
         coordinator_id: broker.mirrors.coordinator_id().0,
         mirrors: selected
@@ -142,13 +149,11 @@ pub(crate) fn sync_replicas(
     caller: &Caller,
     request: SyncMirrorReplicasRequest,
 ) -> Reply {
-    let (mirrors, caller) = (Arc::clone(&broker.mirrors), caller.clone());
+    let mirrors = Arc::clone(&broker.mirrors);
+    let caller = caller.clone();
+
     Reply::Deferred(Box::pin(async move {
-        caller.encode_delayed(
-            &mirrors
-                .sync_replicas(request)
-                .await
-                .unwrap_or_else(|error| FromApiError::from_error(&error)),
-        )
+        let result = mirrors.sync_replicas(request).await;
+        caller.encode_delayed(&result.unwrap_or_else(|error| FromApiError::from_error(&error)))
     }))
 }

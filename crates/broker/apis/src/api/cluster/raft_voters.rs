@@ -1,5 +1,6 @@
 //! AddRaftVoter, RemoveRaftVoter and UpdateRaftVoter (KIP-853): changes to the voters of the metadata quorum.
 
+use crate::api::forwarding::forward_with_retry;
 use crate::request::caller::Caller;
 use network::Reply;
 use node_context::NodeContext;
@@ -50,17 +51,21 @@ pub(crate) fn update(
     caller: &Caller,
     request: UpdateRaftVoterRequest<'_>,
 ) -> Reply {
-    let (context, caller, request) = (Arc::clone(context), caller.clone(), request.into_owned());
+    let context = Arc::clone(context);
+    let caller = caller.clone();
+    let request = request.into_owned();
+
     Reply::Deferred(Box::pin(async move {
         let mut response = match context.quorum.update_voter(&request).await {
             Ok(()) => Default::default(),
             Err(error) => request.error_response(caller.version(), &error),
         };
+
         let status = context.quorum.status();
-        let (host, port) = status
-            .leader_address
-            .map(|at| (at.host, i32::from(at.port)))
-            .unwrap_or_default();
+        let (host, port) = match status.leader_address {
+            Some(address) => (address.host, i32::from(address.port)),
+            None => (String::new(), 0),
+        };
         response.current_leader = CurrentLeader {
             leader_id: status.leader.0,
             leader_epoch: status.epoch.0,
@@ -68,6 +73,7 @@ pub(crate) fn update(
             port,
             ..CurrentLeader::default()
         };
+
         caller.encode_delayed(&response)
     }))
 }
@@ -83,14 +89,19 @@ where
     R: Request + Encode + 'static,
     R::Response<'static>: Response + Default,
 {
-    let (context, caller) = (Arc::clone(context), caller.clone());
+    let context = Arc::clone(context);
+    let caller = caller.clone();
+
     Reply::Deferred(Box::pin(async move {
-        let response = if context.quorum.is_active() || caller.is_on_controller_listener() {
+        // Requests from other nodes are not forwarded: those nodes find the leader themselves.
+        let runs_locally = context.quorum.is_active() || caller.is_on_controller_listener();
+
+        let result = if runs_locally {
             decide(&context, &request)
                 .await
                 .map(|()| R::Response::default())
         } else {
-            crate::api::forwarding::forward_with_retry(
+            forward_with_retry(
                 &context,
                 &caller,
                 caller.version(),
@@ -99,8 +110,6 @@ where
             )
             .await
         };
-        caller.encode_delayed(
-            &response.unwrap_or_else(|error| request.error_response(caller.version(), &error)),
-        )
+        caller.encode_delayed_result(&request, result)
     }))
 }

@@ -26,25 +26,27 @@ pub(crate) fn alter(
     crate::api::reply_via_controller(context, caller, TIMEOUT_MS, request.into_owned())
 }
 
+/// Describes the credentials of the requested users, or of all users if the request lists none.
 pub(crate) fn describe(
     context: &NodeContext,
     caller: &Caller,
     request: &DescribeUserScramCredentialsRequest<'_>,
 ) -> Reply {
     let image = context.image();
-    // How many times each user is listed in the request.
-    let mut requested_users: BTreeMap<String, usize> = BTreeMap::new();
-    match request.users.as_deref().unwrap_or_default() {
-        [] => requested_users.extend(
-            image
-                .scram_credentials()
-                .map(|credential| (credential.name.to_string(), 1)),
-        ),
-        users => users
-            .iter()
-            .for_each(|user| *requested_users.entry(user.name.to_string()).or_default() += 1),
+    let requested_users = request.users.as_deref().unwrap_or_default();
+
+    let mut times_requested: BTreeMap<String, usize> = BTreeMap::new();
+    if requested_users.is_empty() {
+        for credential in image.scram_credentials() {
+            times_requested.insert(credential.name.to_string(), 1);
+        }
+    } else {
+        for user in requested_users {
+            *times_requested.entry(user.name.to_string()).or_default() += 1;
+        }
     }
-    let results = requested_users
+
+    let results = times_requested
         .into_iter()
         .map(|(user, times)| describe_user_credentials(&image, user, times))
         .collect();
@@ -54,44 +56,52 @@ pub(crate) fn describe(
     })
 }
 
+/// Describes one user's credentials. It is an error if the user has none, or if the request lists the user repeatedly.
 fn describe_user_credentials(
     image: &MetadataImage,
     user: String,
-    times: usize,
+    times_requested: usize,
 ) -> DescribeUserScramCredentialsResult<'static> {
-    let of_user = image
+    if times_requested > 1 {
+        let message = format!(
+            "Cannot describe SCRAM credentials for the same user twice in a single request: {user}"
+        );
+        return error_result(user, ErrorCode::DuplicateResource, message);
+    }
+
+    let credential_infos: Vec<CredentialInfo> = image
         .scram_credentials()
-        .filter(|credential| credential.name == user);
-    let credential_infos: Vec<CredentialInfo> = of_user
+        .filter(|credential| credential.name == user)
         .map(|credential| CredentialInfo {
             mechanism: credential.mechanism,
             iterations: credential.iterations,
             ..CredentialInfo::default()
         })
         .collect();
-    let error = match (times, credential_infos.is_empty()) {
-        (1, false) => None,
-        (1, true) => Some((
-            ErrorCode::ResourceNotFound,
-            format!("Attempt to describe a user credential that does not exist: {user}"),
-        )),
-        _ => Some((
-            ErrorCode::DuplicateResource,
-            format!(
-                "Cannot describe SCRAM credentials for the same user twice in a single request: {user}"
-            ),
-        )),
-    };
-    let (code, message) = error.unwrap_or((ErrorCode::None, String::new()));
+
+    if credential_infos.is_empty() {
+        let message = format!("Attempt to describe a user credential that does not exist: {user}");
+        return error_result(user, ErrorCode::ResourceNotFound, message);
+    }
+
+    DescribeUserScramCredentialsResult {
+        user: Cow::Owned(user),
+        error_code: ErrorCode::None.code(),
+        error_message: Some(Cow::Borrowed("")),
+        credential_infos,
+        ..DescribeUserScramCredentialsResult::default()
+    }
+}
+
+fn error_result(
+    user: String,
+    code: ErrorCode,
+    message: String,
+) -> DescribeUserScramCredentialsResult<'static> {
     DescribeUserScramCredentialsResult {
         user: Cow::Owned(user),
         error_code: code.code(),
         error_message: Some(Cow::Owned(message)),
-        credential_infos: if code == ErrorCode::None {
-            credential_infos
-        } else {
-            Vec::new()
-        },
         ..DescribeUserScramCredentialsResult::default()
     }
 }

@@ -4,6 +4,7 @@
 //! other tokens. See attack S36 in `docs/internals/attacks.md`.
 
 use crate::Broker;
+use crate::api::reply_via_controller;
 use crate::request::caller::{AuthenticationMethod, Caller};
 use authorizer::{Operation, Principal, Resource, ResourceType};
 use network::Reply;
@@ -39,54 +40,60 @@ fn check_token_request_allowed(caller: &Caller) -> Result<(), ApiError> {
     }
 }
 
+/// Handles CreateDelegationToken. The caller owns the token unless the request names another owner.
 pub(crate) fn create(
     broker: &Arc<Broker>,
     caller: &Caller,
     request: CreateDelegationTokenRequest<'_>,
 ) -> Reply {
-    let requester = caller.principal();
-    let owner = match request
-        .owner_principal_name
-        .as_deref()
-        .filter(|name| !name.is_empty())
-    {
+    let owner = match request.owner_principal_name.as_deref() {
+        None | Some("") => caller.principal(),
         Some(name) => Principal {
             principal_type: request.owner_principal_type.as_deref().unwrap_or_default(),
             name,
         },
-        None => requester,
     };
-    let user = owner.to_string();
-    let checked = check_token_request_allowed(caller).and_then(|()| match owner == requester {
-        true => Ok(()),
-        false => caller.check(
-            Operation::CreateTokens,
-            Resource {
-                resource_type: ResourceType::User,
-                name: &user,
-            },
-        ),
-    });
-    if let Err(error) = checked {
-        let reported_requester =
-            Some(requester).filter(|_| caller.version() >= REQUESTER_MIN_VERSION);
-        return caller.reply_now(&CreateDelegationTokenResponse {
-            error_code: error.code.code(),
-            principal_type: Cow::Borrowed(owner.principal_type),
-            principal_name: Cow::Borrowed(owner.name),
-            token_requester_principal_type: Cow::Borrowed(
-                reported_requester.map_or("", |one| one.principal_type),
-            ),
-            token_requester_principal_name: Cow::Borrowed(
-                reported_requester.map_or("", |one| one.name),
-            ),
-            issue_timestamp_ms: NO_TIMESTAMP,
-            expiry_timestamp_ms: NO_TIMESTAMP,
-            max_timestamp_ms: NO_TIMESTAMP,
-            ..CreateDelegationTokenResponse::default()
-        });
+
+    if let Err(error) = authorize_creation(caller, owner) {
+        return reject_creation(caller, owner, error.code);
     }
-    crate::api::reply_via_controller(&broker.context, caller, TIMEOUT_MS, request.into_owned())
+
+    reply_via_controller(&broker.context, caller, TIMEOUT_MS, request.into_owned())
+}
+
+/// Checks that the caller may create a token that belongs to `owner` (KIP-373).
+fn authorize_creation(caller: &Caller, owner: Principal<'_>) -> Result<(), ApiError> {
+    check_token_request_allowed(caller)?;
+
+    if owner == caller.principal() {
+        return Ok(());
+    }
+
+    let user = Resource {
+        resource_type: ResourceType::User,
+        name: &owner.to_string(),
+    };
+    caller.check(Operation::CreateTokens, user)
+}
+
+fn reject_creation(caller: &Caller, owner: Principal<'_>, code: ErrorCode) -> Reply {
+    let mut response = CreateDelegationTokenResponse {
+        error_code: code.code(),
+        principal_type: Cow::Borrowed(owner.principal_type),
+        principal_name: Cow::Borrowed(owner.name),
+        issue_timestamp_ms: NO_TIMESTAMP,
+        expiry_timestamp_ms: NO_TIMESTAMP,
+        max_timestamp_ms: NO_TIMESTAMP,
+        ..CreateDelegationTokenResponse::default()
+    };
+
+    if caller.version() >= REQUESTER_MIN_VERSION {
+        let requester = caller.principal();
+        response.token_requester_principal_type = Cow::Borrowed(requester.principal_type);
+        response.token_requester_principal_name = Cow::Borrowed(requester.name);
+    }
+
+    caller.reply_now(&response)
 }
 
 pub(crate) fn renew(
@@ -94,19 +101,15 @@ pub(crate) fn renew(
     caller: &Caller,
     request: RenewDelegationTokenRequest<'_>,
 ) -> Reply {
-    match check_token_request_allowed(caller) {
-        Ok(()) => crate::api::reply_via_controller(
-            &broker.context,
-            caller,
-            TIMEOUT_MS,
-            request.into_owned(),
-        ),
-        Err(error) => caller.reply_now(&RenewDelegationTokenResponse {
+    if let Err(error) = check_token_request_allowed(caller) {
+        return caller.reply_now(&RenewDelegationTokenResponse {
             error_code: error.code.code(),
             expiry_timestamp_ms: NO_TIMESTAMP,
             ..RenewDelegationTokenResponse::default()
-        }),
+        });
     }
+
+    reply_via_controller(&broker.context, caller, TIMEOUT_MS, request.into_owned())
 }
 
 pub(crate) fn expire(
@@ -114,19 +117,15 @@ pub(crate) fn expire(
     caller: &Caller,
     request: ExpireDelegationTokenRequest<'_>,
 ) -> Reply {
-    match check_token_request_allowed(caller) {
-        Ok(()) => crate::api::reply_via_controller(
-            &broker.context,
-            caller,
-            TIMEOUT_MS,
-            request.into_owned(),
-        ),
-        Err(error) => caller.reply_now(&ExpireDelegationTokenResponse {
+    if let Err(error) = check_token_request_allowed(caller) {
+        return caller.reply_now(&ExpireDelegationTokenResponse {
             error_code: error.code.code(),
             expiry_timestamp_ms: NO_TIMESTAMP,
             ..ExpireDelegationTokenResponse::default()
-        }),
+        });
     }
+
+    reply_via_controller(&broker.context, caller, TIMEOUT_MS, request.into_owned())
 }
 
 /// Lists the tokens that the caller may see. These are the tokens that the caller owns, has requested or may renew,
@@ -136,56 +135,68 @@ pub(crate) fn describe(
     caller: &Caller,
     request: &DescribeDelegationTokenRequest<'_>,
 ) -> Reply {
-    let error_response = |error: &ApiError| {
-        let error_code = error.code.code();
-        caller.reply_now(&DescribeDelegationTokenResponse {
-            error_code,
-            ..DescribeDelegationTokenResponse::default()
-        })
-    };
     if let Err(error) = check_token_request_allowed(caller) {
-        return error_response(&error);
+        return reject_describe(caller, error.code);
     }
     let Some(key) = &broker.authentication.token_key else {
-        return error_response(&ApiError::new(
-            ErrorCode::DelegationTokenAuthDisabled,
-            "delegation.token.secret.key is not set",
-        ));
+        return reject_describe(caller, ErrorCode::DelegationTokenAuthDisabled);
     };
-    let requested_owners = request.owners.as_ref().map(|owners| {
-        let owners = owners
-            .iter()
-            .map(|owner| format!("{}:{}", owner.principal_type, owner.principal_name));
-        owners.collect::<Vec<_>>()
-    });
+
+    let requested_owners = requested_owners(request);
     let requester = caller.principal().to_string();
-    let may_see = |token: &DelegationTokenRecord<'_>| {
-        let on_token = Resource {
-            resource_type: ResourceType::DelegationToken,
-            name: &token.token_id,
+
+    let mut tokens = Vec::new();
+    for token in broker.context.image().delegation_tokens() {
+        let is_requested = match &requested_owners {
+            Some(owners) => owners.iter().any(|owner| involves_principal(token, owner)),
+            None => true,
         };
-        let on_owner = Resource {
-            resource_type: ResourceType::User,
-            name: &token.owner,
-        };
-        involves_principal(token, &requester)
-            || caller.is_authorized(Operation::Describe, on_token)
-            || caller.is_authorized(Operation::DescribeTokens, on_owner)
-    };
-    let image = broker.context.image();
-    let tokens = image.delegation_tokens().filter(|token| {
-        requested_owners
-            .as_ref()
-            .is_none_or(|owners| owners.iter().any(|owner| involves_principal(token, owner)))
-            && may_see(token)
-    });
-    let tokens = tokens
-        .map(|token| to_described_token(token, key.token_hmac(&token.token_id), caller.version()))
-        .collect();
+        if !is_requested {
+            continue;
+        }
+
+        if involves_principal(token, &requester) || has_describe_acl(caller, token) {
+            let hmac = key.token_hmac(&token.token_id);
+            tokens.push(to_described_token(token, hmac, caller.version()));
+        }
+    }
+
     caller.reply_now(&DescribeDelegationTokenResponse {
         tokens,
         ..DescribeDelegationTokenResponse::default()
     })
+}
+
+fn reject_describe(caller: &Caller, code: ErrorCode) -> Reply {
+    caller.reply_now(&DescribeDelegationTokenResponse {
+        error_code: code.code(),
+        ..DescribeDelegationTokenResponse::default()
+    })
+}
+
+/// Returns the requested owners in the form `TYPE:NAME`, or `None` if the request is for all owners.
+fn requested_owners(request: &DescribeDelegationTokenRequest<'_>) -> Option<Vec<String>> {
+    let owners = request.owners.as_ref()?;
+
+    let principals = owners
+        .iter()
+        .map(|owner| format!("{}:{}", owner.principal_type, owner.principal_name));
+    Some(principals.collect())
+}
+
+/// Returns whether an ACL on the token or on its owner allows the caller to describe the token.
+fn has_describe_acl(caller: &Caller, token: &DelegationTokenRecord<'_>) -> bool {
+    let token_resource = Resource {
+        resource_type: ResourceType::DelegationToken,
+        name: &token.token_id,
+    };
+    let owner_resource = Resource {
+        resource_type: ResourceType::User,
+        name: &token.owner,
+    };
+
+    caller.is_authorized(Operation::Describe, token_resource)
+        || caller.is_authorized(Operation::DescribeTokens, owner_resource)
 }
 
 fn involves_principal(token: &DelegationTokenRecord<'_>, principal: &str) -> bool {
@@ -194,28 +205,29 @@ fn involves_principal(token: &DelegationTokenRecord<'_>, principal: &str) -> boo
         || token.renewers.iter().any(|renewer| renewer == principal)
 }
 
+/// Converts a token to its entry in a response of the given version.
 fn to_described_token(
     token: &DelegationTokenRecord<'_>,
-    secret: Vec<u8>,
+    hmac: Vec<u8>,
     version: i16,
 ) -> DescribedDelegationToken<'static> {
-    let parts = |text: &str| {
-        let (kind, name) = text.split_once(':').unwrap_or(("", text));
-        (Cow::Owned(kind.to_owned()), Cow::Owned(name.to_owned()))
-    };
-    let (principal_type, principal_name) = parts(&token.owner);
-    let (token_requester_principal_type, token_requester_principal_name) = match version {
-        REQUESTER_MIN_VERSION.. => parts(&token.requester),
-        _ => Default::default(),
-    };
+    let (principal_type, principal_name) = split_principal(&token.owner);
+    let (token_requester_principal_type, token_requester_principal_name) =
+        if version >= REQUESTER_MIN_VERSION {
+            split_principal(&token.requester)
+        } else {
+            (Cow::Borrowed(""), Cow::Borrowed(""))
+        };
+
     let renewers = token.renewers.iter().map(|renewer| {
-        let (principal_type, principal_name) = parts(renewer);
+        let (principal_type, principal_name) = split_principal(renewer);
         DescribedDelegationTokenRenewer {
             principal_type,
             principal_name,
             ..DescribedDelegationTokenRenewer::default()
         }
     });
+
     DescribedDelegationToken {
         principal_type,
         principal_name,
@@ -225,8 +237,14 @@ fn to_described_token(
         expiry_timestamp: token.expiration_timestamp,
         max_timestamp: token.max_timestamp,
         token_id: Cow::Owned(token.token_id.to_string()),
-        hmac: Cow::Owned(secret),
+        hmac: Cow::Owned(hmac),
         renewers: renewers.collect(),
         ..DescribedDelegationToken::default()
     }
+}
+
+/// Splits `TYPE:NAME` into its type and name. Text without a colon has an empty type.
+fn split_principal(principal: &str) -> (Cow<'static, str>, Cow<'static, str>) {
+    let (principal_type, name) = principal.split_once(':').unwrap_or(("", principal));
+    (principal_type.to_owned().into(), name.to_owned().into())
 }

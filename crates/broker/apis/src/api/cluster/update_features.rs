@@ -1,52 +1,54 @@
 //! UpdateFeatures (KIP-584, KIP-1022): raises or lowers finalized feature levels.
 
+use crate::api::forwarding::send_to_controller;
 use crate::api::reply_via_controller;
 use crate::request::caller::Caller;
 use metadata::KRAFT_VERSION;
 use network::Reply;
 use node_context::NodeContext;
 use protocol::messages::update_features_request::UpdateFeaturesRequest;
-use protocol::wire::Request;
 use std::sync::Arc;
 
 /// The controller timeout. As in Kafka, the request's own timeout is ignored.
 const TIMEOUT_MS: i32 = 60_000;
 
+/// Sends the request to the controller. The quorum leader first applies an upgrade of `kraft.version` itself.
 pub(crate) fn handle(
     context: &Arc<NodeContext>,
     caller: &Caller,
     request: UpdateFeaturesRequest<'_>,
 ) -> Reply {
     let request = request.into_owned();
-    let mut updates = request.feature_updates.iter();
-    let is_raised =
-        updates.any(|update| update.feature == KRAFT_VERSION && update.max_version_level == 1);
-    if !is_raised
-        || request.validate_only
-        || context.quorum.kraft_version() > 0
-        || !context.quorum.is_active()
-    {
+    if !needs_quorum_upgrade(context, &request) {
         return reply_via_controller(context, caller, TIMEOUT_MS, request);
     }
-    // Upgrade the quorum before sending the request to the controller. The `kraft.version` level is not stored in a
-    // controller record; instead, the quorum upgrades by writing its voter set to the metadata log.
-    let (context, caller) = (Arc::clone(context), caller.clone());
+
+    let context = Arc::clone(context);
+    let caller = caller.clone();
+
     Reply::Deferred(Box::pin(async move {
-        let outcome = match context.quorum.upgrade_to_dynamic_quorum().await {
-            Ok(()) => {
-                crate::api::forwarding::send_to_controller(
-                    &context,
-                    &caller,
-                    TIMEOUT_MS,
-                    caller.version(),
-                    &request,
-                )
-                .await
-            }
-            Err(error) => Err(error),
-        };
-        caller.encode_delayed(
-            &outcome.unwrap_or_else(|error| request.error_response(caller.version(), &error)),
-        )
+        // The `kraft.version` level is not stored in a controller record. Instead, the quorum upgrades by writing its
+        // voter set to the metadata log.
+        if let Err(error) = context.quorum.upgrade_to_dynamic_quorum().await {
+            return caller.encode_delayed_result(&request, Err(error));
+        }
+
+        let result =
+            send_to_controller(&context, &caller, TIMEOUT_MS, caller.version(), &request).await;
+        caller.encode_delayed_result(&request, result)
     }))
+}
+
+/// Returns whether the request makes the quorum dynamic (KIP-853), and this node leads the quorum.
+fn needs_quorum_upgrade(context: &NodeContext, request: &UpdateFeaturesRequest<'_>) -> bool {
+    let requests_upgrade = request
+        .feature_updates
+        .iter()
+        .any(|update| update.feature == KRAFT_VERSION && update.max_version_level == 1);
+    if !requests_upgrade || request.validate_only {
+        return false;
+    }
+
+    let is_upgraded = context.quorum.kraft_version() > 0;
+    !is_upgraded && context.quorum.is_active()
 }

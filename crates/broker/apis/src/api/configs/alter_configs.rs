@@ -10,7 +10,7 @@ use crate::request::change_authorization::authorize_config_value;
 use crate::request::change_logging;
 use authorizer::Operation;
 use network::Reply;
-use protocol::messages::alter_configs_request::AlterConfigsRequest;
+use protocol::messages::alter_configs_request::{self, AlterConfigsRequest};
 use protocol::messages::alter_configs_response;
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, IncrementalAlterConfigsRequest,
@@ -18,125 +18,145 @@ use protocol::messages::incremental_alter_configs_request::{
 use protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use std::borrow::Cow;
 use std::sync::Arc;
-use types::ApiError;
+use types::{ApiError, ErrorCode};
 
 /// How long to wait for the controller. AlterConfigs and IncrementalAlterConfigs have no timeout field, so Kafka's
 /// default timeout for admin requests is used.
 const TIMEOUT_MS: i32 = 60_000;
 
+/// Handles AlterConfigs. Rejects the resources that fail this broker's checks, and sends the others to the controller.
 pub(crate) fn handle_legacy(
     broker: &Arc<Broker>,
     caller: &Caller,
     request: AlterConfigsRequest<'_>,
 ) -> Reply {
     let mut request = request.into_owned();
-    let mut denied = Vec::new();
-    request.resources.retain(|resource| {
-        let values = || {
-            resource
-                .configs
-                .iter()
-                .filter_map(|config| Some((&*config.name, config.value.as_deref()?)))
-        };
-        let error = authorization_error(caller, resource.resource_type, &resource.resource_name)
-            .or_else(|| authorize_values(caller, resource.resource_type, values()).err())
-            .or_else(|| {
-                connections::validate_broker_configs(
-                    broker,
-                    resource.resource_type,
-                    &resource.resource_name,
-                    &mut values(),
-                )
-                .err()
-            });
-        let is_allowed = error.is_none();
-        denied.extend(error.map(
-            |error| alter_configs_response::AlterConfigsResourceResponse {
+
+    let mut rejected = Vec::new();
+    for resource in std::mem::take(&mut request.resources) {
+        match check_legacy_resource(broker, caller, &resource) {
+            Ok(()) => request.resources.push(resource),
+            Err(error) => rejected.push(alter_configs_response::AlterConfigsResourceResponse {
                 error_code: error.code.code(),
                 error_message: Some(error.message),
                 resource_type: resource.resource_type,
-                resource_name: Cow::Owned(resource.resource_name.to_string()),
+                resource_name: resource.resource_name,
                 ..Default::default()
-            },
-        ));
-        is_allowed
-    });
-    let is_left = denied.is_empty() || !request.resources.is_empty();
+            }),
+        }
+    }
+
+    let is_all_rejected = request.resources.is_empty() && !rejected.is_empty();
+    let accepted = if is_all_rejected { None } else { Some(request) };
+
     forward_accepted_items(
         &broker.context,
         caller,
         TIMEOUT_MS,
-        (request, is_left),
-        |_, response| {
-            response.responses.extend(denied);
-        },
+        accepted,
+        |_, response| response.responses.extend(rejected),
     )
 }
 
-fn authorization_error(caller: &Caller, kind: i8, name: &str) -> Option<ApiError> {
-    caller
-        .check(Operation::AlterConfigs, acl_resource(kind, name))
-        .err()
-}
-
-fn authorize_values<'a>(
+/// Authorizes and validates the new configs of one resource in an AlterConfigs request.
+fn check_legacy_resource(
+    broker: &Broker,
     caller: &Caller,
-    kind: i8,
-    mut set: impl Iterator<Item = (&'a str, &'a str)>,
+    resource: &alter_configs_request::AlterConfigsResource<'_>,
 ) -> Result<(), ApiError> {
-    set.try_for_each(|(name, value)| authorize_config_value(caller, kind, name, value))
+    let resource_type = resource.resource_type;
+    let resource_name = &*resource.resource_name;
+    caller.check(
+        Operation::AlterConfigs,
+        acl_resource(resource_type, resource_name),
+    )?;
+
+    let mut values = Vec::new();
+    for config in &resource.configs {
+        if let Some(value) = config.value.as_deref() {
+            authorize_config_value(caller, resource_type, &config.name, value)?;
+            values.push((&*config.name, value));
+        }
+    }
+
+    connections::validate_broker_configs(broker, resource_type, resource_name, &values)
 }
 
+/// Handles IncrementalAlterConfigs. Rejects the resources that fail this broker's checks, changes logger levels on this
+/// node, and sends the other resources to the controller.
 pub(crate) fn handle_incremental(
     broker: &Arc<Broker>,
     caller: &Caller,
     request: IncrementalAlterConfigsRequest<'_>,
 ) -> Reply {
     let mut request = request.into_owned();
-    let is_logger =
-        |resource: &mut AlterConfigsResource<'_>| resource.resource_type == resource::BROKER_LOGGER;
+
     // The results may be in a different order than the request, because clients match them by resource and not by
     // position.
-    let mut responses = Vec::new();
-    request.resources.retain(|resource| {
-        let set = resource
-            .configs
-            .iter()
-            .filter(|config| config.config_operation == connections::OP_TYPE_SET);
-        let set = set.filter_map(|config| Some((&*config.name, config.value.as_deref()?)));
-        let error = authorization_error(caller, resource.resource_type, &resource.resource_name)
-            .or_else(|| authorize_values(caller, resource.resource_type, set).err())
-            .or_else(|| connections::validate_changes(broker, resource).err());
-        let is_allowed = error.is_none();
-        responses.extend(error.map(|error| resource_response(resource, Some(error))));
-        is_allowed
-    });
-    // Logger levels are local to this node.
-    let loggers: Vec<_> = request.resources.extract_if(.., is_logger).collect();
-    let validate_only = request.validate_only;
-    responses.extend(
-        loggers
-            .iter()
-            .map(|resource| alter_loggers(broker, caller, resource, validate_only)),
-    );
-    let is_left = responses.is_empty() || !request.resources.is_empty();
+    let mut local_responses = Vec::new();
+    let mut logger_resources = Vec::new();
+    for resource in std::mem::take(&mut request.resources) {
+        if let Err(error) = check_incremental_resource(broker, caller, &resource) {
+            local_responses.push(resource_response(&resource, Some(error)));
+        } else if resource.resource_type == resource::BROKER_LOGGER {
+            logger_resources.push(resource);
+        } else {
+            request.resources.push(resource);
+        }
+    }
+
+    for resource in &logger_resources {
+        local_responses.push(alter_loggers(
+            broker,
+            caller,
+            resource,
+            request.validate_only,
+        ));
+    }
+
+    let is_all_handled = request.resources.is_empty() && !local_responses.is_empty();
+    let accepted = if is_all_handled { None } else { Some(request) };
+
     forward_accepted_items(
         &broker.context,
         caller,
         TIMEOUT_MS,
-        (request, is_left),
-        |_, response| {
-            response.responses.extend(responses);
-        },
+        accepted,
+        |_, response| response.responses.extend(local_responses),
     )
+}
+
+/// Authorizes and validates the changes to one resource in an IncrementalAlterConfigs request.
+fn check_incremental_resource(
+    broker: &Broker,
+    caller: &Caller,
+    resource: &AlterConfigsResource<'_>,
+) -> Result<(), ApiError> {
+    let resource_type = resource.resource_type;
+    caller.check(
+        Operation::AlterConfigs,
+        acl_resource(resource_type, &resource.resource_name),
+    )?;
+
+    for config in &resource.configs {
+        if config.config_operation == connections::OP_TYPE_SET
+            && let Some(value) = &config.value
+        {
+            authorize_config_value(caller, resource_type, &config.name, value)?;
+        }
+    }
+
+    connections::validate_changes(broker, resource)
 }
 
 fn resource_response(
     resource: &AlterConfigsResource<'_>,
     error: Option<ApiError>,
 ) -> AlterConfigsResourceResponse<'static> {
+    let code = error.as_ref().map_or(ErrorCode::None, |error| error.code);
+
     AlterConfigsResourceResponse {
-        error_code: error.as_ref().map_or(0, |error| error.code.code()),
+        error_code: code.code(),
         error_message: error.map(|error| error.message),
         resource_type: resource.resource_type,
         resource_name: Cow::Owned(resource.resource_name.to_string()),
@@ -150,11 +170,11 @@ fn alter_loggers(
     resource: &AlterConfigsResource<'_>,
     validate_only: bool,
 ) -> AlterConfigsResourceResponse<'static> {
-    let altered = loggers::alter(broker.context.node_id, resource, validate_only);
-    resource_response(
-        resource,
-        altered
-            .map(|changed| change_logging::log_changes(caller, &changed))
-            .err(),
-    )
+    match loggers::alter(broker.context.node_id, resource, validate_only) {
+        Ok(changes) => {
+            change_logging::log_changes(caller, &changes);
+            resource_response(resource, None)
+        }
+        Err(error) => resource_response(resource, Some(error)),
+    }
 }

@@ -5,7 +5,9 @@ use super::describe_configs::resource;
 use crate::Broker;
 use crate::authentication::{dynamic_configs, is_security_config};
 use config::{append_or_subtract, list_items};
-use protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
+use protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use std::collections::BTreeMap;
 use std::path::Path;
 use types::{ApiError, ErrorCode};
@@ -22,21 +24,23 @@ const OP_TYPE_APPEND: i8 = 2;
 /// Validates a resource's new values, if the resource is this broker.
 pub(super) fn validate_broker_configs(
     broker: &Broker,
-    kind: i8,
-    name: &str,
-    values: &mut dyn Iterator<Item = (&str, &str)>,
+    resource_type: i8,
+    resource_name: &str,
+    values: &[(&str, &str)],
 ) -> Result<(), ApiError> {
-    if kind != resource::BROKER || name != broker.context.node_id.to_string() {
+    if !is_this_broker(broker, resource_type, resource_name) {
         return Ok(());
     }
-    let mut of_connections = BTreeMap::new();
-    for (name, value) in values {
+
+    let mut security_configs = BTreeMap::new();
+    for &(name, value) in values {
         check_cordoned(broker, name, value)?;
         if is_security_config(name) {
-            of_connections.insert(name.to_owned(), value.to_owned());
+            security_configs.insert(name.to_owned(), value.to_owned());
         }
     }
-    validate_security_configs(broker, &of_connections)
+
+    validate_security_configs(broker, &security_configs)
 }
 
 /// Validates the values that result from applying incremental changes to this broker's configs.
@@ -44,76 +48,87 @@ pub(super) fn validate_changes(
     broker: &Broker,
     resource: &AlterConfigsResource<'_>,
 ) -> Result<(), ApiError> {
-    if resource.resource_type != resource::BROKER
-        || *resource.resource_name != broker.context.node_id.to_string()
-    {
+    if !is_this_broker(broker, resource.resource_type, &resource.resource_name) {
         return Ok(());
     }
-    let set = resource
-        .configs
-        .iter()
-        .filter(|config| [OP_TYPE_SET, OP_TYPE_APPEND].contains(&config.config_operation));
-    for config in set {
-        check_cordoned(
-            broker,
-            &config.name,
-            config.value.as_deref().unwrap_or_default(),
-        )?;
-    }
-    if !resource
-        .configs
-        .iter()
-        .any(|config| is_security_config(&config.name))
-    {
-        return Ok(());
-    }
-    let mut values = dynamic_configs(&broker.context.config, &broker.context.image());
-    for change in resource
-        .configs
-        .iter()
-        .filter(|config| is_security_config(&config.name))
-    {
-        let (name, value) = (
-            change.name.to_string(),
-            change.value.as_deref().unwrap_or_default(),
-        );
-        match change.config_operation {
-            OP_TYPE_SET => drop(values.insert(name, value.to_owned())),
-            OP_TYPE_DELETE => drop(values.remove(&name)),
-            operation => {
-                let now = values
-                    .get(&name)
-                    .map(String::as_str)
-                    .or_else(|| broker.context.config.value(&name));
-                let changed =
-                    append_or_subtract(now.unwrap_or_default(), value, operation == OP_TYPE_APPEND);
-                values.insert(name, changed);
-            }
+
+    for change in &resource.configs {
+        if matches!(change.config_operation, OP_TYPE_SET | OP_TYPE_APPEND) {
+            let value = change.value.as_deref().unwrap_or_default();
+            check_cordoned(broker, &change.name, value)?;
         }
     }
+
+    let security_changes: Vec<_> = resource
+        .configs
+        .iter()
+        .filter(|change| is_security_config(&change.name))
+        .collect();
+    if security_changes.is_empty() {
+        return Ok(());
+    }
+
+    let mut values = dynamic_configs(&broker.context.config, &broker.context.image());
+    for change in security_changes {
+        apply_change(broker, &mut values, change);
+    }
+
     validate_security_configs(broker, &values)
+}
+
+fn is_this_broker(broker: &Broker, resource_type: i8, resource_name: &str) -> bool {
+    resource_type == resource::BROKER && resource_name == broker.context.node_id.to_string()
+}
+
+/// Applies one change to the dynamic configs in `values`. An append or subtract on a config that has no dynamic value
+/// starts from the broker's static value.
+fn apply_change(
+    broker: &Broker,
+    values: &mut BTreeMap<String, String>,
+    change: &AlterableConfig<'_>,
+) {
+    let name = change.name.to_string();
+    let value = change.value.as_deref().unwrap_or_default();
+
+    match change.config_operation {
+        OP_TYPE_SET => {
+            values.insert(name, value.to_owned());
+        }
+        OP_TYPE_DELETE => {
+            values.remove(&name);
+        }
+        list_operation => {
+            let current = match values.get(&name) {
+                Some(dynamic_value) => dynamic_value.as_str(),
+                None => broker.context.config.value(&name).unwrap_or_default(),
+            };
+
+            let is_append = list_operation == OP_TYPE_APPEND;
+            let changed = append_or_subtract(current, value, is_append);
+            values.insert(name, changed);
+        }
+    }
 }
 
 /// Rejects unknown directories in `cordoned.log.dirs`. Otherwise a typo would appear to succeed but cordon nothing.
 fn check_cordoned(broker: &Broker, name: &str, value: &str) -> Result<(), ApiError> {
-    let is_log_dir = |dir: &&str| {
-        *dir == ALL_LOG_DIRS
-            || broker
-                .context
-                .config
-                .log_dirs
-                .iter()
-                .any(|known| known == Path::new(dir))
-    };
-    match list_items(value).find(|dir| !is_log_dir(dir)) {
-        Some(dir) if name == CORDONED_LOG_DIRS_CONFIG => {
+    if name != CORDONED_LOG_DIRS_CONFIG {
+        return Ok(());
+    }
+
+    let log_dirs = &broker.context.config.log_dirs;
+    for dir in list_items(value) {
+        let is_valid =
+            dir == ALL_LOG_DIRS || log_dirs.iter().any(|log_dir| log_dir == Path::new(dir));
+        if !is_valid {
             let reason = format!(
                 "{CORDONED_LOG_DIRS_CONFIG} contains {dir}, which is not in this broker's log.dirs"
             );
-            Err(ApiError::new(ErrorCode::InvalidRequest, reason))
+            return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
         }
-        _ => Ok(()),
     }
+
+    Ok(())
 }
 
 fn validate_security_configs(

@@ -5,6 +5,7 @@ use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::Operation;
 use config::{ConfigEntry, ConfigSource, ConfigType, Synonym};
+use metadata::MetadataImage;
 use network::Reply;
 use node_context::NodeContext;
 use protocol::messages::describe_configs_request::{
@@ -27,32 +28,38 @@ pub(crate) mod resource {
     pub(crate) const GROUP: i8 = 32;
 }
 
+/// Responds with the configs of each requested resource, or with its error.
 pub(crate) fn handle(
     broker: &Broker,
     caller: &Caller,
     request: &DescribeConfigsRequest<'_>,
 ) -> Reply {
-    let results = request.resources.iter().map(|resource| {
-        let blank = DescribeConfigsResult {
+    let mut results = Vec::new();
+
+    for resource in &request.resources {
+        let mut result = DescribeConfigsResult {
             resource_type: resource.resource_type,
             resource_name: Cow::Borrowed(&resource.resource_name),
             ..DescribeConfigsResult::default()
         };
+
         match describe_resource_configs(broker, caller, request, resource) {
-            Ok(configs) => DescribeConfigsResult { configs, ..blank },
-            Err(error) => DescribeConfigsResult {
-                error_code: error.code.code(),
-                error_message: Some(error.message),
-                ..blank
-            },
+            Ok(configs) => result.configs = configs,
+            Err(error) => {
+                result.error_code = error.code.code();
+                result.error_message = Some(error.message);
+            }
         }
-    });
+        results.push(result);
+    }
+
     caller.reply_now(&DescribeConfigsResponse {
-        results: results.collect(),
+        results,
         ..DescribeConfigsResponse::default()
     })
 }
 
+/// Authorizes the caller for one resource, and describes those of its configs that the request asks for.
 fn describe_resource_configs(
     broker: &Broker,
     caller: &Caller,
@@ -64,18 +71,21 @@ fn describe_resource_configs(
         Operation::DescribeConfigs,
         acl_resource(resource.resource_type, &resource.resource_name),
     )?;
+
     if resource.resource_type == resource::BROKER_LOGGER {
         return loggers::describe(context.node_id, &resource.resource_name, |logger| {
             is_requested(resource, logger)
         });
     }
-    let entries = config_entries(context, resource)?
+
+    let mut entries = config_entries(context, resource)?;
+    entries.retain(|entry| is_requested(resource, &entry.name));
+    entries.extend(store_status_entry(broker, resource));
+
+    let described = entries
         .into_iter()
-        .filter(|entry| is_requested(resource, &entry.name));
-    let entries = entries.chain(store_status_entry(broker, resource));
-    Ok(entries
-        .map(|entry| to_described_config(request, entry))
-        .collect())
+        .map(|entry| to_described_config(request, entry));
+    Ok(described.collect())
 }
 
 /// Returns the status of this broker's object store, for `thalweg doctor`. The entry must be requested by name, so
@@ -84,21 +94,17 @@ fn store_status_entry(
     broker: &Broker,
     resource: &DescribeConfigsResource<'_>,
 ) -> Option<ConfigEntry> {
-    let is_named = resource
-        .configuration_keys
-        .iter()
-        .flatten()
-        .any(|key| **key == *STORE_STATUS_CONFIG);
+    let requested_keys = resource.configuration_keys.as_deref().unwrap_or_default();
+    let is_named = requested_keys.iter().any(|key| key == STORE_STATUS_CONFIG);
     let is_this_broker =
         resource.resource_type == resource::BROKER && !resource.resource_name.is_empty();
-    let remote_logs = broker
-        .remote_log_manager
-        .as_ref()
-        .filter(|_| is_named && is_this_broker)?;
-    Some(read_only_entry(
-        STORE_STATUS_CONFIG.into(),
-        remote_logs.store_error().unwrap_or_default(),
-    ))
+    if !is_named || !is_this_broker {
+        return None;
+    }
+
+    let remote_logs = broker.remote_log_manager.as_ref()?;
+    let store_error = remote_logs.store_error().unwrap_or_default();
+    Some(read_only_entry(STORE_STATUS_CONFIG.into(), store_error))
 }
 
 /// Returns an entry that reports a state. It appears as a default, so that tools which copy configs skip it.
@@ -122,44 +128,27 @@ fn is_requested(resource: &DescribeConfigsResource<'_>, name: &str) -> bool {
     }
 }
 
+/// Returns all configs of a resource. An empty broker name stands for the defaults of all brokers.
 fn config_entries(
     context: &NodeContext,
     resource: &DescribeConfigsResource<'_>,
 ) -> Result<Vec<ConfigEntry>, ApiError> {
     let image = context.image();
     let name = &*resource.resource_name;
+
     match resource.resource_type {
-        resource::TOPIC => {
-            metadata::check_topic_name(name)
-                .map_err(|reason| ApiError::new(ErrorCode::InvalidTopicException, reason))?;
-            let Some(topic) = image.topics().by_name(name) else {
-                return Err(ApiError::new(
-                    ErrorCode::UnknownTopicOrPartition,
-                    format!("topic {name} does not exist"),
-                ));
-            };
-            let link = image
-                .mirror_link(topic.id())
-                .into_iter()
-                .flat_map(|link| link.to_configs());
-            let link = link.map(|(name, value)| read_only_entry(name.into(), value));
-            Ok(context
-                .topic_config_entries(&image, name)
-                .into_iter()
-                .chain(link)
-                .collect())
-        }
+        resource::TOPIC => topic_entries(context, &image, name),
         resource::BROKER if name.is_empty() => Ok(context.default_broker_config_entries(&image)),
-        resource::BROKER => match name.parse::<i32>() {
-            Ok(id) if id == context.node_id.0 => Ok(context.broker_config_entries(&image)),
-            _ => {
-                let reason = format!(
-                    "this is broker {}; send the request for the configs of broker {name} to that broker",
-                    context.node_id
-                );
-                Err(ApiError::new(ErrorCode::InvalidRequest, reason))
-            }
-        },
+        resource::BROKER if name.parse() == Ok(context.node_id.0) => {
+            Ok(context.broker_config_entries(&image))
+        }
+        resource::BROKER => {
+            let reason = format!(
+                "this is broker {}; send the request for the configs of broker {name} to that broker",
+                context.node_id
+            );
+            Err(ApiError::new(ErrorCode::InvalidRequest, reason))
+        }
         resource::CLIENT_METRICS if !name.is_empty() => {
             Ok(context.client_metrics_entries(&image, name))
         }
@@ -171,17 +160,46 @@ fn config_entries(
     }
 }
 
+/// Returns a topic's configs, followed by the state of its mirror link if it has one.
+fn topic_entries(
+    context: &NodeContext,
+    image: &MetadataImage,
+    name: &str,
+) -> Result<Vec<ConfigEntry>, ApiError> {
+    metadata::check_topic_name(name)
+        .map_err(|reason| ApiError::new(ErrorCode::InvalidTopicException, reason))?;
+    let Some(topic) = image.topics().by_name(name) else {
+        let reason = format!("topic {name} does not exist");
+        return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, reason));
+    };
+
+    let mut entries = context.topic_config_entries(image, name);
+
+    if let Some(link) = image.mirror_link(topic.id()) {
+        for (key, value) in link.to_configs() {
+            entries.push(read_only_entry(key.into(), value));
+        }
+    }
+
+    Ok(entries)
+}
+
+/// Converts a config to its response entry, with documentation and synonyms only if the request asks for them.
 fn to_described_config(
     request: &DescribeConfigsRequest<'_>,
     entry: ConfigEntry,
 ) -> DescribeConfigsResourceResult<'static> {
-    let documentation =
-        config::documentation(&entry.name).filter(|_| request.include_documentation);
+    let documentation = if request.include_documentation {
+        config::documentation(&entry.name)
+    } else {
+        None
+    };
     let synonyms = if request.include_synonyms {
         entry.synonyms
     } else {
         Vec::new()
     };
+
     DescribeConfigsResourceResult {
         name: entry.name,
         value: entry.value.map(Cow::Owned),

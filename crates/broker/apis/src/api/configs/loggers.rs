@@ -24,6 +24,7 @@ pub(crate) fn describe(
     is_requested: impl Fn(&str) -> bool,
 ) -> Result<Vec<DescribeConfigsResourceResult<'static>>, ApiError> {
     check_node(node, name)?;
+
     let levels = change_log_levels(|levels| levels.effective_levels());
     let requested = levels
         .into_iter()
@@ -45,6 +46,7 @@ pub(crate) fn alter(
     validate_only: bool,
 ) -> Result<Vec<String>, ApiError> {
     check_node(node, &resource.resource_name)?;
+
     let names: BTreeSet<&str> = resource
         .configs
         .iter()
@@ -56,40 +58,47 @@ pub(crate) fn alter(
             "duplicate logger name in the request",
         ));
     }
+
     // An unsupported operation makes the request invalid, whether or not its loggers exist.
-    let mut operations = resource
-        .configs
-        .iter()
-        .map(|config| config.config_operation);
-    if let Some(operation) =
-        operations.find(|operation| ![OP_TYPE_SET, OP_TYPE_DELETE].contains(operation))
-    {
-        let reason =
-            format!("operation {operation} is not supported for loggers; use SET or DELETE");
-        return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
+    for config in &resource.configs {
+        let operation = config.config_operation;
+        if !matches!(operation, OP_TYPE_SET | OP_TYPE_DELETE) {
+            let reason =
+                format!("operation {operation} is not supported for loggers; use SET or DELETE");
+            return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
+        }
     }
-    change_log_levels(|in_force| {
-        let mut levels = in_force.clone();
-        resource
-            .configs
-            .iter()
-            .try_for_each(|config| apply_level_change(&mut levels, config))?;
+
+    change_log_levels(|current_levels| {
+        let mut new_levels = current_levels.clone();
+        for config in &resource.configs {
+            apply_level_change(&mut new_levels, config)?;
+        }
+
         if validate_only {
             return Ok(Vec::new());
         }
-        *in_force = levels;
-        let all = in_force.effective_levels();
-        let level = |name: &&str| {
-            all.get(*name)
-                .or_else(|| all.get(ROOT_LOGGER))
-                .copied()
-                .unwrap_or_default()
-        };
-        Ok(names
-            .iter()
-            .map(|name| format!("set the log level of {name} to {}", level(name)))
-            .collect())
+
+        *current_levels = new_levels;
+        Ok(describe_level_changes(current_levels, &names))
     })
+}
+
+/// Returns one message for each of the changed `loggers`, with the level that now applies to it.
+fn describe_level_changes(levels: &LogLevels, loggers: &BTreeSet<&str>) -> Vec<String> {
+    let effective_levels = levels.effective_levels();
+    let root_level = effective_levels
+        .get(ROOT_LOGGER)
+        .copied()
+        .unwrap_or_default();
+
+    let mut messages = Vec::new();
+    for &logger in loggers {
+        let level = effective_levels.get(logger).copied().unwrap_or(root_level);
+        messages.push(format!("set the log level of {logger} to {level}"));
+    }
+
+    messages
 }
 
 /// Applies one change, whose operation is SET or DELETE.
@@ -97,35 +106,42 @@ fn apply_level_change(
     levels: &mut LogLevels,
     config: &AlterableConfig<'_>,
 ) -> Result<(), ApiError> {
-    let invalid_request = |reason: String| ApiError::new(ErrorCode::InvalidRequest, reason);
-    let invalid = |reason: String| ApiError::new(ErrorCode::InvalidConfig, reason);
     let logger = &*config.name;
-    match (config.config_operation, config.value.as_deref()) {
-        (OP_TYPE_SET, None) => Err(invalid_request(format!(
-            "no log level given for logger {}",
-            telemetry::truncate_and_escape(logger)
-        ))),
-        (OP_TYPE_SET, Some(level)) if VALID_LOG_LEVELS.contains(&level) => levels
-            .set(logger, level)
-            .map_err(|error| invalid(error.into())),
-        (OP_TYPE_SET, Some(level)) => {
-            let level = telemetry::truncate_and_escape(level);
-            Err(invalid(format!(
-                "invalid log level `{level}`; valid levels are {}",
-                VALID_LOG_LEVELS.join(", ")
-            )))
-        }
-        _ if logger == ROOT_LOGGER => levels
+
+    if config.config_operation == OP_TYPE_DELETE {
+        let code = if logger == ROOT_LOGGER {
+            ErrorCode::InvalidRequest
+        } else {
+            ErrorCode::InvalidConfig
+        };
+        return levels
             .unset(logger)
-            .map_err(|error| invalid_request(error.into())),
-        _ => levels.unset(logger).map_err(|error| invalid(error.into())),
+            .map_err(|error| ApiError::new(code, String::from(error)));
     }
+
+    let Some(level) = config.value.as_deref() else {
+        let logger = telemetry::truncate_and_escape(logger);
+        let reason = format!("no log level given for logger {logger}");
+        return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
+    };
+
+    if !VALID_LOG_LEVELS.contains(&level) {
+        let level = telemetry::truncate_and_escape(level);
+        let valid_levels = VALID_LOG_LEVELS.join(", ");
+        let reason = format!("invalid log level `{level}`; valid levels are {valid_levels}");
+        return Err(ApiError::new(ErrorCode::InvalidConfig, reason));
+    }
+
+    levels
+        .set(logger, level)
+        .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, String::from(error)))
 }
 
 fn check_node(node: NodeId, name: &str) -> Result<(), ApiError> {
     if name.parse() == Ok(node.0) {
         return Ok(());
     }
+
     let reason = format!(
         "this is broker {node}; send the request for the loggers of broker `{}` to that broker",
         telemetry::truncate_and_escape(name)

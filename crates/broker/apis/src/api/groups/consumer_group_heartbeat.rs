@@ -1,6 +1,6 @@
 //! ConsumerGroupHeartbeat (KIP-848, KIP-1082).
 
-use super::{consumer_protocol, run_on_group, unexpected_reply_error};
+use super::{check_consumer_protocol_enabled, run_on_group, unexpected_reply_error};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
@@ -10,27 +10,29 @@ use protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbea
 use protocol::wire::FromApiError;
 use types::ApiError;
 
+/// Passes a heartbeat to the group's coordinator shard, with a filter for the topics that the caller may describe.
 pub(crate) fn handle(
     coordinators: &Coordinators,
     caller: &Caller,
     request: &ConsumerGroupHeartbeatRequest<'_>,
 ) -> Reply {
-    if let Err(error) = consumer_protocol(coordinators) {
+    if let Err(error) = check_consumer_protocol_enabled(coordinators) {
         return caller.reply_error(request, &error);
     }
     if let Err(error) = authorize(caller, request) {
         return caller.reply_error(request, &error);
     }
-    let visibility = caller.topic_filter();
+
+    let topic_filter = caller.topic_filter();
     run_on_group(
         coordinators,
         caller,
         &request.group_id,
         |groups, cx, effects| {
             groups.consumer_heartbeat(cx, request, effects);
-            visibility
-                .into_iter()
-                .for_each(|visibility| groups.set_topic_filter(&request.group_id, visibility));
+            if let Some(topic_filter) = topic_filter {
+                groups.set_topic_filter(&request.group_id, topic_filter);
+            }
         },
         |outcome| match outcome {
             Ok(group_coordinator::Reply::ConsumerHeartbeat(response)) => response,
@@ -44,6 +46,10 @@ pub(crate) fn handle(
 /// expression are authorized later, when the expression is resolved to topic names.
 fn authorize(caller: &Caller, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<(), ApiError> {
     caller.check(Operation::Read, Resource::group(&request.group_id))?;
-    let mut topics = request.subscribed_topic_names.iter().flatten();
-    topics.try_for_each(|topic| caller.check(Operation::Describe, Resource::topic(topic)))
+
+    for topic in request.subscribed_topic_names.iter().flatten() {
+        caller.check(Operation::Describe, Resource::topic(topic))?;
+    }
+
+    Ok(())
 }

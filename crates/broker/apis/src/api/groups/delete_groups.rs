@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::ErrorCode;
 
+/// Deletes the groups that the caller may delete. A share group's state in the share coordinator is deleted first.
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     caller: &Caller,
@@ -22,30 +23,33 @@ pub(crate) fn handle(
     // The response is keyed by group ID, so each group appears once.
     let ids: BTreeSet<&str> = request.groups_names.iter().map(AsRef::as_ref).collect();
     let (allowed, denied) = split_by_authorization(caller, Operation::Delete, ids.into_iter());
+
     let mut results: Vec<DeletableGroupResult<'static>> = denied
         .into_iter()
         .map(|(id, code)| error_result(id, code))
         .collect();
     let allowed: Vec<String> = allowed.into_iter().map(str::to_owned).collect();
-    let (broker, caller) = (Arc::clone(broker), caller.clone());
+
+    let broker = Arc::clone(broker);
+    let caller = caller.clone();
+
     Reply::Deferred(Box::pin(async move {
-        let (errors, allowed) = delete_share_state(&broker, &caller, allowed).await;
-        results.extend(errors);
-        let deleted = run_on_shards(
+        let (share_state_errors, deletable) = delete_share_state(&broker, &caller, allowed).await;
+        results.extend(share_state_errors);
+
+        let deletions = run_on_shards(
             &broker.coordinators,
             &caller,
-            allowed.iter().map(String::as_str),
+            deletable.iter().map(String::as_str),
             |groups, cx, ids, effects| groups.delete(cx, ids, effects),
-            |reply| {
-                if let group_coordinator::Reply::Delete(deleted) = reply {
-                    Some(deleted)
-                } else {
-                    None
-                }
+            |reply| match reply {
+                group_coordinator::Reply::Delete(deleted) => Some(deleted),
+                _ => None,
             },
             error_result,
         );
-        results.extend(deleted.await);
+        results.extend(deletions.await);
+
         caller.encode_delayed(&DeleteGroupsResponse {
             results,
             ..DeleteGroupsResponse::default()
@@ -61,29 +65,31 @@ async fn delete_share_state(
     caller: &Caller,
     mut ids: Vec<String>,
 ) -> (Vec<DeletableGroupResult<'static>>, Vec<String>) {
-    let doomed = run_on_shards(
+    let share_groups = run_on_shards(
         &broker.coordinators,
         caller,
         ids.iter().map(String::as_str),
         |groups, cx, ids, effects| groups.start_share_group_deletion(cx, ids, effects),
-        |reply| {
-            if let group_coordinator::Reply::DeletingShareGroups(doomed) = reply {
-                Some(doomed)
-            } else {
-                None
-            }
+        |reply| match reply {
+            group_coordinator::Reply::DeletingShareGroups(share_groups) => Some(share_groups),
+            _ => None,
         },
         // Ignore a group coordinator error here. It is reported later, when the group itself is deleted.
         |id, _| (id.to_owned(), PartitionsByTopicId::new()),
-    );
+    )
+    .await;
+
     let mut errors = Vec::new();
-    for (id, partitions) in doomed.await {
+    for (id, partitions) in share_groups {
         let outcomes = delete_group_state(broker, &id.as_str().into(), &partitions).await;
-        if let Some(error) = outcomes.into_iter().find_map(|(_, outcome)| outcome.err()) {
+
+        let first_error = outcomes.into_iter().find_map(|(_, outcome)| outcome.err());
+        if let Some(error) = first_error {
             ids.retain(|other| *other != id);
             errors.push(error_result(&id, error.code));
         }
     }
+
     (errors, ids)
 }
 

@@ -73,81 +73,91 @@ pub(crate) struct DescribeParams<'a> {
     pub(crate) tags: &'a UnknownTags,
 }
 
-/// Describes the requested groups. `parts` extracts the group descriptions from a shard's reply, and `topics` returns
-/// the topic names in one description.
+/// Describes the requested groups. `extract_groups` takes the group descriptions from a shard's reply, and
+/// `topic_names` returns the topic names in one description.
 /// As in Kafka, if the caller may not describe one of a group's topics, the group's entire description is withheld.
 pub(crate) fn describe<G: DescribedGroupEntry, R: Response + 'static>(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,
     params: &DescribeParams<'_>,
     decide: impl Fn(&mut GroupShardState, RequestContext<'_>, &[&str], &mut Effects<GroupShardState>),
-    parts: fn(group_coordinator::Reply) -> Option<Vec<G>>,
-    topics: fn(&G) -> Vec<&str>,
+    extract_groups: fn(group_coordinator::Reply) -> Option<Vec<G>>,
+    topic_names: fn(&G) -> Vec<&str>,
     respond: fn(Vec<G>) -> R,
 ) -> Reply {
-    let (allowed, denied) = split_by_authorization(
-        caller,
-        Operation::Describe,
-        params.ids.iter().map(AsRef::as_ref),
-    );
-    let (named, nameless): (Vec<&str>, Vec<&str>) =
-        allowed.into_iter().partition(|id| !id.is_empty());
-    let nameless = nameless
-        .into_iter()
-        .map(|id| (id, ErrorCode::InvalidGroupId));
-    let mut groups: Vec<G> = nameless
-        .chain(denied)
-        .map(|(id, code)| G::error_entry(id, code))
-        .collect();
+    let ids = params.ids.iter().map(AsRef::as_ref);
+    let (allowed, denied) = split_by_authorization(caller, Operation::Describe, ids);
+    let (empty_ids, valid_ids): (Vec<&str>, Vec<&str>) =
+        allowed.into_iter().partition(|id| id.is_empty());
+
+    let mut groups = Vec::new();
+    for id in empty_ids {
+        groups.push(G::error_entry(id, ErrorCode::InvalidGroupId));
+    }
+    for (id, code) in denied {
+        groups.push(G::error_entry(id, code));
+    }
+
     let described = run_on_shards(
         coordinators,
         caller,
-        named.into_iter(),
+        valid_ids.into_iter(),
         decide,
-        parts,
+        extract_groups,
         G::error_entry,
     );
-    let (coordinators, caller, with_operations) = (
-        Arc::clone(coordinators),
-        caller.clone(),
-        params.include_operations,
-    );
-    let lag = params.tags.get(GROUP_LAG).map(<[u8]>::to_vec);
+
+    let coordinators = Arc::clone(coordinators);
+    let caller = caller.clone();
+    let include_operations = params.include_operations;
+    let lag_options = params.tags.get(GROUP_LAG).map(<[u8]>::to_vec);
+
     Reply::Deferred(Box::pin(async move {
-        groups.extend(described.await.into_iter().map(|group| {
-            let may_know =
-                |topic: &str| caller.is_authorized(Operation::Describe, Resource::topic(topic));
-            if topics(&group).into_iter().all(may_know) {
-                group
-            } else {
-                group.redacted()
-            }
-        }));
-        for group in groups.iter_mut().filter(|_| with_operations) {
-            if let Some(operations) = group
-                .group_id_if_found()
-                .map(|id| caller.authorized_operations(Resource::group(id)))
-            {
-                group.set_operations(operations);
-            }
+        for group in described.await {
+            let is_visible = topic_names(&group)
+                .into_iter()
+                .all(|topic| caller.can_describe(topic));
+            groups.push(if is_visible { group } else { group.redacted() });
         }
-        if let Some(options) = lag {
-            for group in &mut groups {
-                let Some(id) = group.group_id_if_found().map(str::to_owned) else {
-                    continue;
-                };
-                if let Some(report) = lag::encode_current_lag(
-                    &coordinators,
-                    &|topic| caller.can_describe(topic),
-                    &id,
-                    &options,
-                )
-                .await
-                {
-                    group.tagged_fields_mut().push(GROUP_LAG, report);
-                }
-            }
+
+        if include_operations {
+            add_authorized_operations(&caller, &mut groups);
         }
+        if let Some(options) = lag_options {
+            add_lag_reports(&coordinators, &caller, &options, &mut groups).await;
+        }
+
         caller.encode_delayed(&respond(groups))
     }))
+}
+
+/// Sets the caller's authorized operations in each entry that is not an error.
+fn add_authorized_operations(caller: &Caller, groups: &mut [impl DescribedGroupEntry]) {
+    for group in groups {
+        if let Some(id) = group.group_id_if_found() {
+            let operations = caller.authorized_operations(Resource::group(id));
+            group.set_operations(operations);
+        }
+    }
+}
+
+/// Adds the group's current consumer lag to each entry that is not an error.
+async fn add_lag_reports(
+    coordinators: &Arc<Coordinators>,
+    caller: &Caller,
+    options: &[u8],
+    groups: &mut [impl DescribedGroupEntry],
+) {
+    let can_describe = |topic: &str| caller.can_describe(topic);
+
+    for group in groups {
+        let Some(id) = group.group_id_if_found() else {
+            continue;
+        };
+
+        let report = lag::encode_current_lag(coordinators, &can_describe, id, options).await;
+        if let Some(report) = report {
+            group.tagged_fields_mut().push(GROUP_LAG, report);
+        }
+    }
 }

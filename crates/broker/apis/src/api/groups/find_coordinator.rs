@@ -2,6 +2,7 @@
 //! their state is created on the first lookup.
 
 use crate::Broker;
+use crate::api::forwarding::send_to_controller;
 use crate::request::caller::Caller;
 use crate::request::liveness::{has_suspect_brokers, reply_without_suspects};
 use authorizer::{Operation, Resource};
@@ -17,11 +18,11 @@ use protocol::messages::create_topics_request::{
 };
 use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
-use share_coordinator::ShareStates;
+use share_coordinator::{SharePartitionKey, ShareStates};
 use std::borrow::Cow;
 use std::sync::Arc;
 use txn_coordinator::TransactionShardState;
-use types::{ApiError, ErrorCode};
+use types::{ApiError, ErrorCode, NodeId};
 
 /// The coordinator key types in a FindCoordinator request.
 const KEY_TYPE_GROUP: i8 = 0;
@@ -33,6 +34,8 @@ const SHARE_MIN_VERSION: i16 = 6;
 const BATCHED_MIN_VERSION: i16 = 4;
 /// The timeout for creating the internal topic.
 const CREATE_TIMEOUT_MS: i32 = 5_000;
+/// The sentinel for the port of a coordinator that was not found.
+const NO_PORT: i32 = -1;
 
 type CoordinatorResult = Result<NodeEndpoint, ApiError>;
 
@@ -45,6 +48,16 @@ pub(crate) enum CoordinatorType {
 }
 
 impl CoordinatorType {
+    /// Returns the type of coordinator that a request of this version asks for, if the version supports it.
+    fn from_key_type(key_type: i8, version: i16) -> Option<CoordinatorType> {
+        match key_type {
+            KEY_TYPE_GROUP => Some(CoordinatorType::Groups),
+            KEY_TYPE_TRANSACTION => Some(CoordinatorType::Transactions),
+            KEY_TYPE_SHARE if version >= SHARE_MIN_VERSION => Some(CoordinatorType::Share),
+            _ => None,
+        }
+    }
+
     /// Returns the type of coordinator that stores its state in `topic`.
     pub(crate) fn of_topic(topic: &str) -> Option<CoordinatorType> {
         let all = [
@@ -101,133 +114,144 @@ pub(crate) fn handle(
     if !has_suspect_brokers(broker) {
         return build_reply(broker, caller, &request);
     }
+
     let request = request.into_owned();
     reply_without_suspects(broker, caller, move |broker, caller| {
         build_reply(broker, caller, &request)
     })
 }
 
+/// Responds with the coordinator of each requested key. Creates the coordinator's topic first if it is missing.
 fn build_reply(
     broker: &Arc<Broker>,
     caller: &Caller,
     request: &FindCoordinatorRequest<'_>,
 ) -> Reply {
-    let keys: Vec<String> = if caller.version() < BATCHED_MIN_VERSION {
-        vec![request.key.to_string()]
-    } else {
-        request
-            .coordinator_keys
-            .iter()
-            .map(ToString::to_string)
-            .collect()
+    let version = caller.version();
+    let keys = requested_keys(request, version);
+
+    let Some(kind) = CoordinatorType::from_key_type(request.key_type, version) else {
+        let reason = "the coordinator key type is not supported by this request version";
+        let results = keys
+            .into_iter()
+            .map(|key| (key, Err(ApiError::new(ErrorCode::InvalidRequest, reason))));
+        return caller.reply_now(&build_response(version, results.collect()));
     };
-    let kind = match request.key_type {
-        KEY_TYPE_GROUP => Ok(CoordinatorType::Groups),
-        KEY_TYPE_TRANSACTION => Ok(CoordinatorType::Transactions),
-        KEY_TYPE_SHARE if caller.version() >= SHARE_MIN_VERSION => Ok(CoordinatorType::Share),
-        _ => Err("the coordinator key type is not supported by this request version"),
-    };
-    let kind = match kind {
-        Ok(kind) => kind,
-        Err(reason) => {
-            let found = keys
-                .into_iter()
-                .map(|key| (key, Err(ApiError::new(ErrorCode::InvalidRequest, reason))));
-            return caller.reply_now(&build_response(caller.version(), found.collect()));
+
+    let mut results = Vec::new();
+    let mut valid_keys = Vec::new();
+    for key in keys {
+        match check_key(caller, kind, &key) {
+            Ok(()) => valid_keys.push(key),
+            Err(error) => results.push((key, Err(error))),
         }
-    };
-    let listener = caller.listener().to_owned();
-    let check = |key: String| match kind.authorize_lookup(caller, &key) {
-        Ok(())
-            if kind == CoordinatorType::Share
-                && share_coordinator::SharePartitionKey::parse(&key).is_none() =>
-        {
-            let reason = format!("invalid key `{key}`: expected GROUP:TOPIC-ID:PARTITION");
-            Err((key, Err(ApiError::new(ErrorCode::InvalidRequest, reason))))
-        }
-        Ok(()) => Ok(key),
-        Err(error) => Err((key, Err(error))),
-    };
-    let (mut allowed, mut denied) = (Vec::new(), Vec::new());
-    keys.into_iter()
-        .map(check)
-        .for_each(|checked| match checked {
-            Ok(key) => allowed.push(key),
-            Err(rejected) => denied.push(rejected),
-        });
-    if allowed.is_empty()
-        || broker
-            .context
-            .image()
-            .topics()
-            .by_name(kind.topic())
-            .is_some()
-    {
-        denied.extend(find_coordinator_node(
-            broker, kind, &listener, allowed, None,
-        ));
-        return caller.reply_now(&build_response(caller.version(), denied));
     }
-    let (broker, caller) = (Arc::clone(broker), caller.clone());
+
+    if valid_keys.is_empty() || has_internal_topic(broker, kind) {
+        results.extend(find_coordinators(broker, caller, kind, valid_keys, None));
+        return caller.reply_now(&build_response(version, results));
+    }
+
+    let broker = Arc::clone(broker);
+    let caller = caller.clone();
+
     Reply::Deferred(Box::pin(async move {
-        let failed = create_topic(&broker, kind, &caller).await.err();
-        if let Some(error) = &failed {
+        let creation_error = create_topic(&broker, kind, &caller).await.err();
+        if let Some(error) = &creation_error {
             tracing::warn!(%error, "failed to create {}; its coordinators are unavailable", kind.topic());
         }
-        denied.extend(find_coordinator_node(
-            &broker,
-            kind,
-            &listener,
-            allowed,
-            failed.as_ref(),
-        ));
-        caller.encode_delayed(&build_response(caller.version(), denied))
+
+        let coordinators =
+            find_coordinators(&broker, &caller, kind, valid_keys, creation_error.as_ref());
+        results.extend(coordinators);
+        caller.encode_delayed(&build_response(version, results))
     }))
+}
+
+fn requested_keys(request: &FindCoordinatorRequest<'_>, version: i16) -> Vec<String> {
+    if version < BATCHED_MIN_VERSION {
+        return vec![request.key.to_string()];
+    }
+
+    request
+        .coordinator_keys
+        .iter()
+        .map(ToString::to_string)
+        .collect()
+}
+
+/// Checks that the caller may look up `key`, and that the key is well-formed.
+fn check_key(caller: &Caller, kind: CoordinatorType, key: &str) -> Result<(), ApiError> {
+    kind.authorize_lookup(caller, key)?;
+
+    if kind == CoordinatorType::Share && SharePartitionKey::parse(key).is_none() {
+        let reason = format!("invalid key `{key}`: expected GROUP:TOPIC-ID:PARTITION");
+        return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
+    }
+
+    Ok(())
+}
+
+fn has_internal_topic(broker: &Broker, kind: CoordinatorType) -> bool {
+    let image = broker.context.image();
+    image.topics().by_name(kind.topic()).is_some()
 }
 
 /// Returns the error for a coordinator whose internal topic does not exist. If creating the topic failed, the message
 /// includes the reason, because a retrying client has no other way to learn it.
-fn missing_topic_error(kind: CoordinatorType, failed: Option<&ApiError>) -> ApiError {
-    let reason = match failed {
-        Some(failed) => format!("failed to create {}: {}", kind.topic(), failed.message),
+fn missing_topic_error(kind: CoordinatorType, creation_error: Option<&ApiError>) -> ApiError {
+    let reason = match creation_error {
+        Some(error) => format!("failed to create {}: {}", kind.topic(), error.message),
         None => format!("{} does not exist", kind.topic()),
     };
     ApiError::new(ErrorCode::CoordinatorNotAvailable, reason)
 }
 
-fn find_coordinator_node(
+/// Returns each key with its coordinator's endpoint on the caller's listener. `creation_error` is the reason why the
+/// coordinator's topic could not be created, if that was attempted and failed.
+fn find_coordinators(
     broker: &Broker,
+    caller: &Caller,
     kind: CoordinatorType,
-    listener: &str,
     keys: Vec<String>,
-    failed: Option<&ApiError>,
+    creation_error: Option<&ApiError>,
 ) -> Vec<(String, CoordinatorResult)> {
     let image = broker.context.image();
-    let unavailable =
-        |reason: &'static str| ApiError::new(ErrorCode::CoordinatorNotAvailable, reason);
-    let find_one = |key: &str| {
-        let index = kind
-            .partition_for(&image, key)
-            .map_err(|_| missing_topic_error(kind, failed))?;
-        let topic = image.topics().by_name(kind.topic());
-        let partition = topic.and_then(|topic| topic.partition(index));
-        let leader = partition.map(|partition| partition.leader);
-        let endpoints = broker.context.endpoints(&image, listener, false);
-        let found = endpoints
-            .into_iter()
-            .find(|endpoint| Some(endpoint.node) == leader);
-        found.ok_or_else(|| {
-            unavailable(
-                "the coordinator's partition has no leader that is reachable on this listener",
-            )
-        })
+
+    let mut results = Vec::with_capacity(keys.len());
+    for key in keys {
+        let coordinator = match kind.partition_for(&image, &key) {
+            Ok(index) => leader_endpoint(broker, &image, caller.listener(), kind.topic(), index),
+            Err(_) => Err(missing_topic_error(kind, creation_error)),
+        };
+        results.push((key, coordinator));
+    }
+
+    results
+}
+
+/// Returns the endpoint on `listener` of the unfenced broker that leads a partition of a coordinator's topic.
+fn leader_endpoint(
+    broker: &Broker,
+    image: &MetadataImage,
+    listener: &str,
+    topic: &str,
+    index: i32,
+) -> CoordinatorResult {
+    let unavailable = || {
+        let reason = "the coordinator's partition has no leader that is reachable on this listener";
+        ApiError::new(ErrorCode::CoordinatorNotAvailable, reason)
     };
-    keys.into_iter()
-        .map(|key| {
-            let found = find_one(&key);
-            (key, found)
-        })
-        .collect()
+
+    let topic = image.topics().by_name(topic).ok_or_else(unavailable)?;
+    let partition = topic.partition(index).ok_or_else(unavailable)?;
+
+    let include_fenced = false;
+    let endpoints = broker.context.endpoints(image, listener, include_fenced);
+    endpoints
+        .into_iter()
+        .find(|endpoint| endpoint.node == partition.leader)
+        .ok_or_else(unavailable)
 }
 
 /// Creates the internal topic of a coordinator, unless it exists.
@@ -239,15 +263,10 @@ pub(crate) async fn ensure_internal_topic(
     kind: CoordinatorType,
     caller: &Caller,
 ) -> Result<(), ApiError> {
-    if broker
-        .context
-        .image()
-        .topics()
-        .by_name(kind.topic())
-        .is_some()
-    {
+    if has_internal_topic(broker, kind) {
         return Ok(());
     }
+
     create_topic(broker, kind, caller).await
 }
 
@@ -258,59 +277,14 @@ async fn create_topic(
     kind: CoordinatorType,
     caller: &Caller,
 ) -> Result<(), ApiError> {
-    let replicas = format!("{}.replication.factor", kind.config_prefix());
-    let number = |name: &str| {
-        broker
-            .context
-            .config
-            .get_i64(&format!("{}.{name}", kind.config_prefix()))
-    };
-    let mut configs = vec![("segment.bytes", number("segment.bytes").to_string())];
-    // The share coordinator's topic is not compacted, because that coordinator deletes obsolete records itself.
-    configs.push((
-        "cleanup.policy",
-        if kind == CoordinatorType::Share {
-            "delete"
-        } else {
-            "compact"
-        }
-        .to_owned(),
-    ));
-    configs.extend(match kind {
-        CoordinatorType::Groups => vec![("compression.type", "producer".to_owned())],
-        CoordinatorType::Transactions => vec![
-            ("compression.type", "uncompressed".to_owned()),
-            ("min.insync.replicas", number("min.isr").to_string()),
-            ("unclean.leader.election.enable", "false".to_owned()),
-        ],
-        CoordinatorType::Share => vec![
-            ("compression.type", "producer".to_owned()),
-            ("min.insync.replicas", number("min.isr").to_string()),
-            ("retention.ms", "-1".to_owned()),
-        ],
-    });
-    let topic = CreatableTopic {
-        name: Cow::Borrowed(kind.topic()),
-        num_partitions: i32::try_from(number("num.partitions")).unwrap_or(i32::MAX),
-        replication_factor: i16::try_from(broker.context.config.get_i64(&replicas))
-            .unwrap_or(i16::MAX),
-        configs: configs
-            .into_iter()
-            .map(|(name, value)| CreatableTopicConfig {
-                name: Cow::Borrowed(name),
-                value: Some(Cow::Owned(value)),
-                ..CreatableTopicConfig::default()
-            })
-            .collect(),
-        ..CreatableTopic::default()
-    };
     let request = CreateTopicsRequest {
-        topics: vec![topic],
+        topics: vec![topic_definition(broker, kind)],
         ..CreateTopicsRequest::default()
     };
+
     // Create the topic with the node's own identity, so that a client does not need permission to create topics in
     // order to find its coordinator.
-    let response = crate::api::forwarding::send_to_controller(
+    let response = send_to_controller(
         &broker.context,
         &caller.with_node_privileges(),
         CREATE_TIMEOUT_MS,
@@ -318,32 +292,107 @@ async fn create_topic(
         &request,
     )
     .await?;
-    let code = response
-        .topics
-        .first()
-        .and_then(|topic| ErrorCode::from_code(topic.error_code));
-    match code.unwrap_or(ErrorCode::UnknownServerError) {
-        // Another request may have created it first.
-        ErrorCode::None | ErrorCode::TopicAlreadyExists => Ok(()),
-        code => {
-            let reason = response
-                .topics
-                .first()
-                .and_then(|topic| topic.error_message.as_deref())
-                .unwrap_or_default();
-            Err(ApiError::new(
-                code,
-                format!("{reason} (the replication factor is set by {replicas})"),
-            ))
-        }
+
+    let (code, message) = match response.topics.first() {
+        Some(topic) => (
+            ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError),
+            topic.error_message.as_deref().unwrap_or_default(),
+        ),
+        None => (ErrorCode::UnknownServerError, ""),
+    };
+
+    // Another request may have created it first.
+    if matches!(code, ErrorCode::None | ErrorCode::TopicAlreadyExists) {
+        return Ok(());
+    }
+
+    let prefix = kind.config_prefix();
+    let reason =
+        format!("{message} (the replication factor is set by {prefix}.replication.factor)");
+    Err(ApiError::new(code, reason))
+}
+
+/// Returns the definition of a coordinator's topic, from the broker configs with that coordinator's prefix.
+fn topic_definition(broker: &Broker, kind: CoordinatorType) -> CreatableTopic<'static> {
+    let prefix = kind.config_prefix();
+    let setting = |name: &str| broker.context.config.get_i64(&format!("{prefix}.{name}"));
+
+    let mut configs = vec![topic_config("segment.bytes", setting("segment.bytes"))];
+    match kind {
+        CoordinatorType::Groups => configs.extend([
+            topic_config("cleanup.policy", "compact"),
+            topic_config("compression.type", "producer"),
+        ]),
+        CoordinatorType::Transactions => configs.extend([
+            topic_config("cleanup.policy", "compact"),
+            topic_config("compression.type", "uncompressed"),
+            topic_config("min.insync.replicas", setting("min.isr")),
+            topic_config("unclean.leader.election.enable", "false"),
+        ]),
+        // The share coordinator's topic is not compacted, because that coordinator deletes obsolete records itself.
+        CoordinatorType::Share => configs.extend([
+            topic_config("cleanup.policy", "delete"),
+            topic_config("compression.type", "producer"),
+            topic_config("min.insync.replicas", setting("min.isr")),
+            topic_config("retention.ms", "-1"),
+        ]),
+    }
+
+    CreatableTopic {
+        name: Cow::Borrowed(kind.topic()),
+        num_partitions: i32::try_from(setting("num.partitions")).unwrap_or(i32::MAX),
+        replication_factor: i16::try_from(setting("replication.factor")).unwrap_or(i16::MAX),
+        configs,
+        ..CreatableTopic::default()
     }
 }
 
+fn topic_config(name: &'static str, value: impl ToString) -> CreatableTopicConfig<'static> {
+    CreatableTopicConfig {
+        name: Cow::Borrowed(name),
+        value: Some(Cow::Owned(value.to_string())),
+        ..CreatableTopicConfig::default()
+    }
+}
+
+/// Builds the response. Versions that look up a single key have its result in top-level fields.
 fn build_response(
     version: i16,
-    found: Vec<(String, CoordinatorResult)>,
+    results: Vec<(String, CoordinatorResult)>,
 ) -> FindCoordinatorResponse<'static> {
-    let coordinators = found.into_iter().map(|(key, found)| match found {
+    let mut coordinators: Vec<_> = results
+        .into_iter()
+        .map(|(key, result)| coordinator_entry(key, result))
+        .collect();
+
+    if version >= BATCHED_MIN_VERSION {
+        return FindCoordinatorResponse {
+            coordinators,
+            ..FindCoordinatorResponse::default()
+        };
+    }
+
+    let coordinator = coordinators.pop().unwrap_or_default();
+
+    // Match Kafka, which sets the error message to "NONE" on success in the versions that look up a single key.
+    let error_message = if coordinator.error_code == ErrorCode::None.code() {
+        Some(Cow::Borrowed("NONE"))
+    } else {
+        coordinator.error_message
+    };
+
+    FindCoordinatorResponse {
+        error_code: coordinator.error_code,
+        error_message,
+        node_id: coordinator.node_id,
+        host: coordinator.host,
+        port: coordinator.port,
+        ..FindCoordinatorResponse::default()
+    }
+}
+
+fn coordinator_entry(key: String, result: CoordinatorResult) -> Coordinator<'static> {
+    match result {
         Ok(endpoint) => Coordinator {
             key: Cow::Owned(key),
             node_id: endpoint.node.0,
@@ -353,33 +402,12 @@ fn build_response(
         },
         Err(error) => Coordinator {
             key: Cow::Owned(key),
-            node_id: -1,
-            port: -1,
+            node_id: NodeId::NONE.0,
+            port: NO_PORT,
             error_code: error.code.code(),
             error_message: Some(error.message),
             ..Coordinator::default()
         },
-    });
-    let mut coordinators: Vec<Coordinator<'static>> = coordinators.collect();
-    if version >= BATCHED_MIN_VERSION {
-        return FindCoordinatorResponse {
-            coordinators,
-            ..FindCoordinatorResponse::default()
-        };
-    }
-    let one = coordinators.pop().unwrap_or_default();
-    FindCoordinatorResponse {
-        error_code: one.error_code,
-        // Match Kafka, which sets the error message to "NONE" on success in the versions that look up a single key.
-        error_message: if one.error_code == 0 {
-            Some(Cow::Borrowed("NONE"))
-        } else {
-            one.error_message
-        },
-        node_id: one.node_id,
-        host: one.host,
-        port: one.port,
-        ..FindCoordinatorResponse::default()
     }
 }
 

@@ -1,29 +1,25 @@
 //! Heartbeat (KIP-62, KIP-345).
 
-use super::{run_on_group, unexpected_reply_error};
+use super::{check_group_access, run_on_group, unexpected_reply_error};
 use crate::request::caller::Caller;
-use authorizer::{Operation, Resource};
+use authorizer::Operation;
 use coordinator_runtime::Coordinators;
 use network::Reply;
 use protocol::messages::heartbeat_request::HeartbeatRequest;
 use protocol::messages::heartbeat_response::HeartbeatResponse;
 use protocol::wire::FromApiError;
-use types::{ApiError, ErrorCode};
+use types::ErrorCode;
 
+/// Passes the heartbeat of a classic group's member to the group's coordinator shard.
 pub(crate) fn handle(
     coordinators: &Coordinators,
     caller: &Caller,
     request: &HeartbeatRequest<'_>,
 ) -> Reply {
-    if request.group_id.is_empty() {
-        return caller.reply_error(
-            request,
-            &ApiError::new(ErrorCode::InvalidGroupId, "the group ID must not be empty"),
-        );
-    }
-    if let Err(error) = caller.check(Operation::Read, Resource::group(&request.group_id)) {
+    if let Err(error) = check_group_access(caller, Operation::Read, &request.group_id) {
         return caller.reply_error(request, &error);
     }
+
     run_on_group(
         coordinators,
         caller,

@@ -1,6 +1,6 @@
 //! JoinGroup (KIP-62, KIP-345, KIP-394, KIP-559, KIP-800, KIP-814).
 
-use super::{run_on_group, unexpected_reply_error};
+use super::{empty_group_id_error, run_on_group, unexpected_reply_error};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
@@ -9,28 +9,29 @@ use protocol::messages::join_group_request::JoinGroupRequest;
 use protocol::messages::join_group_response::JoinGroupResponse;
 use protocol::wire::FromApiError;
 use std::borrow::Cow;
-use types::{ApiError, ErrorCode};
+use types::ApiError;
 
 /// The first version in which the response's protocol name is nullable.
 const NULLABLE_PROTOCOL_MIN_VERSION: i16 = 7;
 
+/// Passes a request to join a classic group to the group's coordinator shard.
 pub(crate) fn handle(
     coordinators: &Coordinators,
     caller: &Caller,
     request: &JoinGroupRequest<'_>,
 ) -> Reply {
     let version = caller.version();
+
     if request.group_id.is_empty() {
-        let error = ApiError::new(ErrorCode::InvalidGroupId, "the group ID must not be empty");
-        let member_id = Cow::Owned(request.member_id.to_string());
         return caller.reply_now(&JoinGroupResponse {
-            member_id,
-            ..error_response(&error, version)
+            member_id: Cow::Owned(request.member_id.to_string()),
+            ..error_response(&empty_group_id_error(), version)
         });
     }
     if let Err(error) = caller.check(Operation::Read, Resource::group(&request.group_id)) {
         return caller.reply_now(&error_response(&error, version));
     }
+
     run_on_group(
         coordinators,
         caller,
@@ -45,15 +46,14 @@ pub(crate) fn handle(
 }
 
 fn error_response(error: &ApiError, version: i16) -> JoinGroupResponse<'static> {
-    adapt_to_version(
-        JoinGroupResponse {
-            protocol_name: None,
-            ..JoinGroupResponse::from_error(error)
-        },
-        version,
-    )
+    let response = JoinGroupResponse {
+        protocol_name: None,
+        ..JoinGroupResponse::from_error(error)
+    };
+    adapt_to_version(response, version)
 }
 
+/// Replaces a null protocol name with an empty one in the versions that do not allow null.
 fn adapt_to_version(
     mut response: JoinGroupResponse<'static>,
     version: i16,

@@ -1,29 +1,24 @@
 //! LeaveGroup (KIP-345, KIP-800).
 
-use super::{run_on_group, unexpected_reply_error};
+use super::{check_group_access, run_on_group, unexpected_reply_error};
 use crate::request::caller::Caller;
-use authorizer::{Operation, Resource};
+use authorizer::Operation;
 use coordinator_runtime::Coordinators;
 use network::Reply;
 use protocol::messages::leave_group_request::LeaveGroupRequest;
 use protocol::messages::leave_group_response::LeaveGroupResponse;
 use protocol::wire::FromApiError;
-use types::{ApiError, ErrorCode};
 
+/// Passes a request to leave a classic group to the group's coordinator shard.
 pub(crate) fn handle(
     coordinators: &Coordinators,
     caller: &Caller,
     request: &LeaveGroupRequest<'_>,
 ) -> Reply {
-    if request.group_id.is_empty() {
-        return caller.reply_error(
-            request,
-            &ApiError::new(ErrorCode::InvalidGroupId, "the group ID must not be empty"),
-        );
-    }
-    if let Err(error) = caller.check(Operation::Read, Resource::group(&request.group_id)) {
+    if let Err(error) = check_group_access(caller, Operation::Read, &request.group_id) {
         return caller.reply_error(request, &error);
     }
+
     run_on_group(
         coordinators,
         caller,

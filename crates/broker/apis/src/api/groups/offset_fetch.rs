@@ -4,8 +4,7 @@
 
 use super::{ShardResult, await_submitted_reply, unexpected_reply_error};
 use crate::request::caller::Caller;
-use crate::request::leadership_check;
-use crate::request::leadership_check::LeaderEpochSnapshot;
+use crate::request::leadership_check::{LeaderEpochSnapshot, confirm_leadership};
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::coordinators::{CoordinatorStateMachine, GroupCoordinator, ReplyReceiver};
@@ -13,15 +12,16 @@ use group_coordinator::GroupShardState;
 use metadata::MetadataImage;
 use network::Reply;
 use protocol::messages::offset_fetch_request::{
-    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
 use protocol::messages::offset_fetch_response::{
     OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition,
     OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use types::{ApiError, ErrorCode, Uuid};
+use types::{ApiError, ErrorCode, Offset, Uuid};
 
 /// The first version that supports multiple groups per request (KIP-709).
 const BATCHED_MIN_VERSION: i16 = 8;
@@ -35,87 +35,109 @@ struct PendingGroupFetch {
     group_id: String,
     /// The requested topics and partitions. If the response version has no top-level error code, an error for the group
     /// is reported on each of these partitions instead.
-    topics: Vec<OffsetFetchResponseTopics<'static>>,
+    requested: Vec<OffsetFetchResponseTopics<'static>>,
     /// The results for unknown topic IDs and for topics that the caller may not describe.
-    unknown: Vec<OffsetFetchResponseTopics<'static>>,
+    rejected: Vec<OffsetFetchResponseTopics<'static>>,
     reply: Result<ReplyReceiver<GroupShardState>, ApiError>,
     /// The leader epoch of the offsets partition. If set, this node must confirm that it is still the leader in that
     /// epoch before responding.
     leadership: Option<LeaderEpochSnapshot>,
 }
 
+/// Fetches the committed offsets of each requested group from its coordinator shard.
 pub(crate) fn handle(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,
     request: OffsetFetchRequest<'_>,
 ) -> Reply {
-    let (require_stable, version) = (request.require_stable, caller.version());
-    let requested: Vec<PendingGroupFetch> = requested_groups(version, request)
+    let version = caller.version();
+    let require_stable = request.require_stable;
+
+    let fetches: Vec<PendingGroupFetch> = requested_groups(version, request)
         .into_iter()
         .map(|group| submit_fetch(coordinators, caller, group, require_stable))
         .collect();
-    let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
+
+    let coordinators = Arc::clone(coordinators);
+    let caller = caller.clone();
+
     Reply::Deferred(Box::pin(async move {
-        let claimed = requested.iter().filter_map(|one| one.leadership).collect();
-        let confirmed = leadership_check::confirm_leadership(
-            &coordinators.replica_manager,
-            caller.timers(),
-            claimed,
-        )
-        .await;
-        let mut groups = Vec::with_capacity(requested.len());
-        for PendingGroupFetch {
-            group_id,
-            topics,
-            unknown,
-            reply,
-            leadership,
-        } in requested
-        {
-            let mut outcome = await_submitted_reply(reply).await;
-            if leadership.is_some_and(|claimed| !confirmed.contains(&claimed)) {
-                outcome = Err(ApiError::new(
-                    ErrorCode::NotCoordinator,
-                    "this node could not confirm that it is still the group coordinator",
-                ));
-            }
-            let fetches_all = topics.is_empty() && unknown.is_empty();
-            let mut group = group_response(
-                &coordinators.context.image(),
-                version,
-                group_id,
-                topics,
-                unknown,
-                outcome,
-            );
-            if fetches_all {
-                group.topics.retain(|topic| {
-                    caller.is_authorized(Operation::Describe, Resource::topic(&topic.name))
-                });
-            }
-            groups.push(group);
+        let claimed = fetches
+            .iter()
+            .filter_map(|fetch| fetch.leadership)
+            .collect();
+        let confirmed =
+            confirm_leadership(&coordinators.replica_manager, caller.timers(), claimed).await;
+
+        let mut groups = Vec::with_capacity(fetches.len());
+        for fetch in fetches {
+            groups.push(complete_fetch(&coordinators, &caller, fetch, &confirmed).await);
         }
+
         caller.encode_delayed(&build_response(version, groups))
     }))
 }
 
+/// Waits for the offsets of one group and builds its response. `confirmed` holds the leader epochs in which this node
+/// has confirmed that it is still the coordinator.
+async fn complete_fetch(
+    coordinators: &Coordinators,
+    caller: &Caller,
+    fetch: PendingGroupFetch,
+    confirmed: &BTreeSet<LeaderEpochSnapshot>,
+) -> OffsetFetchResponseGroup<'static> {
+    let version = caller.version();
+    let fetches_all_topics = fetch.requested.is_empty() && fetch.rejected.is_empty();
+
+    let mut outcome = await_submitted_reply(fetch.reply).await;
+    if let Some(leadership) = fetch.leadership
+        && !confirmed.contains(&leadership)
+    {
+        let reason = "this node could not confirm that it is still the group coordinator";
+        outcome = Err(ApiError::new(ErrorCode::NotCoordinator, reason));
+    }
+
+    let mut group = match fetched_offsets(outcome) {
+        Ok(group) => group,
+        Err(error_code) => {
+            return group_error_response(version, fetch.group_id, fetch.requested, error_code);
+        }
+    };
+
+    if version >= TOPIC_IDS_MIN_VERSION {
+        fill_in_topic_ids(&coordinators.context.image(), &mut group.topics);
+    }
+
+    // Topics that the request names were authorized before the fetch.
+    if fetches_all_topics {
+        group
+            .topics
+            .retain(|topic| caller.can_describe(&topic.name));
+    }
+
+    group.topics.extend(fetch.rejected);
+    group
+}
+
 /// Returns the requested groups. Older request versions name a single group in top-level fields, which are converted to
 /// a list with one entry.
-fn requested_groups(
+fn requested_groups<'a>(
     version: i16,
-    request: OffsetFetchRequest<'_>,
-) -> Vec<OffsetFetchRequestGroup<'_>> {
+    request: OffsetFetchRequest<'a>,
+) -> Vec<OffsetFetchRequestGroup<'a>> {
     if version >= BATCHED_MIN_VERSION {
         return request.groups;
     }
-    let topics = request.topics.map(|topics| {
-        let topics = topics.into_iter().map(|topic| OffsetFetchRequestTopics {
-            name: topic.name,
-            partition_indexes: topic.partition_indexes,
-            ..OffsetFetchRequestTopics::default()
-        });
-        topics.collect()
-    });
+
+    let to_batched_topic = |topic: OffsetFetchRequestTopic<'a>| OffsetFetchRequestTopics {
+        name: topic.name,
+        partition_indexes: topic.partition_indexes,
+        ..OffsetFetchRequestTopics::default()
+    };
+    let topics = request
+        .topics
+        .map(|topics| topics.into_iter().map(to_batched_topic).collect());
+
     vec![OffsetFetchRequestGroup {
         group_id: request.group_id,
         topics,
@@ -123,6 +145,7 @@ fn requested_groups(
     }]
 }
 
+/// Authorizes the fetch for one group, and submits it to the group's coordinator shard without the rejected topics.
 fn submit_fetch(
     coordinators: &Coordinators,
     caller: &Caller,
@@ -130,69 +153,93 @@ fn submit_fetch(
     require_stable: bool,
 ) -> PendingGroupFetch {
     let image = coordinators.context.image();
-    let mut unknown = Vec::new();
-    if caller.version() >= TOPIC_IDS_MIN_VERSION
-        && let Some(topics) = &mut group.topics
-    {
-        topics.retain_mut(|topic| match image.topics().by_id(topic.topic_id) {
-            Some(found) => {
-                topic.name = Cow::Owned(found.name().to_string());
-                true
-            }
-            None => {
-                unknown.push(topic_error(topic, ErrorCode::UnknownTopicId));
-                false
-            }
-        });
+
+    let mut requested = Vec::new();
+    let mut rejected = Vec::new();
+    if let Some(topics) = &mut group.topics {
+        if caller.version() >= TOPIC_IDS_MIN_VERSION {
+            rejected.extend(resolve_topic_ids(&image, topics));
+        }
+        requested.extend(
+            topics
+                .iter()
+                .map(|topic| topic_error(topic, ErrorCode::None)),
+        );
+        rejected.extend(remove_unauthorized(caller, topics));
     }
-    let topics = group
-        .topics
-        .iter()
-        .flatten()
-        .map(|topic| topic_error(topic, ErrorCode::None))
-        .collect();
-    if let Some(requested) = &mut group.topics {
-        requested.retain(|topic| {
-            match caller.check(Operation::Describe, Resource::topic(&topic.name)) {
-                Ok(()) => true,
-                Err(error) => {
-                    unknown.push(topic_error(topic, error.code));
-                    false
-                }
-            }
-        });
-    }
+
     let group_id = group.group_id.to_string();
-    let group = &group;
-    let allowed = caller.check(Operation::Describe, Resource::group(&group_id));
-    let shard = allowed.and_then(|()| GroupCoordinator::partition_for(&image, &group_id));
+    let shard = caller
+        .check(Operation::Describe, Resource::group(&group_id))
+        .and_then(|()| GroupCoordinator::partition_for(&image, &group_id));
+
     let leadership = match shard {
         Ok(index) if require_stable => {
             LeaderEpochSnapshot::from_image(&image, GroupShardState::TOPIC, index)
         }
         _ => None,
     };
+
     let reply = shard.and_then(|index| {
         coordinators
             .groups
-            .submit(index, |groups, now, ticket, effects| {
-                groups.fetch_offsets(
-                    caller.group_request_context(now, ticket),
-                    group,
-                    require_stable,
-                    effects,
-                );
+            .submit(index, |groups, now, request_id, effects| {
+                let cx = caller.group_request_context(now, request_id);
+                groups.fetch_offsets(cx, &group, require_stable, effects);
             })
     });
+
     PendingGroupFetch {
         group_id,
-        topics,
-        unknown,
+        requested,
+        rejected,
         reply,
         leadership,
     }
 }
 
+/// Fills in the name of each topic from its ID. Removes the topics with unknown IDs, and returns their errors.
+fn resolve_topic_ids(
+    image: &MetadataImage,
+    topics: &mut Vec<OffsetFetchRequestTopics<'_>>,
+) -> Vec<OffsetFetchResponseTopics<'static>> {
+    let mut errors = Vec::new();
+
+    topics.retain_mut(|topic| match image.topics().by_id(topic.topic_id) {
+        Some(topic_image) => {
+            topic.name = Cow::Owned(topic_image.name().to_string());
+            true
+        }
+        None => {
+            errors.push(topic_error(topic, ErrorCode::UnknownTopicId));
+            false
+        }
+    });
+
+    errors
+}
+
+/// Removes the topics that the caller may not describe, and returns their errors.
+fn remove_unauthorized(
+    caller: &Caller,
+    topics: &mut Vec<OffsetFetchRequestTopics<'_>>,
+) -> Vec<OffsetFetchResponseTopics<'static>> {
+    let mut errors = Vec::new();
+
+    topics.retain(
+        |topic| match caller.check(Operation::Describe, Resource::topic(&topic.name)) {
+            Ok(()) => true,
+            Err(error) => {
+                errors.push(topic_error(topic, error.code));
+                false
+            }
+        },
+    );
+
+    errors
+}
+
+/// Returns a topic's response with `code` and no offset for each requested partition.
 fn topic_error(
     topic: &OffsetFetchRequestTopics<'_>,
     code: ErrorCode,
@@ -202,11 +249,12 @@ fn topic_error(
         .iter()
         .map(|index| OffsetFetchResponsePartitions {
             partition_index: *index,
-            committed_offset: -1,
+            committed_offset: Offset::NONE.0,
             metadata: Some(Cow::Borrowed("")),
             error_code: code.code(),
             ..OffsetFetchResponsePartitions::default()
         });
+
     OffsetFetchResponseTopics {
         name: Cow::Owned(topic.name.to_string()),
         topic_id: topic.topic_id,
@@ -215,46 +263,36 @@ fn topic_error(
     }
 }
 
-fn group_response(
-    image: &MetadataImage,
-    version: i16,
-    group_id: String,
-    requested: Vec<OffsetFetchResponseTopics<'static>>,
-    unknown: Vec<OffsetFetchResponseTopics<'static>>,
-    outcome: ShardResult,
-) -> OffsetFetchResponseGroup<'static> {
-    let mut response = match outcome {
-        Ok(group_coordinator::Reply::OffsetFetch(response)) if response.error_code == 0 => response,
-        Ok(group_coordinator::Reply::OffsetFetch(response)) => {
-            return group_error_response(version, group_id, requested, response.error_code);
-        }
-        Ok(_) => {
-            return group_error_response(
-                version,
-                group_id,
-                requested,
-                unexpected_reply_error().code.code(),
-            );
-        }
-        Err(error) => return group_error_response(version, group_id, requested, error.code.code()),
+/// Returns the offsets in a shard's reply, or the error code for the group.
+fn fetched_offsets(outcome: ShardResult) -> Result<OffsetFetchResponseGroup<'static>, i16> {
+    let group = match outcome {
+        Ok(group_coordinator::Reply::OffsetFetch(group)) => group,
+        Ok(_) => return Err(unexpected_reply_error().code.code()),
+        Err(error) => return Err(error.code.code()),
     };
-    if version >= TOPIC_IDS_MIN_VERSION {
-        // Fill in the topic IDs that are missing because the topics were not requested by ID. Topics that have been
-        // deleted no longer have an ID and are omitted.
-        response.topics.retain_mut(|topic| {
-            if topic.topic_id == Uuid::ZERO {
-                topic.topic_id = image
-                    .topics()
-                    .by_name(&topic.name)
-                    .map_or(Uuid::ZERO, metadata::TopicImage::id);
-            }
-            topic.topic_id != Uuid::ZERO
-        });
+
+    if group.error_code != ErrorCode::None.code() {
+        return Err(group.error_code);
     }
-    response.topics.extend(unknown);
-    response
+    Ok(group)
 }
 
+/// Fills in the topic IDs that are missing because the topics were not requested by ID.
+fn fill_in_topic_ids(image: &MetadataImage, topics: &mut Vec<OffsetFetchResponseTopics<'static>>) {
+    for topic in topics.iter_mut() {
+        if topic.topic_id == Uuid::ZERO
+            && let Some(topic_image) = image.topics().by_name(&topic.name)
+        {
+            topic.topic_id = topic_image.id();
+        }
+    }
+
+    // Topics that have been deleted no longer have an ID and are omitted.
+    topics.retain(|topic| topic.topic_id != Uuid::ZERO);
+}
+
+/// Builds the response for a group that failed. Versions without a top-level error code repeat the error for each
+/// `requested` partition.
 fn group_error_response(
     version: i16,
     group_id: String,
@@ -264,8 +302,10 @@ fn group_error_response(
     if version >= TOP_LEVEL_ERROR_MIN_VERSION {
         requested.clear();
     }
-    let partitions = requested.iter_mut().flat_map(|topic| &mut topic.partitions);
-    partitions.for_each(|partition| partition.error_code = error_code);
+    for partition in requested.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        partition.error_code = error_code;
+    }
+
     OffsetFetchResponseGroup {
         group_id: Cow::Owned(group_id),
         topics: requested,
@@ -274,6 +314,7 @@ fn group_error_response(
     }
 }
 
+/// Builds the response. Versions that fetch a single group have its result in top-level fields.
 fn build_response(
     version: i16,
     mut groups: Vec<OffsetFetchResponseGroup<'static>>,
@@ -284,29 +325,38 @@ fn build_response(
             ..OffsetFetchResponse::default()
         };
     }
+
     let group = groups.pop().unwrap_or_default();
-    let topics = group.topics.into_iter().map(|topic| {
-        let partitions =
-            topic
-                .partitions
-                .into_iter()
-                .map(|partition| OffsetFetchResponsePartition {
-                    partition_index: partition.partition_index,
-                    committed_offset: partition.committed_offset,
-                    committed_leader_epoch: partition.committed_leader_epoch,
-                    metadata: partition.metadata,
-                    error_code: partition.error_code,
-                    ..OffsetFetchResponsePartition::default()
-                });
-        OffsetFetchResponseTopic {
-            name: topic.name,
-            partitions: partitions.collect(),
-            ..OffsetFetchResponseTopic::default()
-        }
-    });
     OffsetFetchResponse {
-        topics: topics.collect(),
+        topics: group
+            .topics
+            .into_iter()
+            .map(to_single_group_topic)
+            .collect(),
         error_code: group.error_code,
         ..OffsetFetchResponse::default()
+    }
+}
+
+/// Converts a topic's offsets to the format of the versions that fetch a single group.
+fn to_single_group_topic(
+    topic: OffsetFetchResponseTopics<'static>,
+) -> OffsetFetchResponseTopic<'static> {
+    let partitions = topic
+        .partitions
+        .into_iter()
+        .map(|partition| OffsetFetchResponsePartition {
+            partition_index: partition.partition_index,
+            committed_offset: partition.committed_offset,
+            committed_leader_epoch: partition.committed_leader_epoch,
+            metadata: partition.metadata,
+            error_code: partition.error_code,
+            ..OffsetFetchResponsePartition::default()
+        });
+
+    OffsetFetchResponseTopic {
+        name: topic.name,
+        partitions: partitions.collect(),
+        ..OffsetFetchResponseTopic::default()
     }
 }

@@ -1,12 +1,14 @@
 //! StreamsGroupHeartbeat (KIP-1071). An application's missing internal topics are created here, on behalf of the
 //! requesting member.
 
-use super::{await_submitted_reply, streams_protocol, unexpected_reply_error};
+use super::{
+    await_submitted_reply, check_streams_protocol_enabled, submit_to_group, unexpected_reply_error,
+};
+use crate::api::forwarding::send_to_controller;
 use crate::api::topics::create_topics::authorize_topic;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
-use coordinator_runtime::coordinators::GroupCoordinator;
 use group_coordinator::streams::StreamsHeartbeatResult;
 use network::Reply;
 use node_context::CREATE_TOPICS_VERSION;
@@ -23,32 +25,29 @@ const CREATE_TIMEOUT_MS: i32 = 5_000;
 /// The status code for a member whose application lacks internal topics.
 const MISSING_INTERNAL_TOPICS: i8 = 3;
 
+/// Passes a heartbeat to the group's coordinator shard, and creates the internal topics that the shard finds missing.
 pub(crate) fn handle(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,
     request: &StreamsGroupHeartbeatRequest<'_>,
 ) -> Reply {
-    if let Err(error) = streams_protocol(coordinators) {
+    if let Err(error) = check_streams_protocol_enabled(coordinators) {
         return caller.reply_error(request, &error);
     }
     if let Err(error) = authorize(caller, request) {
         return caller.reply_error(request, &error);
     }
-    let submitted =
-        GroupCoordinator::partition_for(&coordinators.context.image(), &request.group_id).and_then(
-            |index| {
-                coordinators
-                    .groups
-                    .submit(index, |groups, now, ticket, effects| {
-                        groups.streams_heartbeat(
-                            caller.group_request_context(now, ticket),
-                            request,
-                            effects,
-                        );
-                    })
-            },
-        );
-    let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
+
+    let submitted = submit_to_group(
+        coordinators,
+        caller,
+        &request.group_id,
+        |groups, cx, effects| groups.streams_heartbeat(cx, request, effects),
+    );
+
+    let coordinators = Arc::clone(coordinators);
+    let caller = caller.clone();
+
     Reply::Deferred(Box::pin(async move {
         let response = match await_submitted_reply(submitted).await {
             Ok(group_coordinator::Reply::StreamsHeartbeat(heartbeat))
@@ -69,22 +68,26 @@ pub(crate) fn handle(
 /// Checks that the member may read the group and describe each topic in its topology.
 fn authorize(caller: &Caller, request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), ApiError> {
     caller.check(Operation::Read, Resource::group(&request.group_id))?;
-    let parts = request
-        .topology
-        .iter()
-        .flat_map(|topology| &topology.subtopologies);
-    let mut topics = parts.flat_map(|part| {
-        let internal_topics = part
-            .state_changelog_topics
-            .iter()
-            .chain(&part.repartition_source_topics)
-            .map(|topic| &topic.name);
-        part.source_topics
-            .iter()
-            .chain(&part.repartition_sink_topics)
-            .chain(internal_topics)
-    });
-    topics.try_for_each(|topic| caller.check(Operation::Describe, Resource::topic(topic)))
+
+    let Some(topology) = &request.topology else {
+        return Ok(());
+    };
+
+    for subtopology in &topology.subtopologies {
+        let sources = subtopology.source_topics.iter();
+        let repartition_sinks = &subtopology.repartition_sink_topics;
+        for name in sources.chain(repartition_sinks) {
+            caller.check(Operation::Describe, Resource::topic(name))?;
+        }
+
+        let changelogs = subtopology.state_changelog_topics.iter();
+        let repartition_sources = &subtopology.repartition_source_topics;
+        for topic in changelogs.chain(repartition_sources) {
+            caller.check(Operation::Describe, Resource::topic(&topic.name))?;
+        }
+    }
+
+    Ok(())
 }
 
 /// Creates the application's missing internal topics and then responds, so that the member's next heartbeat can return
@@ -97,42 +100,51 @@ async fn create_topics_and_respond(
 ) -> StreamsGroupHeartbeatResponse<'static> {
     let StreamsHeartbeatResult {
         mut response,
-        mut topics_to_create,
+        topics_to_create,
     } = heartbeat;
 
+    let mut allowed = Vec::new();
     let mut denied = Vec::new();
-    topics_to_create.retain(|topic| match authorize_topic(caller, topic) {
-        Ok(()) => true,
-        // The audit log has no room for the change. The next heartbeat tries again.
-        Err(error) if error.code == ErrorCode::RequestTimedOut => false,
-        Err(_) => {
-            denied.push(topic.name.to_string());
-            false
+    for topic in topics_to_create {
+        match authorize_topic(caller, &topic) {
+            Ok(()) => allowed.push(topic),
+            // The audit log has no room for the change. The next heartbeat tries again.
+            Err(error) if error.code == ErrorCode::RequestTimedOut => {}
+            Err(_) => denied.push(topic.name.to_string()),
         }
-    });
+    }
 
-    let unauthorized = (!denied.is_empty())
-        .then(|| format!("Unauthorized to CREATE on topics {}", denied.join(", ")));
-    let creation_failures = if topics_to_create.is_empty() {
-        None
-    } else {
-        create_internal_topics(coordinators, caller, topics_to_create).await
-    };
-    let failures: Vec<String> = unauthorized.into_iter().chain(creation_failures).collect();
+    let mut failures = Vec::new();
+    if !denied.is_empty() {
+        failures.push(format!(
+            "Unauthorized to CREATE on topics {}",
+            denied.join(", ")
+        ));
+    }
+    if !allowed.is_empty() {
+        let creation_failures = create_internal_topics(coordinators, caller, allowed).await;
+        failures.extend(creation_failures);
+    }
+
     if !failures.is_empty() {
-        let failure = failures.join("; ");
-        tracing::warn!(group_member = %response.member_id, %failure, "failed to create internal topics for a streams group");
-        let status = response
-            .status
-            .iter_mut()
-            .flatten()
-            .find(|status| status.status_code == MISSING_INTERNAL_TOPICS);
-        status.into_iter().for_each(|status| {
-            status.status_detail =
-                format!("{}; Creation failed: {failure}.", status.status_detail).into();
-        });
+        report_creation_failure(&mut response, &failures.join("; "));
     }
     response
+}
+
+/// Logs why topics could not be created, and appends the reason to the response's status for missing topics.
+fn report_creation_failure(response: &mut StreamsGroupHeartbeatResponse<'static>, failure: &str) {
+    tracing::warn!(
+        group_member = %response.member_id,
+        %failure,
+        "failed to create internal topics for a streams group"
+    );
+
+    let mut statuses = response.status.iter_mut().flatten();
+    if let Some(status) = statuses.find(|status| status.status_code == MISSING_INTERNAL_TOPICS) {
+        status.status_detail =
+            format!("{}; Creation failed: {failure}.", status.status_detail).into();
+    }
 }
 
 /// Creates the topics. Returns a description of the failures, if any.
@@ -145,19 +157,20 @@ async fn create_internal_topics(
         topics,
         ..CreateTopicsRequest::default()
     };
-    match crate::api::forwarding::send_to_controller(
+    let result = send_to_controller(
         &coordinators.context,
         caller,
         CREATE_TIMEOUT_MS,
         CREATE_TOPICS_VERSION,
         &request,
     )
-    .await
-    {
+    .await;
+
+    match result {
         Ok(response) => describe_creation_failures(&response),
         Err(error) => {
-            let first = request.topics.first().map_or("", |topic| &*topic.name);
-            Some(format!("{first} ({error})"))
+            let first_topic = request.topics.first().map_or("", |topic| &*topic.name);
+            Some(format!("{first_topic} ({error})"))
         }
     }
 }
@@ -165,22 +178,22 @@ async fn create_internal_topics(
 /// Describes the topics that could not be created, each with its reason. A topic that another member created first is
 /// not a failure.
 fn describe_creation_failures(response: &CreateTopicsResponse<'_>) -> Option<String> {
-    let success_codes = [ErrorCode::None.code(), ErrorCode::TopicAlreadyExists.code()];
-    let failed = response
-        .topics
-        .iter()
-        .filter(|topic| !success_codes.contains(&topic.error_code))
-        .map(|topic| {
-            let code =
-                ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError);
-            format!(
-                "{} ({})",
-                topic.name,
-                topic.error_message.as_deref().unwrap_or(code.name())
-            )
-        });
-    let failed: Vec<String> = failed.collect();
-    (!failed.is_empty()).then(|| failed.join(", "))
+    let mut failures = Vec::new();
+
+    for topic in &response.topics {
+        let code = ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError);
+        if matches!(code, ErrorCode::None | ErrorCode::TopicAlreadyExists) {
+            continue;
+        }
+
+        let reason = topic.error_message.as_deref().unwrap_or(code.name());
+        failures.push(format!("{} ({reason})", topic.name));
+    }
+
+    if failures.is_empty() {
+        return None;
+    }
+    Some(failures.join(", "))
 }
 
 #[cfg(test)]

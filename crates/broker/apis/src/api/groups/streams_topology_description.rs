@@ -3,7 +3,7 @@
 //! Kafka stores the description only if a plugin is configured. Thalweg's group coordinator keeps the description in
 //! memory. After a coordinator change, the new coordinator asks a member to send it again.
 
-use super::{run_on_group, streams_protocol, unexpected_reply_error};
+use super::{check_streams_protocol_enabled, run_on_group, unexpected_reply_error};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
@@ -12,17 +12,19 @@ use protocol::messages::streams_group_topology_description_update_request::Strea
 use protocol::messages::streams_group_topology_description_update_response::StreamsGroupTopologyDescriptionUpdateResponse;
 use protocol::wire::FromApiError;
 
+/// Passes a topology description to the group's coordinator shard.
 pub(crate) fn handle(
     coordinators: &Coordinators,
     caller: &Caller,
     request: &StreamsGroupTopologyDescriptionUpdateRequest<'_>,
 ) -> Reply {
-    if let Err(error) = streams_protocol(coordinators) {
+    if let Err(error) = check_streams_protocol_enabled(coordinators) {
         return caller.reply_error(request, &error);
     }
     if let Err(error) = caller.check(Operation::Read, Resource::group(&request.group_id)) {
         return caller.reply_error(request, &error);
     }
+
     run_on_group(
         coordinators,
         caller,

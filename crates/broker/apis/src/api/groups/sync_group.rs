@@ -1,8 +1,8 @@
 //! SyncGroup (KIP-62, KIP-345, KIP-559).
 
-use super::{run_on_group, unexpected_reply_error};
+use super::{check_group_access, run_on_group, unexpected_reply_error};
 use crate::request::caller::Caller;
-use authorizer::{Operation, Resource};
+use authorizer::Operation;
 use coordinator_runtime::Coordinators;
 use network::Reply;
 use protocol::messages::sync_group_request::SyncGroupRequest;
@@ -13,28 +13,23 @@ use types::{ApiError, ErrorCode};
 /// The first version in which a member must specify the group's protocol (KIP-559).
 const PROTOCOL_REQUIRED_MIN_VERSION: i16 = 5;
 
+/// Passes the SyncGroup request of a classic group's member to the group's coordinator shard.
 pub(crate) fn handle(
     coordinators: &Coordinators,
     caller: &Caller,
     request: &SyncGroupRequest<'_>,
 ) -> Reply {
-    let is_vague = request.protocol_type.is_none() || request.protocol_name.is_none();
-    if caller.version() >= PROTOCOL_REQUIRED_MIN_VERSION && is_vague {
+    let names_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
+    if caller.version() >= PROTOCOL_REQUIRED_MIN_VERSION && !names_protocol {
         let reason = "protocol type and protocol name are required";
-        return caller.reply_error(
-            request,
-            &ApiError::new(ErrorCode::InconsistentGroupProtocol, reason),
-        );
-    }
-    if request.group_id.is_empty() {
-        return caller.reply_error(
-            request,
-            &ApiError::new(ErrorCode::InvalidGroupId, "the group ID must not be empty"),
-        );
-    }
-    if let Err(error) = caller.check(Operation::Read, Resource::group(&request.group_id)) {
+        let error = ApiError::new(ErrorCode::InconsistentGroupProtocol, reason);
         return caller.reply_error(request, &error);
     }
+
+    if let Err(error) = check_group_access(caller, Operation::Read, &request.group_id) {
+        return caller.reply_error(request, &error);
+    }
+
     run_on_group(
         coordinators,
         caller,

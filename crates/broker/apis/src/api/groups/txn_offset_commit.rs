@@ -1,7 +1,9 @@
 //! TxnOffsetCommit (KIP-98, KIP-447, KIP-890): offsets that take effect when a transaction commits.
 
-use super::offset_commit::{filter_valid_topics, merge_by_topic, with_error_code};
-use super::{await_submitted_reply, unexpected_reply_error};
+use super::offset_commit::{
+    merge_by_topic, remove_invalid_partitions, topic_responses, with_error_code,
+};
+use super::{ShardResult, await_submitted_reply, unexpected_reply_error};
 use crate::api::transactions::add_or_verify::{TxnPartitionsToAdd, add_or_verify_partitions};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
@@ -33,113 +35,129 @@ const TRANSACTION_V2_MIN_VERSION: i16 = 5;
 /// The first version whose clients understand TRANSACTION_ABORTABLE.
 const ABORTABLE_ERROR_MIN_VERSION: i16 = 4;
 
+/// Commits offsets as part of a transaction. Rejects the partitions that do not exist or that the caller may not read.
 pub(crate) fn handle(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,
     request: TxnOffsetCommitRequest<'_>,
 ) -> Reply {
-    let authorized = caller
-        .check(
-            Operation::Write,
-            Resource::transactional_id(&request.transactional_id),
-        )
-        .and_then(|()| caller.check(Operation::Read, Resource::group(&request.group_id)));
-    if let Err(error) = authorized {
+    if let Err(error) = authorize(caller, &request) {
         return caller.reply_error(&request, &error);
     }
+
+    let transactional_id = request.transactional_id.to_string();
     let producer = (
         ProducerId(request.producer_id),
         ProducerEpoch(request.producer_epoch),
     );
-    let id = request.transactional_id.to_string();
-    let mut unknown = Vec::new();
     let mut commit = to_offset_commit(request);
-    let requested = std::mem::take(&mut commit.topics);
-    commit.topics = filter_valid_topics(
+
+    let by_id = caller.version() >= TOPIC_IDS_MIN_VERSION;
+    let mut topics = remove_invalid_partitions(
         caller,
         &coordinators.context.image(),
-        caller.version() >= TOPIC_IDS_MIN_VERSION,
-        requested,
-        &mut unknown,
+        by_id,
+        &mut commit.topics,
     );
-    let (coordinators, caller, commit) = (
-        Arc::clone(coordinators),
-        caller.clone(),
-        commit.into_owned(),
-    );
+
+    let coordinators = Arc::clone(coordinators);
+    let caller = caller.clone();
+    let commit = commit.into_owned();
+
     Reply::Deferred(Box::pin(async move {
-        let mut topics = unknown;
         if !commit.topics.is_empty() {
-            let error_topics =
-                |code| with_error_code(super::offset_commit::topic_responses(&commit.topics), code);
-            topics.extend(
-                match verify_and_commit_offsets(&coordinators, &caller, &id, producer, &commit)
-                    .await
-                {
-                    Ok(group_coordinator::Reply::OffsetCommit(response)) => response.topics,
-                    Ok(_) => error_topics(unexpected_reply_error().code),
-                    Err(error) => error_topics(error_for_version(error.code, caller.version())),
-                },
-            );
+            let outcome = verify_and_commit_offsets(
+                &coordinators,
+                &caller,
+                &transactional_id,
+                producer,
+                &commit,
+            )
+            .await;
+            topics.extend(commit_results(&commit, outcome, caller.version()));
         }
+
         caller.encode_delayed(&build_response(merge_by_topic(topics)))
     }))
 }
 
+fn authorize(caller: &Caller, request: &TxnOffsetCommitRequest<'_>) -> Result<(), ApiError> {
+    let transaction = Resource::transactional_id(&request.transactional_id);
+    caller.check(Operation::Write, transaction)?;
+    caller.check(Operation::Read, Resource::group(&request.group_id))
+}
+
+/// Returns the result for each partition in `commit`. If the commit failed as a whole, all get its error.
+fn commit_results(
+    commit: &OffsetCommitRequest<'_>,
+    outcome: ShardResult,
+    version: i16,
+) -> Vec<OffsetCommitResponseTopic<'static>> {
+    let code = match outcome {
+        Ok(group_coordinator::Reply::OffsetCommit(response)) => return response.topics,
+        Ok(_) => unexpected_reply_error().code,
+        Err(error) => error_for_version(error.code, version),
+    };
+
+    with_error_code(topic_responses(&commit.topics), code)
+}
+
+/// Commits the offsets on the group's coordinator shard. If the transaction has not written to the group's offsets
+/// partition yet, the transaction coordinator must first add or verify that partition (KIP-890).
 async fn verify_and_commit_offsets(
     coordinators: &Arc<Coordinators>,
     caller: &Caller,
-    id: &str,
+    transactional_id: &str,
     producer: ProducerIdAndEpoch,
     commit: &OffsetCommitRequest<'_>,
-) -> Result<group_coordinator::Reply, ApiError> {
+) -> ShardResult {
     let index = GroupCoordinator::partition_for(&coordinators.context.image(), &commit.group_id)?;
-    let moved = |error: ApiError| match error.code {
-        ErrorCode::InvalidProducerEpoch => error,
-        _ => ApiError::new(ErrorCode::NotCoordinator, error.message),
-    };
     let partition = coordinators
         .replica_manager
         .partition_by_name(GroupShardState::TOPIC, index)
-        .map_err(moved)?;
+        .map_err(to_coordinator_error)?;
+
     let should_add = caller.version() >= TRANSACTION_V2_MIN_VERSION;
-    let new = partition
+    let verification_guard = partition
         .new_transaction(producer, should_add)
-        .map_err(moved)?;
-    if new.is_some() {
-        let partitions = vec![(GroupShardState::TOPIC.into(), index)];
-        let joining = TxnPartitionsToAdd {
-            id,
+        .map_err(to_coordinator_error)?;
+
+    if verification_guard.is_some() {
+        let offsets_partition = TxnPartitionsToAdd {
+            id: transactional_id,
             producer,
-            partitions,
+            partitions: vec![(GroupShardState::TOPIC.into(), index)],
             should_add,
         };
-        let code = add_or_verify_partitions(coordinators, &joining)
-            .await
-            .first()
-            .copied()
-            .unwrap_or(ErrorCode::None);
-        if code != ErrorCode::None {
-            return Err(ApiError::new(
-                code,
-                "the transaction coordinator refused to add the group's offsets to the transaction",
-            ));
+        let codes = add_or_verify_partitions(coordinators, &offsets_partition).await;
+
+        if let Some(&code) = codes.first()
+            && code != ErrorCode::None
+        {
+            let reason =
+                "the transaction coordinator refused to add the group's offsets to the transaction";
+            return Err(ApiError::new(code, reason));
         }
     }
-    let reply = coordinators.groups.check_and_submit(
+
+    let submitted = coordinators.groups.check_and_submit(
         index,
-        |partition| partition.accept_verified_txn(producer, new),
-        |groups, now, ticket, effects, ()| {
-            groups.commit_txn_offsets(
-                producer,
-                caller.group_request_context(now, ticket),
-                commit,
-                effects,
-            );
+        |partition| partition.accept_verified_txn(producer, verification_guard),
+        |groups, now, request_id, effects, ()| {
+            let cx = caller.group_request_context(now, request_id);
+            groups.commit_txn_offsets(producer, cx, commit, effects);
         },
         None,
     );
-    await_submitted_reply(reply).await
+    await_submitted_reply(submitted).await
+}
+
+/// Reports any error of the offsets partition as NOT_COORDINATOR, unless the producer was fenced.
+fn to_coordinator_error(error: ApiError) -> ApiError {
+    match error.code {
+        ErrorCode::InvalidProducerEpoch => error,
+        _ => ApiError::new(ErrorCode::NotCoordinator, error.message),
+    }
 }
 
 /// Maps an error to one that a client of this version understands. A transient error must map to one that the client
@@ -186,6 +204,7 @@ fn to_offset_commit_topic(topic: TxnOffsetCommitRequestTopic<'_>) -> OffsetCommi
             committed_metadata: partition.committed_metadata,
             ..OffsetCommitRequestPartition::default()
         });
+
     OffsetCommitRequestTopic {
         name: topic.name,
         topic_id: topic.topic_id,
@@ -197,25 +216,29 @@ fn to_offset_commit_topic(topic: TxnOffsetCommitRequestTopic<'_>) -> OffsetCommi
 fn build_response(
     topics: Vec<OffsetCommitResponseTopic<'static>>,
 ) -> TxnOffsetCommitResponse<'static> {
-    let topics = topics.into_iter().map(|topic| {
-        let partitions =
-            topic
-                .partitions
-                .into_iter()
-                .map(|partition| TxnOffsetCommitResponsePartition {
-                    partition_index: partition.partition_index,
-                    error_code: partition.error_code,
-                    ..TxnOffsetCommitResponsePartition::default()
-                });
-        TxnOffsetCommitResponseTopic {
-            name: topic.name,
-            topic_id: topic.topic_id,
-            partitions: partitions.collect(),
-            ..TxnOffsetCommitResponseTopic::default()
-        }
-    });
     TxnOffsetCommitResponse {
-        topics: topics.collect(),
+        topics: topics.into_iter().map(to_txn_response_topic).collect(),
         ..TxnOffsetCommitResponse::default()
+    }
+}
+
+fn to_txn_response_topic(
+    topic: OffsetCommitResponseTopic<'static>,
+) -> TxnOffsetCommitResponseTopic<'static> {
+    let partitions =
+        topic
+            .partitions
+            .into_iter()
+            .map(|partition| TxnOffsetCommitResponsePartition {
+                partition_index: partition.partition_index,
+                error_code: partition.error_code,
+                ..TxnOffsetCommitResponsePartition::default()
+            });
+
+    TxnOffsetCommitResponseTopic {
+        name: topic.name,
+        topic_id: topic.topic_id,
+        partitions: partitions.collect(),
+        ..TxnOffsetCommitResponseTopic::default()
     }
 }

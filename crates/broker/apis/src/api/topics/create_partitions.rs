@@ -7,41 +7,34 @@ use network::Reply;
 use node_context::NodeContext;
 use protocol::messages::create_partitions_request::CreatePartitionsRequest;
 use protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
-use std::borrow::Cow;
 use std::sync::Arc;
 
+/// Rejects the topics that the caller may not alter, and sends the others to the controller.
 pub(crate) fn handle(
     context: &Arc<NodeContext>,
     caller: &Caller,
     request: CreatePartitionsRequest<'_>,
 ) -> Reply {
     let mut request = request.into_owned();
+    let timeout_ms = request.timeout_ms;
+
     let mut denied = Vec::new();
-    request.topics.retain(|topic| {
+    for topic in std::mem::take(&mut request.topics) {
         match caller.check(Operation::Alter, Resource::topic(&topic.name)) {
-            Ok(()) => true,
-            Err(error) => {
-                denied.push(CreatePartitionsTopicResult {
-                    name: Cow::Owned(topic.name.to_string()),
-                    error_code: error.code.code(),
-                    error_message: Some(error.message),
-                    ..CreatePartitionsTopicResult::default()
-                });
-                false
-            }
+            Ok(()) => request.topics.push(topic),
+            Err(error) => denied.push(CreatePartitionsTopicResult {
+                name: topic.name,
+                error_code: error.code.code(),
+                error_message: Some(error.message),
+                ..CreatePartitionsTopicResult::default()
+            }),
         }
-    });
-    let (timeout_ms, is_left) = (
-        request.timeout_ms,
-        denied.is_empty() || !request.topics.is_empty(),
-    );
-    forward_accepted_items(
-        context,
-        caller,
-        timeout_ms,
-        (request, is_left),
-        |_, response| {
-            response.results.extend(denied);
-        },
-    )
+    }
+
+    let is_all_denied = request.topics.is_empty() && !denied.is_empty();
+    let accepted = if is_all_denied { None } else { Some(request) };
+
+    forward_accepted_items(context, caller, timeout_ms, accepted, |_, response| {
+        response.results.extend(denied)
+    })
 }

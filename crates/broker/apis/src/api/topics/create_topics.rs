@@ -2,10 +2,12 @@
 
 use crate::Broker;
 use crate::api::forward_accepted_items;
+use crate::api::forwarding::send_to_controller;
 use crate::api::groups::find_coordinator::{CoordinatorType, ensure_internal_topic};
 use crate::request::caller::Caller;
 use crate::request::change_authorization::authorize_config_value;
 use authorizer::{Operation, Resource};
+use config::NodeConfig;
 use network::Reply;
 use node_context::{CREATE_TOPICS_VERSION, NodeContext, TOPIC_CONFIGS};
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -15,44 +17,42 @@ use std::sync::Arc;
 use tokio::time::{Duration, Instant};
 use types::{ApiError, ErrorCode};
 
+/// The partition count that leaves the choice to the controller, or that a response withholds.
+const NO_NUM_PARTITIONS: i32 = -1;
+/// The replication factor that leaves the choice to the controller, or that a response withholds.
+const NO_REPLICATION_FACTOR: i16 = -1;
+
+/// Rejects the topics that the caller may not create, and sends the others to the controller.
 pub(crate) fn handle(
     context: &Arc<NodeContext>,
     caller: &Caller,
     request: CreateTopicsRequest<'_>,
 ) -> Reply {
     let mut request = request.into_owned();
+    let timeout_ms = request.timeout_ms;
+
     let mut denied = Vec::new();
-    request
-        .topics
-        .retain(|topic| match authorize_topic(caller, topic) {
-            Ok(()) => true,
-            Err(error) => {
-                denied.push(CreatableTopicResult {
-                    name: Cow::Owned(topic.name.to_string()),
-                    error_code: error.code.code(),
-                    error_message: Some(error.message),
-                    ..CreatableTopicResult::default()
-                });
-                false
-            }
-        });
-    let (timeout_ms, is_left) = (
-        request.timeout_ms,
-        denied.is_empty() || !request.topics.is_empty(),
-    );
-    forward_accepted_items(
-        context,
-        caller,
-        timeout_ms,
-        (request, is_left),
-        |caller, response| {
-            response
-                .topics
-                .iter_mut()
-                .for_each(|topic| redact_configs(caller, topic));
-            response.topics.extend(denied);
-        },
-    )
+    for topic in std::mem::take(&mut request.topics) {
+        match authorize_topic(caller, &topic) {
+            Ok(()) => request.topics.push(topic),
+            Err(error) => denied.push(CreatableTopicResult {
+                name: topic.name,
+                error_code: error.code.code(),
+                error_message: Some(error.message),
+                ..CreatableTopicResult::default()
+            }),
+        }
+    }
+
+    let is_all_denied = request.topics.is_empty() && !denied.is_empty();
+    let accepted = if is_all_denied { None } else { Some(request) };
+
+    forward_accepted_items(context, caller, timeout_ms, accepted, |caller, response| {
+        for topic in &mut response.topics {
+            redact_configs(caller, topic);
+        }
+        response.topics.extend(denied);
+    })
 }
 
 /// Checks that the caller may create this topic with its configs.
@@ -83,11 +83,9 @@ fn redact_configs(caller: &Caller, topic: &mut CreatableTopicResult<'static>) {
     if is_created && !caller.is_authorized(Operation::DescribeConfigs, Resource::topic(&topic.name))
     {
         topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
-        (
-            topic.num_partitions,
-            topic.replication_factor,
-            topic.configs,
-        ) = (-1, -1, Some(Vec::new()));
+        topic.num_partitions = NO_NUM_PARTITIONS;
+        topic.replication_factor = NO_REPLICATION_FACTOR;
+        topic.configs = Some(Vec::new());
     }
 }
 
@@ -104,14 +102,15 @@ pub(crate) async fn auto_create_topics(
     names: &[String],
 ) -> Vec<AutoCreateResult> {
     let mut results = Vec::new();
-    let mut ordinary = Vec::new();
+    let mut ordinary_topics = Vec::new();
+
     for name in names {
         let code = if let Err(error) = authorize_create(caller, name) {
             error.code
         } else if controller::is_internal_topic(name) {
             auto_create_internal_topic(broker, caller, name).await
         } else {
-            ordinary.push(name);
+            ordinary_topics.push(name);
             continue;
         };
 
@@ -121,8 +120,8 @@ pub(crate) async fn auto_create_topics(
         });
     }
 
-    if !ordinary.is_empty() {
-        results.extend(create_with_defaults(&broker.context, caller, &ordinary).await);
+    if !ordinary_topics.is_empty() {
+        results.extend(create_with_defaults(&broker.context, caller, &ordinary_topics).await);
     }
     results
 }
@@ -151,37 +150,18 @@ async fn create_with_defaults(
     caller: &Caller,
     names: &[&String],
 ) -> Vec<AutoCreateResult> {
-    let (config, is_set) = (&context.config, |name| {
-        context.config.set.contains_key(name)
-    });
-    let topics = names.iter().map(|name| CreatableTopic {
-        name: Cow::Owned((*name).clone()),
-        num_partitions: if is_set("num.partitions") {
-            config.num_partitions
-        } else {
-            -1
-        },
-        replication_factor: if is_set("default.replication.factor") {
-            config.default_replication_factor
-        } else {
-            -1
-        },
-        ..CreatableTopic::default()
-    });
+    let topics = names
+        .iter()
+        .map(|name| default_topic(&context.config, name));
     let request = CreateTopicsRequest {
         topics: topics.collect(),
         ..CreateTopicsRequest::default()
     };
     let timeout_ms = request.timeout_ms;
-    let created = match crate::api::forwarding::send_to_controller(
-        context,
-        caller,
-        timeout_ms,
-        CREATE_TOPICS_VERSION,
-        &request,
-    )
-    .await
-    {
+
+    let result =
+        send_to_controller(context, caller, timeout_ms, CREATE_TOPICS_VERSION, &request).await;
+    let results: Vec<_> = match result {
         Ok(response) => response
             .topics
             .iter()
@@ -190,7 +170,7 @@ async fn create_with_defaults(
                 code: ErrorCode::from_code(topic.error_code)
                     .unwrap_or(ErrorCode::UnknownServerError),
             })
-            .collect::<Vec<_>>(),
+            .collect(),
         Err(error) => names
             .iter()
             .map(|name| AutoCreateResult {
@@ -199,11 +179,34 @@ async fn create_with_defaults(
             })
             .collect(),
     };
-    wait_for_local_metadata(&created, |name| {
+
+    wait_for_local_metadata(&results, |name| {
         context.image().topics().by_name(name).is_some()
     })
     .await;
-    created
+
+    results
+}
+
+/// Returns the definition of an automatically created topic, with only the settings that the properties file has.
+fn default_topic(config: &NodeConfig, name: &str) -> CreatableTopic<'static> {
+    let num_partitions = if config.set.contains_key("num.partitions") {
+        config.num_partitions
+    } else {
+        NO_NUM_PARTITIONS
+    };
+    let replication_factor = if config.set.contains_key("default.replication.factor") {
+        config.default_replication_factor
+    } else {
+        NO_REPLICATION_FACTOR
+    };
+
+    CreatableTopic {
+        name: Cow::Owned(name.to_owned()),
+        num_partitions,
+        replication_factor,
+        ..CreatableTopic::default()
+    }
 }
 
 /// Waits briefly until this broker's metadata includes the `created` topics. The controller's response can overtake
@@ -214,11 +217,14 @@ async fn wait_for_local_metadata(
 ) {
     const TIMEOUT: Duration = Duration::from_millis(100);
     const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
     let deadline = Instant::now() + TIMEOUT;
-    for topic in created
-        .iter()
-        .filter(|topic| matches!(topic.code, ErrorCode::None | ErrorCode::TopicAlreadyExists))
-    {
+    for topic in created {
+        let exists = matches!(topic.code, ErrorCode::None | ErrorCode::TopicAlreadyExists);
+        if !exists {
+            continue;
+        }
+
         while !is_in_metadata(&topic.name) && Instant::now() < deadline {
             tokio::time::sleep(POLL_INTERVAL).await;
         }

@@ -15,7 +15,7 @@ use protocol::messages::describe_topic_partitions_response::{
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use types::ErrorCode;
+use types::{ErrorCode, NodeId};
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
@@ -25,90 +25,100 @@ pub(crate) fn handle(
     if !has_suspect_brokers(broker) {
         return build_reply(broker, caller, &request);
     }
+
     let request = request.into_owned();
     reply_without_suspects(broker, caller, move |broker, caller| {
         build_reply(broker, caller, &request)
     })
 }
 
+/// Responds with one page of the requested topics, or of all topics if the request names none.
 fn build_reply(
     broker: &Broker,
     caller: &Caller,
     request: &DescribeTopicPartitionsRequest<'_>,
 ) -> Reply {
     let image = broker.context.image();
-    let from = request.cursor.as_ref().map_or((String::new(), 0), |c| {
-        (c.topic_name.to_string(), c.partition_index)
-    });
-    let all: BTreeSet<String> = if request.topics.is_empty() {
-        image.topics().names().map(str::to_owned).collect()
-    } else {
-        request
-            .topics
-            .iter()
-            .map(|topic| topic.name.to_string())
-            .collect()
+    let names_topics = !request.topics.is_empty();
+    let (allowed, denied) = authorize_topics(caller, &image, request);
+
+    let (start_topic, start_partition) = match &request.cursor {
+        Some(cursor) => (&*cursor.topic_name, cursor.partition_index),
+        None => ("", 0),
     };
-    // An unauthorized topic gets an error if it was requested by name, and is omitted otherwise.
-    let is_named = !request.topics.is_empty();
-    let (all, denied): (BTreeSet<String>, BTreeSet<String>) =
-        all.into_iter().partition(|name| match is_named {
-            true => caller
-                .check(Operation::Describe, Resource::topic(name))
-                .is_ok(),
-            false => caller.is_authorized(Operation::Describe, Resource::topic(name)),
-        });
-    if from.1 < 0
-        || (request.cursor.is_some() && !request.topics.is_empty() && !all.contains(&from.0))
-    {
+    let is_foreign_cursor =
+        request.cursor.is_some() && names_topics && !allowed.contains(start_topic);
+    if start_partition < 0 || is_foreign_cursor {
         return caller.reply_now(&invalid_cursor_response(request));
     }
-    let limit = request.response_partition_limit.clamp(
-        1,
-        broker
-            .context
-            .config
-            .max_request_partition_size_limit
-            .max(1),
-    );
-    let mut page = ResponsePage {
-        remaining_partitions: usize::try_from(limit).unwrap_or(1),
-        response: DescribeTopicPartitionsResponse::default(),
-    };
-    for name in all.range(from.0.clone()..) {
-        let first = if *name == from.0 { from.1 } else { 0 };
-        if page.is_full(name, first) {
+
+    let mut page = ResponsePage::new(broker, request.response_partition_limit);
+    for name in allowed.range(start_topic.to_owned()..) {
+        let first_partition = if name == start_topic {
+            start_partition
+        } else {
+            0
+        };
+        if page.is_full() {
+            page.set_next_cursor(name, first_partition);
             break;
         }
+
         match image.topics().by_name(name) {
-            Some(topic) => page.add_topic(broker, &image, topic, first),
-            // Skip a missing topic when listing all topics. A missing topic that the client requested by name gets an
-            // error instead.
-            None if request.topics.is_empty() => {}
-            None => page.add_unknown(name),
+            Some(topic) => page.add_topic(broker, &image, topic, first_partition),
+            None if names_topics => page.add_unknown(name),
+            None => {}
         }
         if page.response.next_cursor.is_some() {
             break;
         }
     }
-    if is_named && request.cursor.is_none() {
-        page.response.topics.extend(denied.into_iter().map(|name| {
-            DescribeTopicPartitionsResponseTopic {
-                error_code: ErrorCode::TopicAuthorizationFailed.code(),
-                is_internal: metadata::is_internal_topic(&name),
-                name: Some(Cow::Owned(name)),
-                ..DescribeTopicPartitionsResponseTopic::default()
-            }
-        }));
-    }
-    let allowed = page.response.topics.iter_mut();
-    for topic in
-        allowed.filter(|topic| topic.error_code != ErrorCode::TopicAuthorizationFailed.code())
-    {
+
+    let mut response = page.response;
+    for topic in &mut response.topics {
         let name = topic.name.as_deref().unwrap_or_default();
         topic.topic_authorized_operations = caller.authorized_operations(Resource::topic(name));
     }
-    caller.reply_now(&page.response)
+
+    // An unauthorized topic gets an error on the first page if it was requested by name, and is omitted otherwise.
+    if names_topics && request.cursor.is_none() {
+        response.topics.extend(denied.into_iter().map(denied_topic));
+    }
+
+    caller.reply_now(&response)
+}
+
+/// Returns the names of the requested topics that the caller may describe, and the names of the others.
+fn authorize_topics(
+    caller: &Caller,
+    image: &MetadataImage,
+    request: &DescribeTopicPartitionsRequest<'_>,
+) -> (BTreeSet<String>, BTreeSet<String>) {
+    if request.topics.is_empty() {
+        let all_names = image.topics().names().map(str::to_owned);
+        return all_names.partition(|name| caller.can_describe(name));
+    }
+
+    // Unlike `can_describe`, `check` records its decision in the audit log.
+    let names: BTreeSet<String> = request
+        .topics
+        .iter()
+        .map(|topic| topic.name.to_string())
+        .collect();
+    names.into_iter().partition(|name| {
+        caller
+            .check(Operation::Describe, Resource::topic(name))
+            .is_ok()
+    })
+}
+
+fn denied_topic(name: String) -> DescribeTopicPartitionsResponseTopic<'static> {
+    DescribeTopicPartitionsResponseTopic {
+        error_code: ErrorCode::TopicAuthorizationFailed.code(),
+        is_internal: metadata::is_internal_topic(&name),
+        name: Some(Cow::Owned(name)),
+        ..DescribeTopicPartitionsResponseTopic::default()
+    }
 }
 
 /// Builds the response for an invalid cursor, meaning one that does not point to a partition of a requested topic. The
@@ -136,15 +146,28 @@ struct ResponsePage {
 }
 
 impl ResponsePage {
-    fn is_full(&mut self, name: &str, partition_index: i32) -> bool {
-        if self.remaining_partitions == 0 {
-            self.response.next_cursor = Some(Cursor {
-                topic_name: Cow::Owned(name.to_owned()),
-                partition_index,
-                ..Cursor::default()
-            });
+    /// Creates an empty page with room for `requested_limit` partitions, within the broker's limit, and at least one.
+    fn new(broker: &Broker, requested_limit: i32) -> Self {
+        let broker_limit = broker.context.config.max_request_partition_size_limit;
+        let limit = requested_limit.clamp(1, broker_limit.max(1));
+
+        Self {
+            remaining_partitions: usize::try_from(limit).unwrap_or(1),
+            response: DescribeTopicPartitionsResponse::default(),
         }
+    }
+
+    fn is_full(&self) -> bool {
         self.remaining_partitions == 0
+    }
+
+    /// Ends the page, and names the partition with which the next page starts.
+    fn set_next_cursor(&mut self, name: &str, partition_index: i32) {
+        self.response.next_cursor = Some(Cursor {
+            topic_name: Cow::Owned(name.to_owned()),
+            partition_index,
+            ..Cursor::default()
+        });
     }
 
     fn add_unknown(&mut self, name: &str) {
@@ -152,6 +175,7 @@ impl ResponsePage {
             Ok(()) => ErrorCode::UnknownTopicOrPartition,
             Err(_) => ErrorCode::InvalidTopicException,
         };
+
         self.response
             .topics
             .push(DescribeTopicPartitionsResponseTopic {
@@ -162,21 +186,25 @@ impl ResponsePage {
             });
     }
 
+    /// Adds a topic with its partitions from `first_partition` on. Sets the cursor if they do not all fit.
     fn add_topic(
         &mut self,
         broker: &Broker,
         image: &MetadataImage,
         topic: &TopicImage,
-        first: i32,
+        first_partition: i32,
     ) {
         let mut partitions = Vec::new();
-        for (index, partition) in topic.partitions_from(first) {
-            if self.is_full(topic.name(), index) {
+        for (index, partition) in topic.partitions_from(first_partition) {
+            if self.is_full() {
+                self.set_next_cursor(topic.name(), index);
                 break;
             }
+
             partitions.push(describe_partition(image, index, partition));
             self.remaining_partitions -= 1;
         }
+
         self.response
             .topics
             .push(DescribeTopicPartitionsResponseTopic {
@@ -189,32 +217,32 @@ impl ResponsePage {
     }
 }
 
+/// Converts a partition's registration to its response entry.
 fn describe_partition(
     image: &MetadataImage,
     index: i32,
     partition: &PartitionRegistration,
 ) -> DescribeTopicPartitionsResponsePartition {
-    let leaderless = !image.is_alive(partition.leader);
-    let code = if leaderless {
-        ErrorCode::LeaderNotAvailable
-    } else {
+    let code = if image.is_alive(partition.leader) {
         ErrorCode::None
+    } else {
+        ErrorCode::LeaderNotAvailable
     };
-    let ids = |nodes: &[types::NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
+
     DescribeTopicPartitionsResponsePartition {
         error_code: code.code(),
         partition_index: index,
         leader_id: partition.leader.0,
         leader_epoch: partition.leader_epoch.0,
-        replica_nodes: ids(&partition.replicas),
-        isr_nodes: ids(&partition.isr),
-        eligible_leader_replicas: Some(ids(&partition.elr)),
-        last_known_elr: Some(ids(&partition.last_known_elr)),
-        offline_replicas: image
-            .offline_replicas(partition)
-            .into_iter()
-            .map(|node| node.0)
-            .collect(),
+        replica_nodes: node_ids(&partition.replicas),
+        isr_nodes: node_ids(&partition.isr),
+        eligible_leader_replicas: Some(node_ids(&partition.elr)),
+        last_known_elr: Some(node_ids(&partition.last_known_elr)),
+        offline_replicas: node_ids(&image.offline_replicas(partition)),
         ..DescribeTopicPartitionsResponsePartition::default()
     }
+}
+
+fn node_ids(nodes: &[NodeId]) -> Vec<i32> {
+    nodes.iter().map(|node| node.0).collect()
 }

@@ -1,7 +1,7 @@
 //! Metadata: returns the brokers, topics and partitions, using the endpoints of the listener that the client connected
 //! to. Creates missing topics if both the node and the client allow it.
 
-use super::create_topics::AutoCreateResult;
+use super::create_topics::{AutoCreateResult, auto_create_topics};
 use crate::Broker;
 use crate::request::caller::Caller;
 use crate::request::liveness::{has_suspect_brokers, reply_without_suspects};
@@ -18,12 +18,16 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::oneshot;
-use types::{CollectMap, ErrorCode, Uuid};
+use types::{CollectMap, ErrorCode, NodeId, Uuid};
 
 /// A response for all topics is built in time slices if the cluster has more partitions than this.
 const SMALL_CLUSTER_PARTITIONS_MAX: usize = 10_000;
 /// The number of partitions that are described between two checks of the time slice.
 const PARTITIONS_PER_STEP: usize = 256;
+/// The first version whose clients understand LISTENER_NOT_FOUND.
+const LISTENER_NOT_FOUND_MIN_VERSION: i16 = 6;
+/// The first version in which topics can be requested by ID.
+const TOPIC_IDS_MIN_VERSION: i16 = 12;
 
 /// The topics that the client requested.
 enum RequestedTopics {
@@ -40,6 +44,7 @@ enum BrokerVisibility {
     WithRecentlyFenced,
 }
 
+/// Responds with the cluster's metadata. The response waits while a broker seems to have died but is not fenced yet.
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     caller: &Caller,
@@ -52,80 +57,82 @@ pub(crate) fn handle(
         .topics
         .as_ref()
         .is_some_and(|topics| !topics.is_empty());
-    let listed = if names_topics && software.is_some_and(is_librdkafka) {
+    let visibility = if names_topics && software.is_some_and(is_librdkafka) {
         BrokerVisibility::WithRecentlyFenced
     } else {
         BrokerVisibility::Unfenced
     };
+
     if !has_suspect_brokers(broker) {
-        return build_reply(broker, caller, &request, listed);
+        return build_reply(broker, caller, &request, visibility);
     }
+
     let request = request.into_owned();
     reply_without_suspects(broker, caller, move |broker, caller| {
-        build_reply(broker, caller, &request, listed)
+        build_reply(broker, caller, &request, visibility)
     })
 }
 
+/// Responds with the requested topics. Creates the missing ones first if both the client and this broker allow it.
 fn build_reply(
     broker: &Arc<Broker>,
     caller: &Caller,
     request: &MetadataRequest<'_>,
-    listed: BrokerVisibility,
+    visibility: BrokerVisibility,
 ) -> Reply {
-    let named = request.topics.as_ref().map_or(0, Vec::len);
-    if let Err(reason) = crate::api::check_item_count(&broker.context.metrics.limits, named) {
+    let topic_count = request.topics.as_ref().map_or(0, Vec::len);
+    if let Err(reason) = crate::api::check_item_count(&broker.context.metrics.limits, topic_count) {
         return Reply::Close(reason.into());
     }
+
     let Some(mut requested) = requested_topics(caller.version(), request) else {
         return caller.reply_now(&reject_topic_id_lookup(request));
     };
-    let listener = caller.listener().to_owned();
+    let include_ops = IncludeAuthorizedOps::from(request);
+
     let image = broker.context.image();
     if matches!(requested, RequestedTopics::All) && is_large_cluster(&image) {
-        return reply_in_slices(broker, caller, request.into());
+        return reply_in_slices(broker, caller, include_ops);
     }
+
     let denied = remove_unauthorized(caller, &image, &mut requested);
     let missing = missing_topics(&image, &requested);
-    if missing.is_empty()
-        || !request.allow_auto_topic_creation
-        || !broker.context.config.auto_create_topics_enable
-    {
-        let mut resp = build_response(
-            broker,
-            &image,
-            caller.version(),
-            &requested,
-            &listener,
-            listed,
-            &[],
-        );
-        add_authorized_operations(caller, request.into(), &mut resp, denied);
-        return caller.reply_now(&resp);
+
+    let may_create =
+        request.allow_auto_topic_creation && broker.context.config.auto_create_topics_enable;
+    if missing.is_empty() || !may_create {
+        let mut response = build_response(broker, &image, caller, &requested, visibility, &[]);
+        add_authorized_operations(caller, include_ops, &mut response);
+        response.topics.extend(denied);
+        return caller.reply_now(&response);
     }
-    let (broker, caller) = (Arc::clone(broker), caller.clone());
-    let include_ops = IncludeAuthorizedOps::from(request);
+
+    let broker = Arc::clone(broker);
+    let caller = caller.clone();
+
     Reply::Deferred(Box::pin(async move {
-        let created = super::create_topics::auto_create_topics(&broker, &caller, &missing).await;
-        let mut resp = build_response(
-            &broker,
-            &broker.context.image(),
-            caller.version(),
-            &requested,
-            &listener,
-            listed,
-            &created,
-        );
-        add_authorized_operations(&caller, include_ops, &mut resp, denied);
-        caller.encode_delayed(&resp)
+        let created = auto_create_topics(&broker, &caller, &missing).await;
+
+        let image = broker.context.image();
+        let mut response =
+            build_response(&broker, &image, &caller, &requested, visibility, &created);
+        add_authorized_operations(&caller, include_ops, &mut response);
+        response.topics.extend(denied);
+        caller.encode_delayed(&response)
     }))
 }
 
 fn is_large_cluster(image: &MetadataImage) -> bool {
-    let mut partitions = 0;
-    image.topics().iter().any(|topic| {
-        partitions += topic.partition_count();
-        partitions > SMALL_CLUSTER_PARTITIONS_MAX
-    })
+    let mut partition_count = 0;
+
+    for topic in image.topics().iter() {
+        partition_count += topic.partition_count();
+        if partition_count > SMALL_CLUSTER_PARTITIONS_MAX {
+            return true;
+        }
+    }
+
+    false
 }
 
 /// Responds with all topics, and lets the event loop serve other connections in the meantime.
@@ -134,24 +141,30 @@ fn reply_in_slices(
     caller: &Caller,
     include_ops: IncludeAuthorizedOps,
 ) -> Reply {
-    let (broker, caller) = (Arc::clone(broker), caller.clone());
+    let broker = Arc::clone(broker);
+    let caller = caller.clone();
+
     // Block the connection, so that a client that pipelines such requests cannot exceed its limit on unsent responses.
     Reply::Blocking(Box::pin(async move {
         let (sender, receiver) = oneshot::channel();
+
         // The lock is held by a task of its own, so that its release does not depend on the connection.
         tokio::task::spawn_local(async move {
             let _panic_guard = broker.context.halt.panic_guard("a large Metadata response");
             let _building = broker.large_metadata_lock.lock().await;
-            if !sender.is_closed() {
-                let response = describe_all_topics(&broker, &caller, include_ops).await;
-                // Sending fails only if the connection has closed.
-                drop(sender.send(caller.encode_delayed(&response)));
+            if sender.is_closed() {
+                return;
             }
+
+            let response = describe_all_topics(&broker, &caller, include_ops).await;
+            // Sending fails only if the connection has closed.
+            drop(sender.send(caller.encode_delayed(&response)));
         });
-        receiver.await.ok().flatten().map_or_else(
-            || Reply::Close("a response was abandoned".to_owned()),
-            Reply::Ready,
-        )
+
+        match receiver.await {
+            Ok(Some(response)) => Reply::Ready(response),
+            Ok(None) | Err(_) => Reply::Close("a response was abandoned".to_owned()),
+        }
     }))
 }
 
@@ -161,48 +174,43 @@ async fn describe_all_topics(
     caller: &Caller,
     include_ops: IncludeAuthorizedOps,
 ) -> MetadataResponse<'static> {
-    let (image, version, listener) = (broker.context.image(), caller.version(), caller.listener());
+    let image = broker.context.image();
+
     let no_topics = RequestedTopics::Names(BTreeSet::new());
-    let mut response = build_response(
-        broker,
-        &image,
-        version,
-        &no_topics,
-        listener,
-        BrokerVisibility::Unfenced,
-        &[],
-    );
+    let visibility = BrokerVisibility::Unfenced;
+    let mut response = build_response(broker, &image, caller, &no_topics, visibility, &[]);
     if include_ops.cluster {
         response.cluster_authorized_operations = caller.cluster_operations();
     }
+
     let mut budget = YieldBudget::new(&broker.context.clock);
     for topic in image.topics().iter() {
         budget.yield_if_needed().await;
-        if caller.has_authorizer()
-            && !caller.is_authorized(Operation::Describe, Resource::topic(topic.name()))
-        {
+        if !caller.can_describe(topic.name()) {
             continue;
         }
+
         let mut described =
             topic_metadata(broker, topic, Vec::with_capacity(topic.partition_count()));
         if include_ops.topics {
             described.topic_authorized_operations =
                 caller.authorized_operations(Resource::topic(topic.name()));
         }
+
         for (index, partition) in topic.partitions_from(0) {
-            described.partitions.push(describe_partition(
-                &image, version, listener, index, partition,
-            ));
-            if described
+            described
                 .partitions
-                .len()
-                .is_multiple_of(PARTITIONS_PER_STEP)
-            {
+                .push(describe_partition(&image, caller, index, partition));
+
+            let described_count = described.partitions.len();
+            if described_count.is_multiple_of(PARTITIONS_PER_STEP) {
                 budget.yield_if_needed().await;
             }
         }
+
         response.topics.push(described);
     }
+
     response
 }
 
@@ -221,25 +229,26 @@ impl From<&MetadataRequest<'_>> for IncludeAuthorizedOps {
     }
 }
 
+/// Sets the caller's authorized operations on the cluster and on each topic, as far as `include_ops` asks for them.
 fn add_authorized_operations(
     caller: &Caller,
     include_ops: IncludeAuthorizedOps,
-    resp: &mut MetadataResponse<'static>,
-    denied: Vec<MetadataResponseTopic<'static>>,
+    response: &mut MetadataResponse<'static>,
 ) {
     if include_ops.cluster {
-        resp.cluster_authorized_operations = caller.cluster_operations();
+        response.cluster_authorized_operations = caller.cluster_operations();
     }
-    if include_ops.topics {
-        for topic in &mut resp.topics {
-            let is_denied = topic.error_code == ErrorCode::TopicAuthorizationFailed.code();
-            if let Some(name) = topic.name.as_ref().filter(|_| !is_denied) {
-                topic.topic_authorized_operations =
-                    caller.authorized_operations(Resource::topic(name));
-            }
+
+    if !include_ops.topics {
+        return;
+    }
+
+    for topic in &mut response.topics {
+        let is_denied = topic.error_code == ErrorCode::TopicAuthorizationFailed.code();
+        if !is_denied && let Some(name) = &topic.name {
+            topic.topic_authorized_operations = caller.authorized_operations(Resource::topic(name));
         }
     }
-    resp.topics.extend(denied);
 }
 
 /// Removes the topics that the caller may not describe, and returns an error for each of them that was requested
@@ -252,44 +261,43 @@ fn remove_unauthorized(
     if !caller.has_authorizer() {
         return Vec::new();
     }
-    let denied_topic = |name: Option<String>, topic_id| MetadataResponseTopic {
+
+    match requested {
+        RequestedTopics::All => {
+            let all_names = image.topics().iter().map(|topic| topic.name());
+            let allowed = all_names.filter(|name| caller.can_describe(name));
+
+            *requested = RequestedTopics::Names(allowed.map(|name| name.to_string()).collect());
+            Vec::new()
+        }
+        RequestedTopics::Names(names) => {
+            let denied = names.extract_if(.., |name| {
+                caller
+                    .check(Operation::Describe, Resource::topic(name))
+                    .is_err()
+            });
+            denied
+                .map(|name| denied_topic(Some(name), Uuid::ZERO))
+                .collect()
+        }
+        RequestedTopics::Ids(ids) => {
+            let denied = ids.extract_if(.., |id| {
+                caller
+                    .check_topic_id(Operation::Describe, image, *id)
+                    .is_err()
+            });
+            denied.map(|id| denied_topic(None, id)).collect()
+        }
+    }
+}
+
+fn denied_topic(name: Option<String>, topic_id: Uuid) -> MetadataResponseTopic<'static> {
+    MetadataResponseTopic {
         error_code: ErrorCode::TopicAuthorizationFailed.code(),
         is_internal: name.as_deref().is_some_and(::metadata::is_internal_topic),
         name: name.map(Cow::Owned),
         topic_id,
         ..MetadataResponseTopic::default()
-    };
-    match requested {
-        RequestedTopics::All => {
-            let all = image.topics().iter();
-            let seen = all.filter(|topic| {
-                caller.is_authorized(Operation::Describe, Resource::topic(topic.name()))
-            });
-            *requested =
-                RequestedTopics::Names(seen.map(|topic| topic.name().to_string()).collect());
-            Vec::new()
-        }
-        RequestedTopics::Names(names) => {
-            let is_denied = |name: &String| {
-                caller
-                    .check(Operation::Describe, Resource::topic(name))
-                    .is_err()
-            };
-            names
-                .extract_if(.., is_denied)
-                .map(|name| denied_topic(Some(name), Uuid::ZERO))
-                .collect()
-        }
-        RequestedTopics::Ids(ids) => {
-            let is_denied = |id: &Uuid| {
-                caller
-                    .check_topic_id(Operation::Describe, image, *id)
-                    .is_err()
-            };
-            ids.extract_if(.., is_denied)
-                .map(|id| denied_topic(None, id))
-                .collect()
-        }
     }
 }
 
@@ -319,27 +327,28 @@ fn requested_topics(version: i16, request: &MetadataRequest<'_>) -> Option<Reque
     let Some(topics) = &request.topics else {
         return Some(RequestedTopics::All);
     };
+
+    // In version 0, the list cannot be null, so an empty one stands for all topics.
     if version == 0 && topics.is_empty() {
         return Some(RequestedTopics::All);
     }
+
     let ids: BTreeSet<Uuid> = topics
         .iter()
         .map(|topic| topic.topic_id)
         .filter(|id| *id != Uuid::ZERO)
         .collect();
-    if version < 12 && (!ids.is_empty() || topics.iter().any(|topic| topic.name.is_none())) {
+    let has_unnamed_topic = topics.iter().any(|topic| topic.name.is_none());
+    if version < TOPIC_IDS_MIN_VERSION && (!ids.is_empty() || has_unnamed_topic) {
         return None;
     }
+
     if !ids.is_empty() {
         return Some(RequestedTopics::Ids(ids));
     }
-    Some(RequestedTopics::Names(
-        topics
-            .iter()
-            .filter_map(|topic| topic.name.as_deref())
-            .map(str::to_owned)
-            .collect(),
-    ))
+
+    let names = topics.iter().filter_map(|topic| topic.name.as_deref());
+    Some(RequestedTopics::Names(names.map(str::to_owned).collect()))
 }
 
 fn missing_topics(image: &MetadataImage, requested: &RequestedTopics) -> Vec<String> {
@@ -353,65 +362,74 @@ fn missing_topics(image: &MetadataImage, requested: &RequestedTopics) -> Vec<Str
     }
 }
 
+/// Builds the response for the `requested` topics. `created` has the results of their automatic creation, if any.
 fn build_response(
     broker: &Broker,
     image: &MetadataImage,
-    version: i16,
+    caller: &Caller,
     requested: &RequestedTopics,
-    listener: &str,
-    listed: BrokerVisibility,
+    visibility: BrokerVisibility,
     created: &[AutoCreateResult],
 ) -> MetadataResponse<'static> {
-    let created: BTreeMap<&str, ErrorCode> = created
+    let creation_codes: BTreeMap<&str, ErrorCode> = created
         .iter()
         .map(|topic| (&*topic.name, topic.code))
         .collect_map();
+
     let topics = match requested {
         RequestedTopics::All => image
             .topics()
             .iter()
-            .map(|topic| existing_topic_metadata(broker, image, version, listener, topic))
+            .map(|topic| existing_topic_metadata(broker, image, caller, topic))
             .collect(),
         RequestedTopics::Ids(ids) => ids
             .iter()
             .map(|id| match image.topics().by_id(*id) {
-                Some(topic) => existing_topic_metadata(broker, image, version, listener, topic),
+                Some(topic) => existing_topic_metadata(broker, image, caller, topic),
                 None => unknown_id(*id),
             })
             .collect(),
         RequestedTopics::Names(names) => names
             .iter()
             .map(|name| match image.topics().by_name(name) {
-                Some(topic) => existing_topic_metadata(broker, image, version, listener, topic),
-                None => unknown_name(name, created.get(&**name).copied()),
+                Some(topic) => existing_topic_metadata(broker, image, caller, topic),
+                None => unknown_name(name, creation_codes.get(name.as_str()).copied()),
             })
             .collect(),
     };
+
     MetadataResponse {
-        brokers: broker
-            .context
-            .endpoints(
-                image,
-                listener,
-                listed == BrokerVisibility::WithRecentlyFenced,
-            )
-            .into_iter()
-            .filter(|endpoint| {
-                !endpoint.fenced || broker.recently_fenced_brokers.is_listed(endpoint.node)
-            })
-            .map(|endpoint| MetadataResponseBroker {
-                node_id: endpoint.node.0,
-                host: Cow::Owned(endpoint.host),
-                port: endpoint.port,
-                rack: endpoint.rack.map(Cow::Owned),
-                ..MetadataResponseBroker::default()
-            })
-            .collect(),
+        brokers: listed_brokers(broker, image, caller.listener(), visibility),
         cluster_id: Some(Cow::Owned(broker.context.cluster_id.clone())),
         controller_id: broker.context.any_alive_broker(image).0,
         topics,
         ..MetadataResponse::default()
     }
+}
+
+/// Returns the endpoints on `listener` of the brokers that a response lists.
+fn listed_brokers(
+    broker: &Broker,
+    image: &MetadataImage,
+    listener: &str,
+    visibility: BrokerVisibility,
+) -> Vec<MetadataResponseBroker<'static>> {
+    let include_fenced = visibility == BrokerVisibility::WithRecentlyFenced;
+    let endpoints = broker.context.endpoints(image, listener, include_fenced);
+
+    endpoints
+        .into_iter()
+        .filter(|endpoint| {
+            !endpoint.fenced || broker.recently_fenced_brokers.is_listed(endpoint.node)
+        })
+        .map(|endpoint| MetadataResponseBroker {
+            node_id: endpoint.node.0,
+            host: Cow::Owned(endpoint.host),
+            port: endpoint.port,
+            rack: endpoint.rack.map(Cow::Owned),
+            ..MetadataResponseBroker::default()
+        })
+        .collect()
 }
 
 fn unknown_id(topic_id: Uuid) -> MetadataResponseTopic<'static> {
@@ -429,10 +447,11 @@ fn unknown_name(name: &str, created: Option<ErrorCode>) -> MetadataResponseTopic
         // The topic was created, but is not in this node's metadata image yet. LEADER_NOT_AVAILABLE makes the client
         // retry.
         Some(ErrorCode::None | ErrorCode::TopicAlreadyExists) => ErrorCode::LeaderNotAvailable,
-        Some(denied_topic) => denied_topic,
+        Some(creation_error) => creation_error,
         None if ::metadata::check_topic_name(name).is_err() => ErrorCode::InvalidTopicException,
         None => ErrorCode::UnknownTopicOrPartition,
     };
+
     MetadataResponseTopic {
         error_code: code.code(),
         name: Some(Cow::Owned(name.to_owned())),
@@ -444,13 +463,12 @@ fn unknown_name(name: &str, created: Option<ErrorCode>) -> MetadataResponseTopic
 fn existing_topic_metadata(
     broker: &Broker,
     image: &MetadataImage,
-    version: i16,
-    listener: &str,
+    caller: &Caller,
     topic: &TopicImage,
 ) -> MetadataResponseTopic<'static> {
     let partitions = topic
         .partitions_from(0)
-        .map(|(index, partition)| describe_partition(image, version, listener, index, partition));
+        .map(|(index, partition)| describe_partition(image, caller, index, partition));
     topic_metadata(broker, topic, partitions.collect())
 }
 
@@ -468,42 +486,55 @@ fn topic_metadata(
     }
 }
 
+/// Converts a partition's registration to its response entry for the caller's listener and request version.
 fn describe_partition(
     image: &MetadataImage,
-    version: i16,
-    listener: &str,
+    caller: &Caller,
     index: i32,
     partition: &PartitionRegistration,
 ) -> MetadataResponsePartition {
-    let ids = |nodes: &[types::NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
-    let offline: Vec<_> = image.offline_replicas(partition);
-    let leader_alive = image.is_alive(partition.leader);
-    let code = if !leader_alive {
+    let offline_replicas = image.offline_replicas(partition);
+    let is_leader_alive = image.is_alive(partition.leader);
+
+    let code = if !is_leader_alive {
         ErrorCode::LeaderNotAvailable
-    } else if image
-        .broker(partition.leader)
-        .is_none_or(|broker| broker.endpoint(listener).is_none())
-    {
-        // From version 6 on, report LISTENER_NOT_FOUND if the leader lacks the client's listener, which helps diagnose
-        // the misconfiguration.
-        if version >= 6 {
+    } else if !has_listener(image, partition.leader, caller.listener()) {
+        // LISTENER_NOT_FOUND helps diagnose the misconfiguration.
+        if caller.version() >= LISTENER_NOT_FOUND_MIN_VERSION {
             ErrorCode::ListenerNotFound
         } else {
             ErrorCode::LeaderNotAvailable
         }
-    } else if version == 0 && !offline.is_empty() {
+    } else if caller.version() == 0 && !offline_replicas.is_empty() {
         ErrorCode::ReplicaNotAvailable
     } else {
         ErrorCode::None
     };
+
+    let leader = if is_leader_alive {
+        partition.leader
+    } else {
+        NodeId::NONE
+    };
+
     MetadataResponsePartition {
         error_code: code.code(),
         partition_index: index,
-        leader_id: if leader_alive { partition.leader.0 } else { -1 },
+        leader_id: leader.0,
         leader_epoch: partition.leader_epoch.0,
-        replica_nodes: ids(&partition.replicas),
-        isr_nodes: ids(&partition.isr),
-        offline_replicas: ids(&offline),
+        replica_nodes: node_ids(&partition.replicas),
+        isr_nodes: node_ids(&partition.isr),
+        offline_replicas: node_ids(&offline_replicas),
         ..MetadataResponsePartition::default()
     }
+}
+
+fn has_listener(image: &MetadataImage, node: NodeId, listener: &str) -> bool {
+    image
+        .broker(node)
+        .is_some_and(|broker| broker.endpoint(listener).is_some())
+}
+
+fn node_ids(nodes: &[NodeId]) -> Vec<i32> {
+    nodes.iter().map(|node| node.0).collect()
 }

@@ -102,11 +102,11 @@ impl AuditBuffer {
 
     /// Counts a repeat of the recent line with the hash `key`. Returns `false` if there is none.
     pub(super) fn count_repeat(&mut self, key: u64) -> bool {
-        let Some(known) = self.recent_lines.get_mut(&key) else {
+        let Some(recent) = self.recent_lines.get_mut(&key) else {
             return false;
         };
 
-        known.repeat_count += 1;
+        recent.repeat_count += 1;
         true
     }
 
@@ -132,19 +132,19 @@ impl AuditBuffer {
     /// Counts `line` as a repeat of the recent line with the hash `key`, which it replaces. Returns `false` if there
     /// is none, or no room for the replacement.
     pub(super) fn merge_change(&mut self, key: u64, line: &Value) -> bool {
-        let Some(known) = self.recent_lines.get_mut(&key) else {
+        let Some(recent) = self.recent_lines.get_mut(&key) else {
             return false;
         };
 
         let bytes = line.to_string().len();
-        let recent_bytes = self.recent_bytes - known.bytes + bytes;
+        let recent_bytes = self.recent_bytes - recent.bytes + bytes;
         if recent_bytes > MAX_DEDUP_BYTES {
             return false;
         }
 
-        known.line = line.clone();
-        known.bytes = bytes;
-        known.repeat_count += 1;
+        recent.line = line.clone();
+        recent.bytes = bytes;
+        recent.repeat_count += 1;
         self.recent_bytes = recent_bytes;
         true
     }
@@ -195,10 +195,20 @@ impl AuditBuffer {
         text.len()
     }
 
-    /// Takes the lines to write, with the counts of the windows that have ended, or of all windows if the node `stops`.
-    /// Pass the batch to [`AuditBuffer::complete_write`] or [`AuditBuffer::abort_write`] unless it is empty.
-    pub(super) fn start_write(&mut self, now: Timestamp, stops: bool) -> WriteBatch {
-        self.end_windows(now, stops);
+    /// Takes the lines to write, with the counts of the windows that have ended, or of all windows if the node
+    /// `is_stopping`. Pass the batch to [`AuditBuffer::complete_write`] or [`AuditBuffer::abort_write`] unless it is
+    /// empty.
+    pub(super) fn start_write(&mut self, now: Timestamp, is_stopping: bool) -> WriteBatch {
+        let has_ended =
+            |since: Timestamp| is_stopping || now.millis_since(since) >= DEDUP_WINDOW_MS;
+
+        self.end_dedup_windows(now, has_ended);
+        assert!(
+            !is_stopping || self.recent_bytes == 0,
+            "{} bytes of recent lines are unaccounted",
+            self.recent_bytes
+        );
+        self.end_denial_windows(now, has_ended);
 
         if self.dropped_lines > 0 && self.has_room("", LineKind::Routine) {
             let lost = std::mem::take(&mut self.dropped_lines);
@@ -236,34 +246,32 @@ impl AuditBuffer {
         self.lines.extend(newer);
     }
 
-    fn end_windows(&mut self, now: Timestamp, stops: bool) {
-        let has_ended = |since: Timestamp| stops || now.millis_since(since) >= DEDUP_WINDOW_MS;
+    /// Forgets the recent lines whose window has ended, and buffers the count of each one that was repeated.
+    fn end_dedup_windows(&mut self, now: Timestamp, has_ended: impl Fn(Timestamp) -> bool) {
+        let ended: Vec<_> = self
+            .recent_lines
+            .extract_if(|_, recent| has_ended(recent.written_at))
+            .collect();
 
-        let lines = Vec::from_iter(
-            self.recent_lines
-                .extract_if(|_, known| has_ended(known.written_at)),
-        );
-        for (_, mut known) in lines {
-            self.recent_bytes -= known.bytes;
+        for (_, mut recent) in ended {
+            self.recent_bytes -= recent.bytes;
 
-            if known.repeat_count > 0 {
-                known.line["timestamp"] = now.0.into();
-                known.line["repeats"] = known.repeat_count.into();
-                self.buffer_line(&known.line, known.kind);
+            if recent.repeat_count > 0 {
+                recent.line["timestamp"] = now.0.into();
+                recent.line["repeats"] = recent.repeat_count.into();
+                self.buffer_line(&recent.line, recent.kind);
             }
         }
+    }
 
-        assert!(
-            !stops || self.recent_bytes == 0,
-            "{} bytes of recent lines are unaccounted",
-            self.recent_bytes
-        );
+    /// Resets the budgets whose window has ended, and buffers the number of denials that exceeded each one.
+    fn end_denial_windows(&mut self, now: Timestamp, has_ended: impl Fn(Timestamp) -> bool) {
+        let ended: Vec<_> = self
+            .denials
+            .extract_if(.., |_, denials| has_ended(denials.since))
+            .collect();
 
-        let principals = Vec::from_iter(
-            self.denials
-                .extract_if(.., |_, denials| has_ended(denials.since)),
-        );
-        for (principal, denials) in principals {
+        for (principal, denials) in ended {
             let omitted = denials.count.saturating_sub(MAX_DENIALS_PER_WINDOW);
 
             if omitted > 0 {
