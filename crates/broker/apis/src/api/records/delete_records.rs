@@ -9,7 +9,9 @@ use authorizer::{Operation, Resource};
 use network::{Reply, TimerPool};
 use partition::ReplicaManager;
 use partition::partition::{Partition, WakeupSignal};
-use protocol::messages::delete_records_request::{DeleteRecordsRequest, DeleteRecordsTopic};
+use protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
 use protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
@@ -36,29 +38,38 @@ pub(crate) fn handle(
     caller: &Caller,
     request: DeleteRecordsRequest<'_>,
 ) -> Reply {
-    let (manager, caller, request) = (Arc::clone(manager), caller.clone(), request.into_owned());
+    let manager = Arc::clone(manager);
+    let caller = caller.clone();
+    let request = request.into_owned();
+
     Reply::Deferred(Box::pin(async move {
         let mut commits = collect_awaited_commits(&manager, &request);
         if !commits.is_empty() {
             commits.wait(&manager, caller.timers()).await;
         }
+
         let (mut response, pending) = request_start_offsets(&manager, &caller, &request, &commits);
         if !pending.is_empty() {
             // The records are deleted even if the request times out or its connection closes.
-            let changes = pending.iter().map(
-                |PendingDeletion {
-                     partition, start, ..
-                 }| {
-                    format!("deleted records of {} before offset {start}", partition.tp)
-                },
-            );
-            change_logging::log_changes(&caller, &Vec::from_iter(changes));
+            log_deletions(&caller, &pending);
 
-            let time = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-            await_start_offsets(&manager, pending, &mut response, caller.timers(), time).await;
+            let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+            await_start_offsets(&manager, pending, &mut response, caller.timers(), timeout).await;
         }
+
         caller.encode_delayed(&response)
     }))
+}
+
+fn log_deletions(caller: &Caller, deletions: &[PendingDeletion]) {
+    let changes = deletions.iter().map(|deletion| {
+        format!(
+            "deleted records of {} before offset {}",
+            deletion.partition.tp, deletion.start
+        )
+    });
+
+    change_logging::log_changes(caller, &Vec::from_iter(changes));
 }
 
 /// Returns the partitions whose high watermark must advance before their records can be deleted. A client must be able
@@ -69,19 +80,23 @@ fn collect_awaited_commits(
     request: &DeleteRecordsRequest<'_>,
 ) -> AwaitedCommits {
     let mut commits = AwaitedCommits::default();
-    let all = request
-        .topics
-        .iter()
-        .flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)));
-    for (topic, one) in all {
-        // Ignore a failed partition lookup here. The error is reported later, by the step that advances the log start
-        // offset.
-        if let Ok(partition) = manager.partition_by_name(topic, one.partition_index)
-            && (one.offset == HIGH_WATERMARK || one.offset > partition.high_watermark().0)
-        {
-            commits.add(partition);
+
+    for topic in &request.topics {
+        for requested in &topic.partitions {
+            // Ignore a failed partition lookup here. The error is reported later, by the step that advances the log
+            // start offset.
+            let Ok(partition) = manager.partition_by_name(&topic.name, requested.partition_index)
+            else {
+                continue;
+            };
+
+            if requested.offset == HIGH_WATERMARK || requested.offset > partition.high_watermark().0
+            {
+                commits.add(partition);
+            }
         }
     }
+
     commits
 }
 
@@ -95,53 +110,39 @@ fn request_start_offsets(
 ) -> (DeleteRecordsResponse<'static>, Vec<PendingDeletion>) {
     let mut response = DeleteRecordsResponse::default();
     let mut pending = Vec::new();
-    for topic in request
-        .topics
-        .iter()
-        .filter(|topic| !topic.partitions.is_empty())
-    {
-        let last = last_entry_positions(topic);
-        // If a partition is listed more than once, only its last entry is processed and gets a result.
-        let counting = topic.partitions.iter().enumerate();
-        let counting = counting.filter(|(at, requested_partition)| {
-            last.get(&requested_partition.partition_index) == Some(at)
-        });
+
+    for topic in &request.topics {
+        if topic.partitions.is_empty() {
+            continue;
+        }
+
         let mut partitions = Vec::new();
-        for (_, requested_partition) in counting {
-            let blank = DeleteRecordsPartitionResult {
-                partition_index: requested_partition.partition_index,
+        for requested in last_entry_per_partition(topic) {
+            let mut result = DeleteRecordsPartitionResult {
+                partition_index: requested.partition_index,
                 low_watermark: -1,
                 ..DeleteRecordsPartitionResult::default()
             };
-            match request_start_offset(
-                manager,
-                caller,
-                commits,
-                &topic.name,
-                requested_partition.partition_index,
-                requested_partition.offset,
-            ) {
-                Ok((partition, start)) => {
-                    pending.push(PendingDeletion {
-                        partition,
-                        start,
-                        topic: response.topics.len(),
-                        index: partitions.len(),
-                    });
-                    partitions.push(blank);
-                }
-                Err(error) => partitions.push(DeleteRecordsPartitionResult {
-                    error_code: error.code.code(),
-                    ..blank
+
+            match request_start_offset(manager, caller, commits, &topic.name, requested) {
+                Ok((partition, start)) => pending.push(PendingDeletion {
+                    partition,
+                    start,
+                    topic: response.topics.len(),
+                    index: partitions.len(),
                 }),
+                Err(error) => result.error_code = error.code.code(),
             }
+            partitions.push(result);
         }
+
         response.topics.push(DeleteRecordsTopicResult {
             name: Cow::Owned(topic.name.to_string()),
             partitions,
             ..DeleteRecordsTopicResult::default()
         });
     }
+
     (response, pending)
 }
 
@@ -151,34 +152,32 @@ async fn await_start_offsets(
     pending: Vec<PendingDeletion>,
     response: &mut DeleteRecordsResponse<'static>,
     timers: &TimerPool,
-    time: Duration,
+    timeout: Duration,
 ) {
-    let codes = flush_start_offsets(manager, &pending).await;
+    let flush_codes = flush_start_offsets(manager, &pending).await;
+
+    // Each partition is checked again below, whether or not the wait times out.
     let signal = Arc::new(WakeupSignal::default());
     let _in_time = timers
-        .timeout(time, await_low_watermarks(&pending, &signal))
+        .timeout(timeout, await_low_watermarks(&pending, &signal))
         .await;
-    for (
-        PendingDeletion {
-            partition,
-            start,
-            topic,
-            index,
-        },
-        code,
-    ) in pending.into_iter().zip(codes)
-    {
-        let result = &mut response.topics[topic].partitions[index];
-        let followed = partition.wait_deleted(start, &signal);
-        partition.unwatch(&signal);
-        match (code, followed) {
-            (ErrorCode::None, Ok(Some(low_watermark))) => result.low_watermark = low_watermark.0,
+
+    for (deletion, flush_code) in pending.into_iter().zip(flush_codes) {
+        let low_watermark = deletion.partition.wait_deleted(deletion.start, &signal);
+        deletion.partition.unwatch(&signal);
+
+        let result = &mut response.topics[deletion.topic].partitions[deletion.index];
+        if flush_code != ErrorCode::None {
+            result.error_code = flush_code.code();
+            continue;
+        }
+
+        match low_watermark {
+            Ok(Some(offset)) => result.low_watermark = offset.0,
             // Not all in-sync replicas reached the new log start offset in time. Report a timeout, because a new leader
             // could still serve the records.
-            (ErrorCode::None, Ok(None)) => result.error_code = ErrorCode::RequestTimedOut.code(),
-            (ErrorCode::None, Err(ApiError { code, .. })) | (code, _) => {
-                result.error_code = code.code()
-            }
+            Ok(None) => result.error_code = ErrorCode::RequestTimedOut.code(),
+            Err(error) => result.error_code = error.code.code(),
         }
     }
 }
@@ -190,83 +189,112 @@ async fn flush_start_offsets(
     pending: &[PendingDeletion],
 ) -> Vec<ErrorCode> {
     let mut codes = vec![ErrorCode::None; pending.len()];
-    let mut open: Vec<(usize, usize)> = pending
+
+    // Maps a position in `pending` to the log directory that must write the offset.
+    let mut awaited_dirs: BTreeMap<usize, usize> = pending
         .iter()
-        .map(|one| one.partition.log_dir_index())
+        .map(|deletion| deletion.partition.log_dir_index())
         .enumerate()
-        .collect();
-    while !open.is_empty() {
-        let dirs: BTreeSet<usize> = open.iter().map(|(_, dir)| *dir).collect();
-        let flushed: Vec<_> = dirs
-            .into_iter()
-            .map(|dir| {
-                (
-                    dir,
-                    manager.log_dirs[dir].flusher.request_log_start_checkpoint(),
-                )
-            })
-            .collect();
-        let mut is_flushed = BTreeMap::new();
-        for (dir, flushed) in flushed {
-            // Wait for the leader's own flush without a timeout, because Kafka does this step synchronously. The
-            // request timeout applies only to waiting for the other replicas.
-            is_flushed.insert(dir, flushed.await == Ok(true));
+        .collect_map();
+
+    while !awaited_dirs.is_empty() {
+        let dirs = awaited_dirs.values().copied().collect();
+        let dir_codes = checkpoint_log_dirs(manager, dirs).await;
+
+        for (position, flushed_dir) in std::mem::take(&mut awaited_dirs) {
+            codes[position] = dir_codes[&flushed_dir];
+
+            let current_dir = pending[position].partition.log_dir_index();
+            if current_dir != flushed_dir {
+                awaited_dirs.insert(position, current_dir);
+            }
         }
-        for (at, dir) in &open {
-            codes[*at] = if is_flushed[dir] {
-                ErrorCode::None
-            } else {
-                ErrorCode::KafkaStorageError
-            };
-        }
-        let now_in = |(at, dir): (usize, usize)| (at, pending[at].partition.log_dir_index(), dir);
-        open = open
-            .into_iter()
-            .map(now_in)
-            .filter(|(_, now, before)| now != before)
-            .map(|(at, now, _)| (at, now))
-            .collect();
     }
+
+    codes
+}
+
+/// Writes the log start offset checkpoints of these log directories concurrently. Returns the result of each.
+async fn checkpoint_log_dirs(
+    manager: &ReplicaManager,
+    dirs: BTreeSet<usize>,
+) -> BTreeMap<usize, ErrorCode> {
+    let mut checkpoints = Vec::with_capacity(dirs.len());
+    for dir in dirs {
+        let checkpoint = manager.log_dirs[dir].flusher.request_log_start_checkpoint();
+        checkpoints.push((dir, checkpoint));
+    }
+
+    let mut codes = BTreeMap::new();
+    for (dir, checkpoint) in checkpoints {
+        // Wait for the leader's own flush without a timeout, because Kafka does this step synchronously. The
+        // request timeout applies only to waiting for the other replicas.
+        let code = match checkpoint.await {
+            Ok(true) => ErrorCode::None,
+            Ok(false) | Err(_) => ErrorCode::KafkaStorageError,
+        };
+        codes.insert(dir, code);
+    }
+
     codes
 }
 
 /// Waits until all in-sync replicas have reached the new log start offsets, for the partitions that this node still
 /// leads.
 async fn await_low_watermarks(pending: &[PendingDeletion], signal: &Arc<WakeupSignal>) {
-    let is_behind =
-        |one: &PendingDeletion| one.partition.wait_deleted(one.start, signal) == Ok(None);
-    while pending.iter().filter(|one| is_behind(one)).count() > 0 {
+    loop {
+        // Check every partition, because the check also registers the signal with those that are behind.
+        let mut is_any_behind = false;
+        for deletion in pending {
+            let low_watermark = deletion.partition.wait_deleted(deletion.start, signal);
+            is_any_behind |= low_watermark == Ok(None);
+        }
+
+        if !is_any_behind {
+            return;
+        }
         signal.notified().await;
     }
 }
 
-/// Returns the position of the last entry for each partition of a topic.
-fn last_entry_positions(topic: &DeleteRecordsTopic<'_>) -> BTreeMap<i32, usize> {
-    topic
-        .partitions
-        .iter()
-        .enumerate()
-        .map(|(at, partition)| (partition.partition_index, at))
-        .collect_map()
+/// Returns the entries to process. If a partition is listed more than once, only its last entry gets a result.
+fn last_entry_per_partition<'t>(
+    topic: &'t DeleteRecordsTopic<'_>,
+) -> Vec<&'t DeleteRecordsPartition> {
+    let mut seen = BTreeSet::new();
+    let mut entries = Vec::new();
+
+    for requested in topic.partitions.iter().rev() {
+        let is_last_entry = seen.insert(requested.partition_index);
+        if is_last_entry {
+            entries.push(requested);
+        }
+    }
+
+    entries.reverse();
+    entries
 }
 
+/// Checks the request for one partition, and asks the partition to advance its log start offset. Returns the
+/// partition and the new offset.
 fn request_start_offset(
     manager: &ReplicaManager,
     caller: &Caller,
     commits: &AwaitedCommits,
     topic: &str,
-    index: i32,
-    offset: i64,
+    requested: &DeleteRecordsPartition,
 ) -> Result<(Arc<Partition>, Offset), ApiError> {
     caller.check(Operation::Delete, Resource::topic(topic))?;
-    let partition = manager.partition_by_name(topic, index)?;
+
+    let partition = manager.partition_by_name(topic, requested.partition_index)?;
     if manager.context.is_internal(topic) || topic == remote_log::METADATA_TOPIC {
         return Err(ApiError::new(
             ErrorCode::InvalidTopicException,
             format!("records of internal topic {topic} cannot be deleted"),
         ));
     }
-    let before = match offset {
+
+    let before = match requested.offset {
         HIGH_WATERMARK => None,
         offset if offset >= 0 => Some(Offset(offset)),
         offset => {
@@ -276,6 +304,7 @@ fn request_start_offset(
             return Err(ApiError::new(ErrorCode::OffsetOutOfRange, reason));
         }
     };
+
     commits.check_committed(&partition)?;
     let start = partition.delete_records(before)?;
     Ok((partition, start))

@@ -4,7 +4,7 @@ use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
 use partition::ReplicaManager;
-use protocol::messages::describe_producers_request::DescribeProducersRequest;
+use protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
 use protocol::messages::describe_producers_response::{
     DescribeProducersResponse, PartitionResponse, ProducerState, TopicResponse,
 };
@@ -16,38 +16,53 @@ pub(crate) fn handle(
     caller: &Caller,
     request: &DescribeProducersRequest<'_>,
 ) -> Reply {
-    let topics = request.topics.iter().map(|topic| {
-        let invalid = |reason| ApiError::new(ErrorCode::InvalidTopicException, reason);
-        let auth_error = caller
-            .check(Operation::Read, Resource::topic(&topic.name))
-            .and_then(|()| metadata::check_topic_name(&topic.name).map_err(invalid))
-            .err();
-        let partitions = topic.partition_indexes.iter().map(|&index| {
-            let found = match &auth_error {
-                Some(error) => Err(error.clone()),
-                None => manager
-                    .partition_by_name(&topic.name, index)
-                    .map(|partition| partition.active_producers()),
-            };
-            partition_response(index, found)
-        });
-        TopicResponse {
-            name: Cow::Borrowed(&topic.name),
-            partitions: partitions.collect(),
-            ..TopicResponse::default()
-        }
-    });
+    let topics = request
+        .topics
+        .iter()
+        .map(|topic| describe_topic(manager, caller, topic));
+
     caller.reply_now(&DescribeProducersResponse {
         topics: topics.collect(),
         ..DescribeProducersResponse::default()
     })
 }
 
+fn describe_topic<'r>(
+    manager: &ReplicaManager,
+    caller: &Caller,
+    topic: &'r TopicRequest<'_>,
+) -> TopicResponse<'r> {
+    let topic_check = check_topic(caller, &topic.name);
+
+    let partitions = topic.partition_indexes.iter().map(|&index| {
+        let partition = topic_check
+            .clone()
+            .and_then(|()| manager.partition_by_name(&topic.name, index));
+        partition_response(
+            index,
+            partition.map(|partition| partition.active_producers()),
+        )
+    });
+
+    TopicResponse {
+        name: Cow::Borrowed(&topic.name),
+        partitions: partitions.collect(),
+        ..TopicResponse::default()
+    }
+}
+
+/// Checks that the caller may read the topic, and that its name is valid.
+fn check_topic(caller: &Caller, name: &str) -> Result<(), ApiError> {
+    caller.check(Operation::Read, Resource::topic(name))?;
+    metadata::check_topic_name(name)
+        .map_err(|reason| ApiError::new(ErrorCode::InvalidTopicException, reason))
+}
+
 fn partition_response(
     partition_index: i32,
-    found: Result<Vec<ProducerState>, ApiError>,
+    producers: Result<Vec<ProducerState>, ApiError>,
 ) -> PartitionResponse<'static> {
-    match found {
+    match producers {
         Ok(active_producers) => PartitionResponse {
             partition_index,
             active_producers,

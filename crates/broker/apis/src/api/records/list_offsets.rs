@@ -32,36 +32,70 @@ mod special_timestamp {
 
 const CONSUMER_REPLICA_ID: i32 = -1;
 const READ_COMMITTED: i8 = 1;
+/// The first version whose response includes the leader epoch.
+const LEADER_EPOCH_MIN_VERSION: i16 = 4;
+/// The first version whose clients understand OFFSET_NOT_AVAILABLE.
+const OFFSET_NOT_AVAILABLE_MIN_VERSION: i16 = 5;
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
     caller: &Caller,
     request: ListOffsetsRequest<'_>,
 ) -> Reply {
-    let mut commits = collect_awaited_commits(broker, &request);
-    if slow_lookup_count(&request) > 1
+    let commits = collect_awaited_commits(broker, &request);
+
+    let may_take_long = slow_lookup_count(&request) > 1
         || !commits.is_empty()
-        || needs_remote_search(broker, &request)
-    {
-        let (broker, caller, request) = (Arc::clone(broker), caller.clone(), request.into_owned());
-        return Reply::Deferred(Box::pin(async move {
-            if !commits.is_empty() {
-                commits.wait(&broker.replica_manager, caller.timers()).await;
-            }
-            caller.encode_delayed(&handle_with_yielding(&broker, &caller, &request, &commits).await)
-        }));
+        || needs_remote_search(broker, &request);
+    if may_take_long {
+        return respond_later(broker, caller, request.into_owned(), commits);
     }
+
     let mut lookup = OffsetLookup::new(&request, &commits);
     let topics = request.topics.iter().map(|topic| ListOffsetsTopicResponse {
         name: Cow::Borrowed(&topic.name),
         partitions: topic
             .partitions
             .iter()
-            .filter_map(|one| lookup.partition_result(broker, caller, &topic.name, one))
+            .filter_map(|requested| lookup.partition_result(broker, caller, &topic.name, requested))
             .collect(),
         ..ListOffsetsTopicResponse::default()
     });
+
     caller.reply_now(&build_response(topics.collect()))
+}
+
+/// Waits for `commits`, and then looks up the offsets without blocking the event loop.
+fn respond_later(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    request: ListOffsetsRequest<'static>,
+    mut commits: AwaitedCommits,
+) -> Reply {
+    let broker = Arc::clone(broker);
+    let caller = caller.clone();
+
+    Reply::Deferred(Box::pin(async move {
+        if !commits.is_empty() {
+            commits.wait(&broker.replica_manager, caller.timers()).await;
+        }
+
+        let response = handle_with_yielding(&broker, &caller, &request, &commits).await;
+        caller.encode_delayed(&response)
+    }))
+}
+
+/// Returns each requested partition with the name of its topic.
+fn requested_partitions<'r>(
+    request: &'r ListOffsetsRequest<'_>,
+) -> impl Iterator<Item = (&'r str, &'r ListOffsetsPartition)> {
+    request.topics.iter().flat_map(|topic| {
+        let name = &*topic.name;
+        topic
+            .partitions
+            .iter()
+            .map(move |requested| (name, requested))
+    })
 }
 
 /// Builds the response. As in Kafka, topics with no requested partitions are omitted.
@@ -81,53 +115,54 @@ fn collect_awaited_commits(broker: &Broker, request: &ListOffsetsRequest<'_>) ->
     if request.replica_id != CONSUMER_REPLICA_ID {
         return commits;
     }
-    let all = request
-        .topics
-        .iter()
-        .flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)));
-    let about_the_end = |timestamp| {
-        matches!(
-            timestamp,
+
+    for (topic, requested) in requested_partitions(request) {
+        let depends_on_log_end = matches!(
+            requested.timestamp,
             special_timestamp::LATEST | special_timestamp::MAX_TIMESTAMP | 0..
-        )
-    };
-    for (topic, one) in all.filter(|(_, one)| about_the_end(one.timestamp)) {
+        );
+        if !depends_on_log_end {
+            continue;
+        }
+
         // Ignore a failed partition lookup here. The error is reported later, when the partition's offset is looked up.
-        if let Ok(partition) = broker
+        let lookup = broker
             .replica_manager
-            .partition_by_name(topic, one.partition_index)
-        {
+            .partition_by_name(topic, requested.partition_index);
+        if let Ok(partition) = lookup {
             commits.add(partition);
         }
     }
+
     commits
 }
 
 /// Returns the number of slow lookups: those that have to read, and possibly decompress, batches.
 fn slow_lookup_count(request: &ListOffsetsRequest<'_>) -> usize {
-    let all = request.topics.iter().flat_map(|topic| &topic.partitions);
-    let is_slow = |one: &&ListOffsetsPartition| {
-        one.timestamp >= 0
-            || one.timestamp == special_timestamp::MAX_TIMESTAMP
-            || lag::is_requested(&one.unknown_tags)
+    let is_slow = |requested: &ListOffsetsPartition| {
+        requested.timestamp >= 0
+            || requested.timestamp == special_timestamp::MAX_TIMESTAMP
+            || lag::is_requested(&requested.unknown_tags)
     };
-    all.filter(is_slow).count()
+
+    requested_partitions(request)
+        .filter(|(_, requested)| is_slow(requested))
+        .count()
 }
 
 /// Returns whether any timestamp lookup may need to search tiered storage.
 fn needs_remote_search(broker: &Broker, request: &ListOffsetsRequest<'_>) -> bool {
-    let mut all = request
-        .topics
-        .iter()
-        .flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)));
-    broker.remote_log_manager.is_some()
-        && all.any(|(topic, one)| {
-            let partition = broker
-                .replica_manager
-                .partition_by_name(topic, one.partition_index);
-            one.timestamp >= 0
-                && partition.is_ok_and(|partition| partition.has_remote_only_records())
-        })
+    if broker.remote_log_manager.is_none() {
+        return false;
+    }
+
+    requested_partitions(request).any(|(topic, requested)| {
+        let lookup = broker
+            .replica_manager
+            .partition_by_name(topic, requested.partition_index);
+        requested.timestamp >= 0
+            && lookup.is_ok_and(|partition| partition.has_remote_only_records())
+    })
 }
 
 /// Looks up the offsets one partition at a time, and yields to other tasks between partitions.
@@ -137,10 +172,8 @@ async fn handle_with_yielding<'a>(
     request: &'a ListOffsetsRequest<'_>,
     commits: &'a AwaitedCommits,
 ) -> ListOffsetsResponse<'a> {
-    let (mut lookup, mut budget) = (
-        OffsetLookup::new(request, commits),
-        YieldBudget::new(&broker.context.clock),
-    );
+    let mut lookup = OffsetLookup::new(request, commits);
+    let mut budget = YieldBudget::new(&broker.context.clock);
 
     // The timeout applies to the whole request, so that a slow store does not multiply it.
     let context = &broker.context;
@@ -151,19 +184,23 @@ async fn handle_with_yielding<'a>(
     let mut topics = Vec::new();
     for topic in &request.topics {
         let mut partitions = Vec::new();
-        for one in &topic.partitions {
+        for requested in &topic.partitions {
             lookup.remote_result =
-                find_remote_offset(broker, caller, &topic.name, one, remote_deadline).await;
-            partitions.extend(lookup.partition_result(broker, caller, &topic.name, one));
+                find_remote_offset(broker, caller, &topic.name, requested, remote_deadline).await;
+            if let Some(result) = lookup.partition_result(broker, caller, &topic.name, requested) {
+                partitions.push(result);
+            }
+
             budget.yield_if_needed().await;
         }
-        let name = Cow::Borrowed(&*topic.name);
+
         topics.push(ListOffsetsTopicResponse {
-            name,
+            name: Cow::Borrowed(&*topic.name),
             partitions,
             ..ListOffsetsTopicResponse::default()
         });
     }
+
     build_response(topics)
 }
 
@@ -184,54 +221,56 @@ async fn find_remote_offset(
     broker: &Broker,
     caller: &Caller,
     topic: &str,
-    one: &ListOffsetsPartition,
+    requested: &ListOffsetsPartition,
     deadline: MonotonicTime,
 ) -> Result<Option<FoundOffset>, ApiError> {
-    let Some(remote) = broker
-        .remote_log_manager
-        .as_ref()
-        .filter(|_| one.timestamp >= 0)
-    else {
+    let Some(remote) = &broker.remote_log_manager else {
         return Ok(None);
     };
+    let is_special_timestamp = requested.timestamp < 0;
+    if is_special_timestamp {
+        return Ok(None);
+    }
+
     // Ignore errors here. The local offset lookup that follows runs the same checks and reports them.
     let is_allowed = caller
         .check(Operation::Describe, Resource::topic(topic))
         .is_ok();
-    let partition = broker
+    let lookup = broker
         .replica_manager
-        .partition_by_name(topic, one.partition_index);
-    let Some(partition) = partition
-        .ok()
-        .filter(|partition| is_allowed && partition.has_remote_only_records())
-    else {
+        .partition_by_name(topic, requested.partition_index);
+    let Ok(partition) = lookup else {
         return Ok(None);
     };
+    if !is_allowed || !partition.has_remote_only_records() {
+        return Ok(None);
+    }
 
-    let timed_out = || {
-        ApiError::new(
-            ErrorCode::RequestTimedOut,
-            "tiered storage offset lookup timed out",
-        )
-    };
-    let wait = deadline.since(broker.context.clock.monotonic());
-    if wait.is_zero() {
-        return Err(timed_out());
+    let time_left = deadline.since(broker.context.clock.monotonic());
+    if time_left.is_zero() {
+        return Err(remote_timeout_error());
     }
 
     let search = remote.start_timestamp_lookup(
         broker.context.topic_id_and_index(&partition.tp)?,
         partition,
-        Timestamp(one.timestamp),
+        Timestamp(requested.timestamp),
     )?;
-    match caller.timers().timeout(wait, search).await {
-        Some(Ok(found)) => found,
+    match caller.timers().timeout(time_left, search).await {
+        Some(Ok(result)) => result,
         Some(Err(_)) => Err(ApiError::new(
             ErrorCode::UnknownServerError,
             "internal error: the tiered storage offset lookup task panicked or was canceled",
         )),
-        None => Err(timed_out()),
+        None => Err(remote_timeout_error()),
     }
+}
+
+fn remote_timeout_error() -> ApiError {
+    ApiError::new(
+        ErrorCode::RequestTimedOut,
+        "tiered storage offset lookup timed out",
+    )
 }
 
 impl<'a> OffsetLookup<'a> {
@@ -244,6 +283,7 @@ impl<'a> OffsetLookup<'a> {
             (CONSUMER_REPLICA_ID, _) => Isolation::ReadUncommitted,
             _ => Isolation::LogEnd,
         };
+
         OffsetLookup {
             isolation,
             awaited_commits,
@@ -261,26 +301,32 @@ impl<'a> OffsetLookup<'a> {
         topic: &'a str,
         requested: &ListOffsetsPartition,
     ) -> Option<ListOffsetsPartitionResponse> {
-        let named = (topic, requested.partition_index);
-        let found = if !self.duplicates.contains(&named) {
-            self.find(broker, caller, topic, requested)
-        } else if self.reported_duplicates.insert(named) {
+        let key = (topic, requested.partition_index);
+        let result = if self.duplicates.contains(&key) {
+            let is_first_entry = self.reported_duplicates.insert(key);
+            if !is_first_entry {
+                return None;
+            }
+
             Err(ApiError::new(
                 ErrorCode::InvalidRequest,
                 "duplicate partition in the request",
             ))
         } else {
-            return None;
+            self.find(broker, caller, topic, requested)
         };
-        let mut response = partition_response(caller.version(), requested.partition_index, found);
+
+        let mut response = partition_response(caller.version(), requested.partition_index, result);
         if response.error_code == ErrorCode::None.code()
             && lag::is_requested(&requested.unknown_tags)
         {
             response.unknown_tags = lag_query_tags(broker, caller, topic, requested);
         }
+
         Some(response)
     }
 
+    /// Checks the request for one partition, and looks up its offset. A match in tiered storage takes precedence.
     fn find(
         &self,
         broker: &Broker,
@@ -288,31 +334,43 @@ impl<'a> OffsetLookup<'a> {
         topic: &str,
         requested: &ListOffsetsPartition,
     ) -> Result<Option<FoundOffset>, ApiError> {
-        let since = match requested.timestamp {
-            special_timestamp::MAX_TIMESTAMP => 7,
-            special_timestamp::EARLIEST_LOCAL => 8,
-            special_timestamp::LATEST_TIERED => 9,
-            special_timestamp::EARLIEST_PENDING_UPLOAD => 11,
-            i64::MIN..special_timestamp::EARLIEST_PENDING_UPLOAD => i16::MAX,
-            _ => 1,
-        };
-        if caller.version() < since {
-            let (version, timestamp) = (caller.version(), requested.timestamp);
-            let reason =
-                format!("timestamp {timestamp} is not supported by ListOffsets version {version}");
-            return Err(ApiError::new(ErrorCode::UnsupportedVersion, reason));
-        }
+        check_timestamp_supported(requested.timestamp, caller.version())?;
         caller.check(Operation::Describe, Resource::topic(topic))?;
+
         let partition = broker
             .replica_manager
             .partition_by_name(topic, requested.partition_index)?;
         self.awaited_commits.check_committed(&partition)?;
+
         let epoch = LeaderEpoch(requested.current_leader_epoch);
-        if let Some(found) = self.remote_result.clone()? {
-            return partition.filter_remote_offset(found, epoch, self.isolation);
+        match self.remote_result.clone()? {
+            Some(remote_offset) => {
+                partition.filter_remote_offset(remote_offset, epoch, self.isolation)
+            }
+            None => find_offset(&partition, requested.timestamp, epoch, self.isolation),
         }
-        find_offset(&partition, requested.timestamp, epoch, self.isolation)
     }
+}
+
+/// Checks that a special timestamp exists in this ListOffsets version.
+fn check_timestamp_supported(timestamp: i64, version: i16) -> Result<(), ApiError> {
+    let min_version = match timestamp {
+        special_timestamp::MAX_TIMESTAMP => 7,
+        special_timestamp::EARLIEST_LOCAL => 8,
+        special_timestamp::LATEST_TIERED => 9,
+        special_timestamp::EARLIEST_PENDING_UPLOAD => 11,
+        // No version defines these timestamps.
+        i64::MIN..special_timestamp::EARLIEST_PENDING_UPLOAD => i16::MAX,
+        _ => 1,
+    };
+
+    if version < min_version {
+        let reason =
+            format!("timestamp {timestamp} is not supported by ListOffsets version {version}");
+        return Err(ApiError::new(ErrorCode::UnsupportedVersion, reason));
+    }
+
+    Ok(())
 }
 
 /// Answers a group coordinator's consumer lag query for this partition. The query requires CLUSTER_ACTION permission,
@@ -323,35 +381,42 @@ fn lag_query_tags(
     topic: &str,
     requested: &ListOffsetsPartition,
 ) -> UnknownTags {
-    if caller
-        .check(Operation::ClusterAction, Resource::CLUSTER)
-        .is_err()
-    {
+    let authorization = caller.check(Operation::ClusterAction, Resource::CLUSTER);
+    if authorization.is_err() {
         return UnknownTags::default();
     }
-    let question = requested
-        .unknown_tags
-        .get(GROUP_LAG)
-        .and_then(consumer_lag::LagRequest::decode);
-    let partition = broker
+
+    let tag = requested.unknown_tags.get(GROUP_LAG);
+    let Some(query) = tag.and_then(consumer_lag::LagRequest::decode) else {
+        return UnknownTags::default();
+    };
+
+    let lookup = broker
         .replica_manager
-        .partition_by_name(topic, requested.partition_index)
-        .ok();
-    let response = question
-        .zip(partition)
-        .and_then(|(question, partition)| lag::handle_lag_query(&partition, &question).ok());
-    response.map_or_else(UnknownTags::default, |response| {
-        UnknownTags::single(GROUP_LAG, response.encode())
-    })
+        .partition_by_name(topic, requested.partition_index);
+    let Ok(partition) = lookup else {
+        return UnknownTags::default();
+    };
+
+    match lag::handle_lag_query(&partition, &query) {
+        Ok(response) => UnknownTags::single(GROUP_LAG, response.encode()),
+        Err(_) => UnknownTags::default(),
+    }
 }
 
 fn duplicate_partitions<'a>(request: &'a ListOffsetsRequest<'_>) -> BTreeSet<(&'a str, i32)> {
     let mut seen = BTreeSet::new();
-    let all = request
-        .topics
-        .iter()
-        .flat_map(|t| t.partitions.iter().map(|p| (&*t.name, p.partition_index)));
-    all.filter(|named| !seen.insert(*named)).collect()
+    let mut duplicates = BTreeSet::new();
+
+    for (topic, requested) in requested_partitions(request) {
+        let key = (topic, requested.partition_index);
+        let is_new = seen.insert(key);
+        if !is_new {
+            duplicates.insert(key);
+        }
+    }
+
+    duplicates
 }
 
 fn find_offset(
@@ -376,30 +441,36 @@ fn find_offset(
 fn partition_response(
     version: i16,
     partition_index: i32,
-    found: Result<Option<FoundOffset>, ApiError>,
+    result: Result<Option<FoundOffset>, ApiError>,
 ) -> ListOffsetsPartitionResponse {
     let blank = ListOffsetsPartitionResponse {
         partition_index,
         ..ListOffsetsPartitionResponse::default()
     };
-    match found {
+
+    match result {
         Ok(None) => blank,
-        Ok(Some(found)) => ListOffsetsPartitionResponse {
-            timestamp: found.timestamp.0,
-            offset: found.offset,
-            leader_epoch: if version >= 4 {
-                found.epoch.unwrap_or(LeaderEpoch::NONE).0
-            } else {
-                -1
-            },
-            ..blank
-        },
+        Ok(Some(found)) => {
+            let leader_epoch = match found.epoch {
+                Some(epoch) if version >= LEADER_EPOCH_MIN_VERSION => epoch,
+                _ => LeaderEpoch::NONE,
+            };
+
+            ListOffsetsPartitionResponse {
+                timestamp: found.timestamp.0,
+                offset: found.offset,
+                leader_epoch: leader_epoch.0,
+                ..blank
+            }
+        }
         Err(error) => {
-            // Clients before version 5 do not know OFFSET_NOT_AVAILABLE.
             let code = match error.code {
-                ErrorCode::OffsetNotAvailable if version < 5 => ErrorCode::LeaderNotAvailable,
+                ErrorCode::OffsetNotAvailable if version < OFFSET_NOT_AVAILABLE_MIN_VERSION => {
+                    ErrorCode::LeaderNotAvailable
+                }
                 code => code,
             };
+
             ListOffsetsPartitionResponse {
                 error_code: code.code(),
                 ..blank

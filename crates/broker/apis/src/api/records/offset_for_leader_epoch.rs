@@ -6,7 +6,7 @@ use authorizer::{Operation, Resource};
 use network::Reply;
 use partition::ReplicaManager;
 use protocol::messages::offset_for_leader_epoch_request::{
-    OffsetForLeaderEpochRequest, OffsetForLeaderPartition,
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
@@ -21,29 +21,41 @@ pub(crate) fn handle(
 ) -> Reply {
     // Followers also use this API, so a caller with CLUSTER_ACTION may query any topic.
     let is_node = caller.is_authorized(Operation::ClusterAction, Resource::CLUSTER);
-    let check = |topic: &str| match is_node {
-        true => Ok(()),
-        false => caller.check(Operation::Describe, Resource::topic(topic)),
-    };
-    let find = |topic: &str, requested| {
-        check(topic).and_then(|()| find_epoch_end_offset(manager, topic, requested))
-    };
-    let topics = request
-        .topics
-        .iter()
-        .map(|topic| OffsetForLeaderTopicResult {
-            topic: Cow::Borrowed(&topic.topic),
-            partitions: topic
-                .partitions
-                .iter()
-                .map(|requested| epoch_end_offset(requested, find(&topic.topic, requested)))
-                .collect(),
-            ..OffsetForLeaderTopicResult::default()
-        });
+
+    let topics = request.topics.iter().map(|topic| {
+        let authorize = || {
+            if is_node {
+                return Ok(());
+            }
+            caller.check(Operation::Describe, Resource::topic(&topic.topic))
+        };
+
+        topic_result(manager, topic, authorize)
+    });
+
     caller.reply_now(&OffsetForLeaderEpochResponse {
         topics: topics.collect(),
         ..OffsetForLeaderEpochResponse::default()
     })
+}
+
+/// Looks up the epoch's end offset in each requested partition for which `authorize` succeeds.
+fn topic_result<'r>(
+    manager: &ReplicaManager,
+    topic: &'r OffsetForLeaderTopic<'_>,
+    authorize: impl Fn() -> Result<(), ApiError>,
+) -> OffsetForLeaderTopicResult<'r> {
+    let partitions = topic.partitions.iter().map(|requested| {
+        let lookup =
+            authorize().and_then(|()| find_epoch_end_offset(manager, &topic.topic, requested));
+        epoch_end_offset(requested, lookup)
+    });
+
+    OffsetForLeaderTopicResult {
+        topic: Cow::Borrowed(&topic.topic),
+        partitions: partitions.collect(),
+        ..OffsetForLeaderTopicResult::default()
+    }
 }
 
 fn find_epoch_end_offset(
@@ -60,13 +72,14 @@ fn find_epoch_end_offset(
 
 fn epoch_end_offset(
     requested: &OffsetForLeaderPartition,
-    found: Result<Option<(LeaderEpoch, Offset)>, ApiError>,
+    lookup: Result<Option<(LeaderEpoch, Offset)>, ApiError>,
 ) -> EpochEndOffset {
     let blank = EpochEndOffset {
         partition: requested.partition,
         ..EpochEndOffset::default()
     };
-    match found {
+
+    match lookup {
         Ok(Some((epoch, end))) => EpochEndOffset {
             leader_epoch: epoch.0,
             end_offset: end.0,

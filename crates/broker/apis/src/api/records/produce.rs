@@ -36,7 +36,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::task::Poll;
 use telemetry::RequestPhase;
-use types::{ApiError, ErrorCode, Offset};
+use types::{ApiError, ErrorCode, LeaderEpoch, NodeId, Offset};
 
 /// The first version that allows zstd batches (KIP-110).
 const ZSTD_MIN_VERSION: i16 = 7;
@@ -73,40 +73,46 @@ type ProduceTargetResult = Result<ProduceTarget, ProduceError>;
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ProduceRequest<'_>) -> Reply {
     let manager = &broker.replica_manager;
-    if !manager.partitions.may_need_schema_validation()
-        && iter_partition_data(request)
-            .all(|data| batch_attributes(data) & TRANSACTIONAL_FLAG_MASK == 0)
-    {
-        return append_all(
-            manager,
-            caller,
-            request,
-            &mut resolve_targets(manager, caller, request),
-        );
+
+    let needs_prior_checks = manager.partitions.may_need_schema_validation()
+        || iter_partition_data(request).any(has_transactional_flag);
+    if !needs_prior_checks {
+        let mut targets = resolve_targets(manager, caller, request);
+        return append_all(manager, caller, request, &mut targets);
     }
+
     if let Err(error) = transactions::authorize(caller, request) {
-        return append_all(
-            manager,
-            caller,
-            request,
-            &mut iter_partition_data(request).map(|_| Err(error.clone().into())),
-        );
+        let mut denials = iter_partition_data(request).map(|_| Err(error.clone().into()));
+        return append_all(manager, caller, request, &mut denials);
     }
+
     let mut targets: Vec<ProduceTargetResult> = resolve_targets(manager, caller, request).collect();
     transactions::find_new(&broker.context, caller, request, &mut targets);
     schemas::validate_schemas(broker, caller, request, &mut targets);
-    if targets
+
+    let needs_remote_checks = targets
         .iter()
         .flatten()
-        .all(|target| target.unverified_txn.is_none() && target.schema_error.is_none())
-    {
-        return append_all(manager, caller, request, &mut targets.into_iter());
+        .any(|target| target.unverified_txn.is_some() || target.schema_error.is_some());
+    if needs_remote_checks {
+        return append_after_remote_checks(broker, caller, request, targets);
     }
-    let (broker, caller, request) = (
-        Arc::clone(broker),
-        caller.clone(),
-        request.clone().into_owned(),
-    );
+
+    append_all(manager, caller, request, &mut targets.into_iter())
+}
+
+/// Verifies new transactions with their coordinators, rechecks rejected schemas, and then appends the batches. The
+/// connection handles no later request in the meantime.
+fn append_after_remote_checks(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    request: &ProduceRequest<'_>,
+    mut targets: Vec<ProduceTargetResult>,
+) -> Reply {
+    let broker = Arc::clone(broker);
+    let caller = caller.clone();
+    let request = request.clone().into_owned();
+
     caller.trace(|trace| trace.enter(RequestPhase::Wait));
     Reply::Blocking(Box::pin(async move {
         transactions::verify_with_coordinator(
@@ -143,24 +149,26 @@ fn resolve_targets<'r>(
     caller: &'r Caller,
     request: &'r ProduceRequest<'_>,
 ) -> impl Iterator<Item = ProduceTargetResult> + 'r {
-    request
+    let topics = request
         .topic_data
         .iter()
-        .filter(|topic| !topic.partition_data.is_empty())
-        .flat_map(move |topic| {
-            let allowed = check_acks(request.acks)
-                .and_then(|()| authorize_topic(&manager.context, caller, topic));
-            topic.partition_data.iter().map(move |data| {
-                allowed.clone()?;
-                let partition = find_partition(manager, caller, topic, data.index)?;
-                Ok(ProduceTarget {
-                    partition,
-                    new_transaction: None,
-                    unverified_txn: None,
-                    schema_error: None,
-                })
+        .filter(|topic| !topic.partition_data.is_empty());
+
+    topics.flat_map(move |topic| {
+        let topic_check = check_acks(request.acks)
+            .and_then(|()| authorize_topic(&manager.context, caller, topic));
+
+        topic.partition_data.iter().map(move |data| {
+            topic_check.clone()?;
+
+            Ok(ProduceTarget {
+                partition: find_partition(manager, caller, topic, data.index)?,
+                new_transaction: None,
+                unverified_txn: None,
+                schema_error: None,
             })
         })
+    })
 }
 
 /// Appends each batch of the request to its partition, and returns the reply for the client.
@@ -170,61 +178,103 @@ fn append_all(
     request: &ProduceRequest<'_>,
     targets: &mut dyn Iterator<Item = ProduceTargetResult>,
 ) -> Reply {
-    let (mut pending, mut unwritten, mut failed) = (Vec::new(), None, None);
-    let mut response = ProduceResponse::default();
+    let context = &manager.context;
+    let mut results = AppendResults::default();
+
     // All batches of the request share one decompression limit. A request can carry a thousand batches, and the event
     // loop is blocked until all of them are handled.
     let mut decompressed_left = MAX_DECOMPRESSED_BATCH_BYTES;
-    for topic in request
-        .topic_data
-        .iter()
-        .filter(|topic| !topic.partition_data.is_empty())
-    {
-        let mut partition_responses = Vec::with_capacity(topic.partition_data.len());
+
+    for topic in &request.topic_data {
+        if topic.partition_data.is_empty() {
+            continue;
+        }
+
+        results.start_topic(topic);
         for (data, target) in topic.partition_data.iter().zip(&mut *targets) {
-            let (context, left) = (&manager.context, &mut decompressed_left);
-            match target.and_then(|target| append(context, caller, request, data, target, left)) {
-                Ok(AppendedBatch {
-                    partition,
-                    append_outcome,
-                }) => {
-                    if append_outcome.is_buffered && request.acks == 1 {
-                        unwritten = Some(partition);
-                    } else if let (Some(required_offset), ACKS_ALL) =
-                        (append_outcome.required_offset, request.acks)
-                    {
-                        let (topic, index) = (response.responses.len(), partition_responses.len());
-                        pending.push(PendingAck {
-                            partition,
-                            required_offset,
-                            has_earlier_uncommitted: append_outcome.has_earlier_uncommitted,
-                            topic,
-                            index,
-                        });
-                    }
-                    partition_responses
-                        .push(partition_success_response(data.index, &append_outcome));
-                }
-                Err(error) => {
-                    failed = Some(error.error.clone());
-                    partition_responses.push(error.into_response(data.index, caller.version()));
-                }
+            let appended = target.and_then(|target| {
+                append(
+                    context,
+                    caller,
+                    request,
+                    data,
+                    target,
+                    &mut decompressed_left,
+                )
+            });
+
+            match appended {
+                Ok(batch) => results.add_success(data.index, batch, request.acks),
+                Err(error) => results.add_error(data.index, error, caller.version()),
             }
         }
-        let (name, topic_id) = (Cow::Borrowed(&*topic.name), topic.topic_id);
-        response.responses.push(TopicProduceResponse {
-            name,
-            topic_id,
-            partition_responses,
+    }
+
+    if results.last_error.is_some() && caller.version() >= CURRENT_LEADER_MIN_VERSION {
+        results.response.node_endpoints = leader_endpoints(context, caller, &results.response);
+    }
+
+    match results.buffered_partition {
+        Some(partition) => respond_when_written(caller, results.response, partition),
+        None => respond(manager, caller, request, results),
+    }
+}
+
+/// The response to a Produce request, and what it must wait for.
+#[derive(Default)]
+struct AppendResults<'r> {
+    response: ProduceResponse<'r>,
+    /// The batches of an acks=all request that are not committed yet.
+    pending_acks: Vec<PendingAck>,
+    /// The partition that has buffered the batch of an acks=1 request, but has not written it yet.
+    buffered_partition: Option<Arc<Partition>>,
+    last_error: Option<ApiError>,
+}
+
+impl<'r> AppendResults<'r> {
+    /// Adds the topic to which the following results belong.
+    fn start_topic(&mut self, topic: &'r TopicProduceData<'_>) {
+        self.response.responses.push(TopicProduceResponse {
+            name: Cow::Borrowed(&*topic.name),
+            topic_id: topic.topic_id,
+            partition_responses: Vec::with_capacity(topic.partition_data.len()),
             ..Default::default()
         });
     }
-    if failed.is_some() && caller.version() >= CURRENT_LEADER_MIN_VERSION {
-        response.node_endpoints = leader_endpoints(&manager.context, caller, &response);
+
+    /// Adds the result of an appended batch, and records what its acknowledgement must wait for.
+    fn add_success(&mut self, partition_index: i32, batch: AppendedBatch, acks: i16) {
+        let outcome = batch.append_outcome;
+        let topic_position = self.current_topic_position();
+        let partition_responses = &mut self.response.responses[topic_position].partition_responses;
+
+        if acks == 1 && outcome.is_buffered {
+            self.buffered_partition = Some(batch.partition);
+        } else if acks == ACKS_ALL
+            && let Some(required_offset) = outcome.required_offset
+        {
+            self.pending_acks.push(PendingAck {
+                partition: batch.partition,
+                required_offset,
+                has_earlier_uncommitted: outcome.has_earlier_uncommitted,
+                topic: topic_position,
+                index: partition_responses.len(),
+            });
+        }
+
+        partition_responses.push(partition_success_response(partition_index, &outcome));
     }
-    match unwritten {
-        Some(partition) => respond_when_written(caller, response, partition),
-        None => respond(manager, caller, request, response, pending, failed),
+
+    fn add_error(&mut self, partition_index: i32, error: ProduceError, version: i16) {
+        self.last_error = Some(error.error.clone());
+
+        let topic_position = self.current_topic_position();
+        let partition_responses = &mut self.response.responses[topic_position].partition_responses;
+        partition_responses.push(error.into_response(partition_index, version));
+    }
+
+    fn current_topic_position(&self) -> usize {
+        self.response.responses.len() - 1
     }
 }
 
@@ -237,6 +287,7 @@ fn respond_when_written(
 ) -> Reply {
     let caller = caller.clone();
     let mut response = response.into_owned();
+
     Reply::Deferred(Box::pin(async move {
         caller.trace(|trace| trace.enter(RequestPhase::Send));
         await_second_poll(&caller).await;
@@ -245,6 +296,7 @@ fn respond_when_written(
         if let Err(error) = partition.write_buffered() {
             set_error(&mut response.responses[0].partition_responses[0], error);
         }
+
         caller.encode_delayed(&response)
     }))
 }
@@ -266,14 +318,14 @@ fn leader_endpoints(
         .responses
         .iter()
         .flat_map(|topic| &topic.partition_responses);
-    let named = results
+    let leader_ids = results
         .map(|partition_response| partition_response.current_leader.leader_id)
         .filter(|leader| *leader >= 0)
         .collect();
-    let endpoints = context
-        .broker_endpoints(caller.listener(), &named)
-        .into_iter();
+
+    let endpoints = context.broker_endpoints(caller.listener(), &leader_ids);
     endpoints
+        .into_iter()
         .map(|endpoint| NodeEndpoint {
             node_id: endpoint.node.0,
             host: Cow::Owned(endpoint.host),
@@ -284,32 +336,32 @@ fn leader_endpoints(
         .collect()
 }
 
+/// Returns the reply that the request's `acks` calls for. With acks=all, it waits for the batches to be committed.
 fn respond(
     manager: &Arc<ReplicaManager>,
     caller: &Caller,
     request: &ProduceRequest<'_>,
-    response: ProduceResponse<'_>,
-    pending: Vec<PendingAck>,
-    failed: Option<ApiError>,
+    results: AppendResults<'_>,
 ) -> Reply {
     if request.acks == 0 {
         // The only way to report an error to an acks=0 producer is to close the connection, which makes it refresh its
         // metadata.
-        return match failed {
+        return match results.last_error {
             Some(error) => Reply::Close(format!("Produce request with acks=0 failed: {error}")),
             None => Reply::NoResponse,
         };
     }
-    if pending.is_empty() {
-        return caller.reply_now(&response);
+
+    if results.pending_acks.is_empty() {
+        return caller.reply_now(&results.response);
     }
 
     let now = manager.context.clock.monotonic();
     let deadline = now.plus_millis(i64::from(request.timeout_ms));
-    let mut wait = CommitWait::start(caller, pending, &manager.context.clock, now);
+    let mut wait = CommitWait::start(caller, results.pending_acks, &manager.context.clock, now);
 
     let manager = Arc::clone(manager);
-    let mut response = response.into_owned();
+    let mut response = results.response.into_owned();
     Reply::Deferred(Box::pin(async move {
         if wait.is_pipelined() {
             await_second_poll(wait.caller()).await;
@@ -329,11 +381,14 @@ fn respond(
 /// A connection polls each response future when the future is created, and again after all earlier responses have been
 /// sent. Most pipelined batches are committed by the second poll, so they never need a timer or a waker.
 async fn await_second_poll(caller: &Caller) {
-    let mut is_first = true;
+    let mut is_first_poll = true;
+
     std::future::poll_fn(|cx| {
-        if !std::mem::take(&mut is_first) {
+        if !is_first_poll {
             return Poll::Ready(());
         }
+        is_first_poll = false;
+
         // Wake the connection's task only if no further request is pipelined behind this one. Waking the task earlier
         // would prevent it from yielding to other connections (attack S16 in `docs/internals/attacks.md`).
         if !caller.has_next_request() {
@@ -342,6 +397,10 @@ async fn await_second_poll(caller: &Caller) {
         Poll::Pending
     })
     .await;
+}
+
+fn has_transactional_flag(data: &PartitionProduceData<'_>) -> bool {
+    batch_attributes(data) & TRANSACTIONAL_FLAG_MASK != 0
 }
 
 /// Returns the low byte of a batch's attributes, or 0 if there is no batch or it has an older format.
@@ -359,7 +418,7 @@ struct ProduceError {
     error: ApiError,
     record_errors: Vec<(u32, String)>,
     log_start_offset: Offset,
-    leader: Option<(i32, i32)>,
+    leader: Option<(NodeId, LeaderEpoch)>,
 }
 
 impl From<ApiError> for ProduceError {
@@ -401,36 +460,39 @@ fn authorize_topic(
     }
 }
 
+/// Returns the partition, if this node hosts it and the caller may write to its kind of topic.
 fn find_partition(
     manager: &ReplicaManager,
     caller: &Caller,
     topic: &TopicProduceData<'_>,
     index: i32,
 ) -> Result<Arc<Partition>, ProduceError> {
-    let found = match caller.version() >= TOPIC_IDS_MIN_VERSION {
-        true => manager.partition_by_id(topic.topic_id, index),
-        false => manager.partition_by_name(&topic.name, index),
+    let context = &manager.context;
+    let lookup = if caller.version() >= TOPIC_IDS_MIN_VERSION {
+        manager.partition_by_id(topic.topic_id, index)
+    } else {
+        manager.partition_by_name(&topic.name, index)
     };
-    let partition = found.map_err(|error| {
-        let leader = is_leader_change(&error)
-            .then(|| {
-                manager
-                    .context
-                    .partition_leader(topic.topic_id, &topic.name, index)
-            })
-            .flatten();
-        ProduceError {
-            leader: leader.map(|(leader, epoch)| (leader.0, epoch.0)),
-            ..ProduceError::from(error)
+
+    let partition = match lookup {
+        Ok(partition) => partition,
+        Err(error) if is_leader_change(&error) => {
+            return Err(ProduceError {
+                leader: context.partition_leader(topic.topic_id, &topic.name, index),
+                ..ProduceError::from(error)
+            });
         }
-    })?;
-    if manager.context.is_internal(&partition.tp.topic) && caller.client_id() != ADMIN_CLIENT_ID {
+        Err(error) => return Err(error.into()),
+    };
+
+    if context.is_internal(&partition.tp.topic) && caller.client_id() != ADMIN_CLIENT_ID {
         let message = format!(
             "topic {} is internal: only brokers can write to it",
             partition.tp.topic
         );
         return Err(ApiError::new(ErrorCode::InvalidTopicException, message).into());
     }
+
     Ok(partition)
 }
 
@@ -449,6 +511,7 @@ struct AppendedBatch {
     append_outcome: AppendOutcome,
 }
 
+/// Validates one batch and appends it. Subtracts the bytes that validation decompresses from `decompressed_left`.
 fn append(
     context: &NodeContext,
     caller: &Caller,
@@ -457,81 +520,111 @@ fn append(
     target: ProduceTarget,
     decompressed_left: &mut usize,
 ) -> Result<AppendedBatch, ProduceError> {
-    let ProduceTarget {
-        partition,
-        new_transaction: new,
-        unverified_txn,
-        schema_error,
-    } = target;
     assert!(
-        unverified_txn.is_none(),
+        target.unverified_txn.is_none(),
         "transactions should be verified before the append"
     );
-    if let Some(rejection) = schema_error {
+    if let Some(rejection) = target.schema_error {
         return Err((*rejection).into());
     }
-    let bytes = match &data.records {
-        Records::Bytes(bytes) if !bytes.is_empty() => bytes,
-        _ => {
-            return Err(ApiError::new(
-                ErrorCode::InvalidRecord,
-                "each partition in a Produce request must contain one record batch",
-            )
-            .into());
-        }
-    };
+
+    let partition = target.partition;
+    let bytes = batch_bytes(data)?;
     let policy = partition.produce_policy(context.clock.wall_time());
     let policy = BatchValidationConfig {
         max_decompressed_batch_bytes: *decompressed_left,
         ..policy
     };
+    check_codec(caller.version(), data)?;
+
     let mut scratch = caller.validation_buffers();
-    // Check the producer's codec, not the topic's: an old producer may write to a topic that is stored as zstd.
-    if caller.version() < ZSTD_MIN_VERSION && batch_attributes(data) & CODEC_MASK == ZSTD {
-        let reason = format!(
-            "zstd requires Produce version {ZSTD_MIN_VERSION} or later, but the request uses version {}",
-            caller.version()
-        );
-        return Err(ApiError::new(ErrorCode::UnsupportedCompressionType, reason).into());
-    }
     let validated = record::validate(bytes, &policy, &mut scratch);
     *decompressed_left = decompressed_left.saturating_sub(scratch.take_decompressed_byte_count());
     let batch = validated.map_err(|rejection| validation_error(rejection, bytes, &partition))?;
-    let is_only_batch =
-        matches!(&request.topic_data[..], [topic] if topic.partition_data.len() == 1);
-    let append_outcome = match request.acks == 1
-        && is_only_batch
-        && caller.expects_same_partition_next(&partition)
-    {
-        true => partition.append_buffered(&batch, new, policy.now),
-        false => partition.append_produced(&batch, request.acks, new, policy.now),
+
+    // A buffered batch is written together with those of the next pipelined requests.
+    let should_buffer = request.acks == 1
+        && has_single_batch(request)
+        && caller.expects_same_partition_next(&partition);
+    let appended = if should_buffer {
+        partition.append_buffered(&batch, target.new_transaction, policy.now)
+    } else {
+        partition.append_produced(&batch, request.acks, target.new_transaction, policy.now)
     };
-    match append_outcome.inspect_err(|error| log_rejected_batch(caller, &partition, error)) {
+
+    match appended {
         Ok(append_outcome) => {
-            let (len, records) = (
-                bytes.len() as u64,
-                u64::from(batch.record_count().unsigned_abs()),
-            );
-            context.metrics.produced_bytes.add(len);
-            context.metrics.produced_records.add(records);
-            partition.topic_traffic_stats.produced_batches.add(1);
-            partition.topic_traffic_stats.produced_bytes.add(len);
-            partition.topic_traffic_stats.produced_records.add(records);
+            count_produced(context, &partition, bytes.len(), batch.record_count());
             Ok(AppendedBatch {
                 partition,
                 append_outcome,
             })
         }
-        Err(error) => Err(ProduceError {
-            leader: is_leader_change(&error)
-                .then(|| partition.leader_and_epoch())
-                .map(|(leader, epoch)| (leader.0, epoch.0)),
-            log_start_offset: match error.code {
-                ErrorCode::RecordListTooLarge => Offset::NONE,
-                _ => partition.log_start_offset(),
-            },
-            ..ProduceError::from(error)
-        }),
+        Err(error) => {
+            log_rejected_batch(caller, &partition, &error);
+            Err(append_error(error, &partition))
+        }
+    }
+}
+
+fn batch_bytes<'d>(data: &'d PartitionProduceData<'_>) -> Result<&'d [u8], ApiError> {
+    match &data.records {
+        Records::Bytes(bytes) if !bytes.is_empty() => Ok(bytes),
+        _ => Err(ApiError::new(
+            ErrorCode::InvalidRecord,
+            "each partition in a Produce request must contain one record batch",
+        )),
+    }
+}
+
+/// Checks that the request's version allows the batch's codec. The topic's codec does not matter: an old producer may
+/// write to a topic that is stored as zstd.
+fn check_codec(version: i16, data: &PartitionProduceData<'_>) -> Result<(), ApiError> {
+    if version < ZSTD_MIN_VERSION && batch_attributes(data) & CODEC_MASK == ZSTD {
+        let reason = format!(
+            "zstd requires Produce version {ZSTD_MIN_VERSION} or later, \
+             but the request uses version {version}"
+        );
+        return Err(ApiError::new(ErrorCode::UnsupportedCompressionType, reason));
+    }
+
+    Ok(())
+}
+
+fn has_single_batch(request: &ProduceRequest<'_>) -> bool {
+    matches!(&request.topic_data[..], [topic] if topic.partition_data.len() == 1)
+}
+
+/// Adds an appended batch to the metrics of the node and of the topic.
+fn count_produced(
+    context: &NodeContext,
+    partition: &Partition,
+    size_bytes: usize,
+    record_count: i32,
+) {
+    let bytes = size_bytes as u64;
+    let records = u64::from(record_count.unsigned_abs());
+
+    context.metrics.produced_bytes.add(bytes);
+    context.metrics.produced_records.add(records);
+
+    partition.topic_traffic_stats.produced_batches.add(1);
+    partition.topic_traffic_stats.produced_bytes.add(bytes);
+    partition.topic_traffic_stats.produced_records.add(records);
+}
+
+/// Adds the current leader and the log start offset to the error of a failed append, where they apply.
+fn append_error(error: ApiError, partition: &Partition) -> ProduceError {
+    let leader = is_leader_change(&error).then(|| partition.leader_and_epoch());
+    let log_start_offset = match error.code {
+        ErrorCode::RecordListTooLarge => Offset::NONE,
+        _ => partition.log_start_offset(),
+    };
+
+    ProduceError {
+        leader,
+        log_start_offset,
+        ..ProduceError::from(error)
     }
 }
 
@@ -565,17 +658,20 @@ fn validation_error(
 ) -> ProduceError {
     let is_one_batch =
         record::BatchHeader::parse(bytes).is_ok_and(|header| header.size == bytes.len());
-    let about_records = is_one_batch
+    let has_invalid_records = is_one_batch
         && !matches!(
             rejection.code,
             ErrorCode::CorruptMessage | ErrorCode::MessageTooLarge
         );
+
+    let log_start_offset = if has_invalid_records {
+        partition.log_start_offset()
+    } else {
+        Offset::NONE
+    };
+
     ProduceError {
-        log_start_offset: if about_records {
-            partition.log_start_offset()
-        } else {
-            Offset::NONE
-        },
+        log_start_offset,
         ..ProduceError::from(rejection)
     }
 }
@@ -603,10 +699,20 @@ impl ProduceError {
                     batch_index_error_message: Some(Cow::Owned(message)),
                     ..BatchIndexAndErrorMessage::default()
                 });
-        let (leader_id, leader_epoch) = self
-            .leader
-            .filter(|_| version >= CURRENT_LEADER_MIN_VERSION)
-            .unwrap_or((-1, -1));
+
+        let current_leader = match self.leader {
+            Some((leader, epoch)) if version >= CURRENT_LEADER_MIN_VERSION => LeaderIdAndEpoch {
+                leader_id: leader.0,
+                leader_epoch: epoch.0,
+                ..LeaderIdAndEpoch::default()
+            },
+            _ => LeaderIdAndEpoch {
+                leader_id: -1,
+                leader_epoch: -1,
+                ..LeaderIdAndEpoch::default()
+            },
+        };
+
         PartitionProduceResponse {
             index,
             error_code: self.error.code.code(),
@@ -614,11 +720,7 @@ impl ProduceError {
             log_start_offset: self.log_start_offset.0,
             record_errors: record_errors.collect(),
             error_message: Some(self.error.message),
-            current_leader: LeaderIdAndEpoch {
-                leader_id,
-                leader_epoch,
-                ..LeaderIdAndEpoch::default()
-            },
+            current_leader,
             ..PartitionProduceResponse::default()
         }
     }

@@ -26,12 +26,13 @@ pub(super) struct DelayedFetchGuard {
 impl Drop for DelayedFetchGuard {
     fn drop(&mut self) {
         let mut waiting = self.broker.delayed_follower_fetches.0.lock();
+
         // Remove only one entry, because the fetches of a session share their signal.
-        if let Some(at) = waiting
+        let position = waiting
             .iter()
-            .position(|(_, signal)| Arc::ptr_eq(signal, &self.signal))
-        {
-            waiting.swap_remove(at);
+            .position(|(_, signal)| Arc::ptr_eq(signal, &self.signal));
+        if let Some(position) = position {
+            waiting.swap_remove(position);
         }
     }
 }
@@ -41,12 +42,12 @@ pub(super) fn register_delayed_fetch(
     broker: &Arc<Broker>,
     plan: &FetchPlan,
 ) -> Option<DelayedFetchGuard> {
-    let (follower, signal) = (plan.follower?.node, plan.session.signal());
-    broker
-        .delayed_follower_fetches
-        .0
-        .lock()
-        .push((follower, Arc::clone(signal)));
+    let follower = plan.follower?.node;
+    let signal = plan.session.signal();
+
+    let DelayedFollowerFetches(waiting) = &broker.delayed_follower_fetches;
+    waiting.lock().push((follower, Arc::clone(signal)));
+
     Some(DelayedFetchGuard {
         broker: Arc::clone(broker),
         signal: Arc::clone(signal),
@@ -55,14 +56,12 @@ pub(super) fn register_delayed_fetch(
 
 /// Completes a follower's delayed fetches.
 pub(super) fn complete_delayed_fetches(broker: &Broker, follower: NodeId) {
-    for (_, signal) in broker
-        .delayed_follower_fetches
-        .0
-        .lock()
-        .iter()
-        .filter(|(node, _)| *node == follower)
-    {
-        signal.mark_needs_recheck();
-        signal.notify_one();
+    let waiting = broker.delayed_follower_fetches.0.lock();
+
+    for (node, signal) in waiting.iter() {
+        if *node == follower {
+            signal.mark_needs_recheck();
+            signal.notify_one();
+        }
     }
 }

@@ -14,13 +14,17 @@ use replication::{
     PartitionRequest, PartitionToRead, SessionRequest, SessionTopic,
 };
 use std::sync::Arc;
-use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset};
+use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
 
 const READ_COMMITTED: i8 = 1;
 /// The replica id of consumers.
 const CONSUMER_REPLICA_ID: i32 = -1;
 /// The first version whose consumers may be redirected to a follower.
 const RACK_ID_MIN_VERSION: i16 = 11;
+/// The first version that identifies topics by ID (KIP-516).
+const TOPIC_IDS_MIN_VERSION: i16 = 13;
+/// The first version in which a follower sends its ID together with its broker epoch (KIP-903).
+const REPLICA_STATE_MIN_VERSION: i16 = 15;
 
 /// A consumer's rack, and the listener that it uses.
 pub(super) struct ClientLocation {
@@ -121,7 +125,7 @@ pub(super) fn mode_of(request: &FetchRequest<'_>, version: i16) -> Option<FetchM
 }
 
 fn replica_id_and_epoch(request: &FetchRequest<'_>, version: i16) -> (i32, i64) {
-    if version >= 15 {
+    if version >= REPLICA_STATE_MIN_VERSION {
         (
             request.replica_state.replica_id,
             request.replica_state.replica_epoch,
@@ -132,6 +136,7 @@ fn replica_id_and_epoch(request: &FetchRequest<'_>, version: i16) -> (i32, i64) 
 }
 
 impl FetchPlan {
+    /// Applies the request to its fetch session, and authorizes and looks up the partitions to read.
     pub(super) fn from_request(
         broker: &Broker,
         caller: &Caller,
@@ -139,75 +144,59 @@ impl FetchPlan {
         request: &FetchRequest<'_>,
     ) -> Result<FetchPlan, ErrorCode> {
         let version = caller.version();
-        let (replica, _) = replica_id_and_epoch(request, version);
+        let (replica_id, _) = replica_id_and_epoch(request, version);
+        let is_consumer = replica_id == CONSUMER_REPLICA_ID;
         let follower = follower_of(request, version);
-        let of_quota = if follower.is_some() {
-            usize::MAX
-        } else {
-            broker.throttle.max_response_bytes(caller)
-        };
-        let bytes_max = usize::try_from(request.max_bytes)
-            .unwrap_or(0)
-            .min(broker.context.config.fetch_bytes_max)
-            .min(of_quota);
-        let isolation = match (follower, request.isolation_level) {
-            (Some(_), _) => Isolation::LogEnd,
-            (None, READ_COMMITTED) => Isolation::ReadCommitted,
-            (None, _) => Isolation::ReadUncommitted,
-        };
         let mode = mode_of(request, version);
+
+        let bytes_max = response_bytes_max(broker, caller, request, follower);
+        let bytes_min = usize::try_from(request.min_bytes)
+            .unwrap_or(0)
+            .min(bytes_max);
+
+        let isolation = isolation_of(request, follower);
         let context = FetchContext {
             follower,
             isolation,
             acl_version: broker.authorization.acl_version(),
         };
+        let session_request = build_session_request(request, version, mode, context);
+
         let mut authorization = TopicReadAuthorizer::new(broker, caller, follower.is_some());
         let is_replica = matches!(authorization.replica_result, Some(Ok(())));
-        let session_request = SessionRequest {
-            epoch: request.session_epoch,
-            partitions: requested_partitions(
-                request,
-                version >= 13,
-                mode.unwrap_or(FetchMode::STANDARD).purpose,
-            ),
-            forgotten_partitions: forgotten_partitions(request, version >= 13),
-            uses_topic_ids: version >= 13,
-            is_continuation: mode == Some(FetchMode::CONTINUATION),
-            context,
-        };
 
-        let is_consumer = replica == CONSUMER_REPLICA_ID;
-        let client_location =
-            ClientLocation::of(broker, caller, request).filter(|_| follower.is_none());
+        let client_location = match follower {
+            Some(_) => None,
+            None => ClientLocation::of(broker, caller, request),
+        };
 
         // A consumer in a known rack is redirected once a nearer replica can serve it, which no partition reports.
         let may_skip_idle_partitions = is_consumer && client_location.is_none();
-        let remembered = connection
-            .filter(|_| may_skip_idle_partitions)
-            .and_then(|connection| {
-                sessions::start_remembered_fetch(
-                    connection,
-                    version,
-                    request.session_id,
-                    &session_request,
-                )
-            });
+        let remembered = match connection {
+            Some(connection) if may_skip_idle_partitions => sessions::start_remembered_fetch(
+                connection,
+                version,
+                request.session_id,
+                &session_request,
+            ),
+            _ => None,
+        };
         let (session, to_read) = match remembered {
             Some(started) => started,
             None => start_session_fetch(broker, request.session_id, is_replica, session_request)?,
         };
 
+        let targets = to_read.into_iter().map(|partition| {
+            let (topic, _) = &partition.key;
+            resolve_target(broker, authorization.check(topic), partition)
+        });
+
         Ok(FetchPlan {
             session_partitions_unchanged: session.is_incremental() && request.topics.is_empty(),
             is_replica,
             session,
-            targets: to_read
-                .into_iter()
-                .map(|one| resolve_target(broker, authorization.check(&one.key.0), one))
-                .collect(),
-            bytes_min: usize::try_from(request.min_bytes)
-                .unwrap_or(0)
-                .min(bytes_max),
+            targets: targets.collect(),
+            bytes_min,
             bytes_max,
             max_wait_ms: request.max_wait_ms,
             isolation,
@@ -223,17 +212,70 @@ impl FetchPlan {
     /// have changed since the last call, or `None` if a later request has taken over the session.
     pub(super) fn take_changes(&mut self, broker: &Broker, caller: &Caller) -> Option<Vec<usize>> {
         let (tokens, activated) = self.session.take_changes()?;
-        let mut authorization =
-            TopicReadAuthorizer::new(broker, caller, self.follower.is_some() && !self.is_replica);
-        for one in activated {
+
+        // An authorized replica was checked when the plan was created.
+        let is_unauthorized_replica = self.follower.is_some() && !self.is_replica;
+        let mut authorization = TopicReadAuthorizer::new(broker, caller, is_unauthorized_replica);
+
+        for partition in activated {
+            let (topic, _) = &partition.key;
             let allowed = if self.is_replica {
                 Ok(())
             } else {
-                authorization.check(&one.key.0)
+                authorization.check(topic)
             };
-            self.targets.push(resolve_target(broker, allowed, one));
+            self.targets
+                .push(resolve_target(broker, allowed, partition));
         }
+
         Some(tokens)
+    }
+}
+
+/// Returns the lowest of the request's limit, `fetch.max.bytes` and, unless a follower fetches, the client's quota.
+fn response_bytes_max(
+    broker: &Broker,
+    caller: &Caller,
+    request: &FetchRequest<'_>,
+    follower: Option<FollowerIdentity>,
+) -> usize {
+    let quota_bytes_max = match follower {
+        Some(_) => usize::MAX,
+        None => broker.throttle.max_response_bytes(caller),
+    };
+
+    usize::try_from(request.max_bytes)
+        .unwrap_or(0)
+        .min(broker.context.config.fetch_bytes_max)
+        .min(quota_bytes_max)
+}
+
+fn isolation_of(request: &FetchRequest<'_>, follower: Option<FollowerIdentity>) -> Isolation {
+    if follower.is_some() {
+        Isolation::LogEnd
+    } else if request.isolation_level == READ_COMMITTED {
+        Isolation::ReadCommitted
+    } else {
+        Isolation::ReadUncommitted
+    }
+}
+
+/// Extracts the part of a request that concerns its fetch session.
+fn build_session_request(
+    request: &FetchRequest<'_>,
+    version: i16,
+    mode: Option<FetchMode>,
+    context: FetchContext,
+) -> SessionRequest {
+    let purpose = mode.unwrap_or(FetchMode::STANDARD).purpose;
+
+    SessionRequest {
+        epoch: request.session_epoch,
+        partitions: requested_partitions(request, version, purpose),
+        forgotten_partitions: forgotten_partitions(request, version),
+        uses_topic_ids: version >= TOPIC_IDS_MIN_VERSION,
+        is_continuation: mode == Some(FetchMode::CONTINUATION),
+        context,
     }
 }
 
@@ -256,35 +298,37 @@ fn start_session_fetch(
         to_read,
         removed,
     } = sessions::start_fetch(broker, id, client, request)?;
-    for partition in removed
-        .iter()
-        .filter_map(|key| find_partition(broker, key).ok())
-    {
-        partition.unwatch(session.signal());
+
+    for key in &removed {
+        if let Ok(partition) = find_partition(broker, key) {
+            partition.unwatch(session.signal());
+        }
     }
+
     if is_replica {
-        session
-            .signal()
-            .record_follower_fetch(broker.context.clock.monotonic());
+        let now = broker.context.clock.monotonic();
+        session.signal().record_follower_fetch(now);
     }
+
     // A session's signal may still be marked from the time of an earlier request.
     session.signal().take_needs_recheck();
+
     Ok((session, to_read))
 }
 
 fn requested_partitions(
     request: &FetchRequest<'_>,
-    uses_ids: bool,
+    version: i16,
     purpose: FetchPurpose,
 ) -> Vec<(PartitionKey, PartitionRequest)> {
     let mut partitions = Vec::new();
+
     for topic in &request.topics {
-        let name = if uses_ids {
-            SessionTopic::Id(topic.topic_id)
-        } else {
-            SessionTopic::Name(Arc::from(&*topic.topic))
-        };
-        partitions.extend(topic.partitions.iter().map(|partition| {
+        let identifier = session_topic(version, topic.topic_id, &topic.topic);
+        partitions.reserve(topic.partitions.len());
+
+        for partition in &topic.partitions {
+            let key = (identifier.clone(), partition.partition);
             let requested = PartitionRequest {
                 fetch_offset: partition.fetch_offset,
                 current_leader_epoch: partition.current_leader_epoch,
@@ -293,27 +337,36 @@ fn requested_partitions(
                 log_start: partition.log_start_offset,
                 purpose,
             };
-            ((name.clone(), partition.partition), requested)
-        }));
+            partitions.push((key, requested));
+        }
     }
+
     partitions
 }
 
-fn forgotten_partitions(request: &FetchRequest<'_>, uses_ids: bool) -> Vec<PartitionKey> {
-    let topics = request.forgotten_topics_data.iter();
-    topics
-        .flat_map(|topic| {
-            let name = if uses_ids {
-                SessionTopic::Id(topic.topic_id)
-            } else {
-                SessionTopic::Name(Arc::from(&*topic.topic))
-            };
+fn forgotten_partitions(request: &FetchRequest<'_>, version: i16) -> Vec<PartitionKey> {
+    let mut keys = Vec::new();
+
+    for topic in &request.forgotten_topics_data {
+        let identifier = session_topic(version, topic.topic_id, &topic.topic);
+        keys.extend(
             topic
                 .partitions
                 .iter()
-                .map(move |index| (name.clone(), *index))
-        })
-        .collect()
+                .map(|index| (identifier.clone(), *index)),
+        );
+    }
+
+    keys
+}
+
+/// Returns the topic's ID or name, whichever this Fetch version uses.
+fn session_topic(version: i16, id: Uuid, name: &str) -> SessionTopic {
+    if version >= TOPIC_IDS_MIN_VERSION {
+        SessionTopic::Id(id)
+    } else {
+        SessionTopic::Name(Arc::from(name))
+    }
 }
 
 /// Checks whether the caller may read each topic. A topic's partitions are adjacent, so each topic is checked once.
@@ -328,22 +381,11 @@ struct TopicReadAuthorizer<'a> {
 }
 
 impl<'a> TopicReadAuthorizer<'a> {
-    fn new(broker: &'a Broker, caller: &'a Caller, is_replica: bool) -> Self {
-        let denied = |_| {
-            ApiError::new(
-                ErrorCode::TopicAuthorizationFailed,
-                "only brokers can fetch as replicas",
-            )
-        };
-        let check = || {
-            caller
-                .check(Operation::ClusterAction, Resource::CLUSTER)
-                .map_err(denied)
-        };
+    fn new(broker: &'a Broker, caller: &'a Caller, claims_replica: bool) -> Self {
         Self {
             broker,
             caller,
-            replica_result: is_replica.then(check),
+            replica_result: claims_replica.then(|| authorize_replica(caller)),
             last_topic_result: None,
         }
     }
@@ -352,24 +394,36 @@ impl<'a> TopicReadAuthorizer<'a> {
         if !self.caller.has_authorizer() {
             return Ok(());
         }
-        if let Some(known) = &self.replica_result {
-            return known.clone();
+        if let Some(result) = &self.replica_result {
+            return result.clone();
         }
-        if let Some((_, known)) = self
-            .last_topic_result
-            .as_ref()
-            .filter(|(last, _)| last == topic)
+
+        if let Some((last_topic, result)) = &self.last_topic_result
+            && last_topic == topic
         {
-            return known.clone();
+            return result.clone();
         }
+
         let image = self.broker.context.quorum.borrow_image();
-        let checked = match topic {
+        let result = match topic {
             SessionTopic::Id(id) => self.caller.check_topic_id(Operation::Read, &image, *id),
             SessionTopic::Name(name) => self.caller.check(Operation::Read, Resource::topic(name)),
         };
-        self.last_topic_result = Some((topic.clone(), checked.clone()));
-        checked
+
+        self.last_topic_result = Some((topic.clone(), result.clone()));
+        result
     }
+}
+
+fn authorize_replica(caller: &Caller) -> Result<(), ApiError> {
+    caller
+        .check(Operation::ClusterAction, Resource::CLUSTER)
+        .map_err(|_| {
+            ApiError::new(
+                ErrorCode::TopicAuthorizationFailed,
+                "only brokers can fetch as replicas",
+            )
+        })
 }
 
 fn find_partition(
@@ -392,6 +446,7 @@ fn resolve_target(
         request: requested,
         token,
     } = to_read;
+
     FetchTarget {
         partition: allowed.and_then(|()| find_partition(broker, &key)),
         key,

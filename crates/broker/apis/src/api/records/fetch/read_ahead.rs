@@ -107,9 +107,10 @@ async fn wait_for_earlier_responses() {
     let mut is_first_poll = true;
 
     std::future::poll_fn(|cx| {
-        if !std::mem::take(&mut is_first_poll) {
+        if !is_first_poll {
             return Poll::Ready(());
         }
+        is_first_poll = false;
 
         cx.waker().wake_by_ref();
         Poll::Pending

@@ -9,7 +9,7 @@ use crate::request::caller::Caller;
 use log_dirs::SegmentFile;
 use network::{FileRange, OutgoingResponse, ProtocolError};
 use partition::partition::{Isolation, ReadOutcome};
-use partition_log::TxnEntry;
+use partition_log::{SegmentSlice, TxnEntry};
 use protocol::custom_tagged_fields::{FETCH_PURPOSE_TAG, LEADER_COMPACTION_TAG};
 use protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch,
@@ -32,6 +32,8 @@ const MAX_INLINE_RECORD_BYTES: usize = 8 * 1024;
 const CURRENT_LEADER_MIN_VERSION: i16 = 16;
 /// The first version that has tagged fields (KIP-482).
 const TAGGED_FIELDS_MIN_VERSION: i16 = 12;
+/// The first version whose clients understand KAFKA_STORAGE_ERROR.
+const STORAGE_ERROR_MIN_VERSION: i16 = 6;
 
 /// The result of reading one partition.
 type PartitionRead<'a> = (&'a FetchTarget, Result<ReadOutcome, ApiError>);
@@ -43,8 +45,9 @@ pub(super) fn encode(
     attempt: FetchAttempt,
 ) -> Result<OutgoingResponse, ProtocolError> {
     if plan.is_consumer {
-        let partitions = plan.targets.iter().flat_map(|target| &target.partition);
-        partitions.for_each(|partition| partition.topic_traffic_stats.fetches.add(1));
+        for partition in plan.targets.iter().flat_map(|target| &target.partition) {
+            partition.topic_traffic_stats.fetches.add(1);
+        }
     }
 
     let mut builder = ResponseBuilder::new(broker, caller, plan);
@@ -125,18 +128,21 @@ impl<'a> ResponseBuilder<'a> {
         for (target, outcome) in self.plan.targets.iter().zip(attempt.outcomes) {
             match &outcome {
                 Ok(read) if read.is_idle => listed.set_idle(target.token, idle_offsets(read)),
-                _ => drop(reads.insert(target.token, (target, outcome))),
+                _ => {
+                    reads.insert(target.token, (target, outcome));
+                }
             }
         }
 
         for (token, partition) in listed.listed_partitions() {
             match partition.idle {
                 Some(offsets) => self.add_idle(&partition.key, offsets),
-                None => self.add_read(
-                    reads
+                None => {
+                    let read = reads
                         .remove(&token)
-                        .expect("a partition is idle or has been read"),
-                )?,
+                        .expect("a partition is idle or has been read");
+                    self.add_read(read)?;
+                }
             }
         }
 
@@ -147,11 +153,11 @@ impl<'a> ResponseBuilder<'a> {
         Ok(())
     }
 
-    fn add_idle(&mut self, key: &PartitionKey, offsets: IdleOffsets) {
+    fn add_idle(&mut self, (topic, index): &PartitionKey, offsets: IdleOffsets) {
         let lists_aborted = self.plan.isolation == Isolation::ReadCommitted;
 
         let data = PartitionData {
-            partition_index: key.1,
+            partition_index: *index,
             high_watermark: offsets.high_watermark.0,
             last_stable_offset: encode_last_stable_offset(self.caller, offsets.last_stable_offset),
             log_start_offset: offsets.log_start.0,
@@ -160,9 +166,10 @@ impl<'a> ResponseBuilder<'a> {
             ..PartitionData::default()
         };
 
-        push_partition_data(&mut self.response, &key.0, data);
+        push_partition_data(&mut self.response, topic, data);
     }
 
+    /// Adds a partition's records or error to the response.
     fn add_read(&mut self, (target, outcome): PartitionRead<'_>) -> Result<(), ProtocolError> {
         let data = match outcome {
             Ok(read) => {
@@ -192,7 +199,8 @@ impl<'a> ResponseBuilder<'a> {
             self.leaders.insert(leader);
         }
 
-        push_partition_data(&mut self.response, &target.key.0, data);
+        let (topic, _) = &target.key;
+        push_partition_data(&mut self.response, topic, data);
         Ok(())
     }
 
@@ -204,10 +212,9 @@ impl<'a> ResponseBuilder<'a> {
             partition.topic_traffic_stats.fetched_bytes.add(bytes);
 
             self.consumed_bytes += bytes;
-            self.consumed_records += read
-                .slice
-                .as_ref()
-                .map_or(0, |slice| slice.estimated_records);
+            if let Some(slice) = &read.slice {
+                self.consumed_records += slice.estimated_records;
+            }
         }
     }
 
@@ -300,14 +307,17 @@ fn push_partition_data(
     identifier: &SessionTopic,
     data: PartitionData<'static>,
 ) {
-    let same = |topic: &FetchableTopicResponse<'static>| match identifier {
-        SessionTopic::Id(id) => topic.topic_id == *id,
-        SessionTopic::Name(name) => *topic.topic == **name,
-    };
-    if let Some(topic) = response.responses.last_mut().filter(|topic| same(topic)) {
-        topic.partitions.push(data);
-        return;
+    if let Some(last_topic) = response.responses.last_mut() {
+        let is_same_topic = match identifier {
+            SessionTopic::Id(id) => last_topic.topic_id == *id,
+            SessionTopic::Name(name) => *last_topic.topic == **name,
+        };
+        if is_same_topic {
+            last_topic.partitions.push(data);
+            return;
+        }
     }
+
     let mut topic = FetchableTopicResponse {
         partitions: vec![data],
         ..FetchableTopicResponse::default()
@@ -316,9 +326,11 @@ fn push_partition_data(
         SessionTopic::Id(id) => topic.topic_id = *id,
         SessionTopic::Name(name) => topic.topic = Cow::Owned(String::from(&**name)),
     }
+
     response.responses.push(topic);
 }
 
+/// Returns the response for a partition that was read. Records that are not copied into it are added to `files`.
 fn partition_data(
     broker: &Broker,
     caller: &Caller,
@@ -326,50 +338,26 @@ fn partition_data(
     read: ReadOutcome,
     files: &mut Vec<FileRange>,
 ) -> Result<PartitionData<'static>, ProtocolError> {
-    let records = match read.slice {
-        None => match read.fetched {
-            Some(records) => {
-                let len = records.len();
-                files.push(tiers::to_file_range(records, 0, len));
-                Records::FileRegionLen(len)
-            }
-            None => Records::Bytes(Cow::Borrowed(&[])),
-        },
-        Some(slice) if slice.len <= MAX_INLINE_RECORD_BYTES => {
-            let mut bytes = vec![0; slice.len];
-            let got = slice
-                .file
-                .read_at(&mut bytes, slice.position)
-                .map_err(|error| format!("failed to read the log segment: {error}"))?;
-            if got < slice.len {
-                slice.file.record_failed_read(slice.position);
-            }
-
-            bytes.truncate(got);
-            Records::Bytes(Cow::Owned(bytes))
-        }
-        Some(slice) => {
-            let (position, len) = (slice.position, slice.len);
-            let file = Arc::new(SegmentFile {
-                file: slice.file,
-                page_cache_start_position: slice.page_cache_start_position,
-            });
-            files.push(FileRange {
-                file,
-                position,
-                len,
-            });
-            Records::FileRegionLen(len)
-        }
+    let records = if let Some(slice) = read.slice {
+        local_records(slice, files)?
+    } else if let Some(remote_records) = read.fetched {
+        let len = remote_records.len();
+        files.push(tiers::to_file_range(remote_records, 0, len));
+        Records::FileRegionLen(len)
+    } else {
+        Records::Bytes(Cow::Borrowed(&[]))
     };
+
     let aborted = read.aborted.map(list_aborted_transactions);
     let diverging = read.diverging.map(|(epoch, end)| EpochEndOffset {
         epoch: epoch.0,
         end_offset: end.0,
         ..EpochEndOffset::default()
     });
+
+    let (_, partition_index) = target.key;
     Ok(PartitionData {
-        partition_index: target.key.1,
+        partition_index,
         high_watermark: read.high_watermark.0,
         last_stable_offset: encode_last_stable_offset(caller, read.last_stable_offset),
         log_start_offset: read.log_start.0,
@@ -382,13 +370,53 @@ fn partition_data(
     })
 }
 
+/// Copies a small slice of a segment into the response. Adds a larger one to `files`, to be sent from the file.
+fn local_records(
+    slice: SegmentSlice,
+    files: &mut Vec<FileRange>,
+) -> Result<Records<'static>, ProtocolError> {
+    let SegmentSlice {
+        file,
+        position,
+        len,
+        page_cache_start_position,
+        ..
+    } = slice;
+
+    if len > MAX_INLINE_RECORD_BYTES {
+        let file = Arc::new(SegmentFile {
+            file,
+            page_cache_start_position,
+        });
+        files.push(FileRange {
+            file,
+            position,
+            len,
+        });
+        return Ok(Records::FileRegionLen(len));
+    }
+
+    let mut bytes = vec![0; len];
+    let bytes_read = file
+        .read_at(&mut bytes, position)
+        .map_err(|error| format!("failed to read the log segment: {error}"))?;
+    if bytes_read < len {
+        file.record_failed_read(position);
+    }
+
+    bytes.truncate(bytes_read);
+    Ok(Records::Bytes(Cow::Owned(bytes)))
+}
+
 /// Returns the tagged field that reports this leader's compaction state to a follower, if there is any to report.
 fn compaction_tag(broker: &Broker, caller: &Caller, removal_offset: Option<Offset>) -> UnknownTags {
-    let Some(removal_offset) =
-        removal_offset.filter(|_| caller.version() >= TAGGED_FIELDS_MIN_VERSION)
-    else {
+    let Some(removal_offset) = removal_offset else {
         return UnknownTags::default();
     };
+    if caller.version() < TAGGED_FIELDS_MIN_VERSION {
+        return UnknownTags::default();
+    }
+
     let state = LeaderCompactionState {
         removal_offset,
         wall_time: broker.context.clock.wall_time(),
@@ -404,13 +432,16 @@ fn partition_error(
     error: &ApiError,
 ) -> PartitionData<'static> {
     let code = match error.code {
-        // Clients before version 6 do not know KAFKA_STORAGE_ERROR. Send NOT_LEADER_OR_FOLLOWER instead, which makes
-        // them refresh their metadata.
-        ErrorCode::KafkaStorageError if caller.version() <= 5 => ErrorCode::NotLeaderOrFollower,
+        // NOT_LEADER_OR_FOLLOWER makes an old client refresh its metadata.
+        ErrorCode::KafkaStorageError if caller.version() < STORAGE_ERROR_MIN_VERSION => {
+            ErrorCode::NotLeaderOrFollower
+        }
         code => code,
     };
+
+    let (_, partition_index) = target.key;
     let mut data = PartitionData {
-        partition_index: target.key.1,
+        partition_index,
         error_code: code.code(),
         high_watermark: -1,
         last_stable_offset: -1,
@@ -419,18 +450,21 @@ fn partition_error(
         records: Records::Bytes(Cow::Borrowed(&[])),
         ..PartitionData::default()
     };
+
     if target.partition.is_err() {
         // Match Kafka: `aborted_transactions` is an empty list for a partition that the broker does not host, and null
         // for a partition whose read failed.
         data.aborted_transactions = Some(Vec::new());
     }
+
     // Include the current leader (KIP-951), which saves the client a Metadata request. Older response versions do not
     // include it.
-    if caller.version() >= CURRENT_LEADER_MIN_VERSION
-        && matches!(
-            code,
-            ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch
-        )
+    let is_leader_change = matches!(
+        code,
+        ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch
+    );
+    if is_leader_change
+        && caller.version() >= CURRENT_LEADER_MIN_VERSION
         && let Some((leader, epoch)) = leader_and_epoch(broker, target)
     {
         data.current_leader = LeaderIdAndEpoch {
@@ -439,19 +473,20 @@ fn partition_error(
             ..LeaderIdAndEpoch::default()
         };
     }
+
     data
 }
 
 /// Returns the leader of a partition, which this node may not host.
 fn leader_and_epoch(broker: &Broker, target: &FetchTarget) -> Option<(NodeId, LeaderEpoch)> {
-    match (&target.partition, &target.key.0) {
-        (Ok(partition), _) => Some(partition.leader_and_epoch()),
-        (Err(_), SessionTopic::Id(id)) => broker.context.partition_leader(*id, "", target.key.1),
-        (Err(_), SessionTopic::Name(name)) => {
-            broker
-                .context
-                .partition_leader(Uuid::ZERO, name, target.key.1)
-        }
+    if let Ok(partition) = &target.partition {
+        return Some(partition.leader_and_epoch());
+    }
+
+    let (topic, index) = &target.key;
+    match topic {
+        SessionTopic::Id(id) => broker.context.partition_leader(*id, "", *index),
+        SessionTopic::Name(name) => broker.context.partition_leader(Uuid::ZERO, name, *index),
     }
 }
 

@@ -84,6 +84,16 @@ pub(super) struct StartedFetch {
     pub(super) removed: Vec<PartitionKey>,
 }
 
+impl StartedFetch {
+    fn sessionless(to_read: Vec<PartitionToRead>) -> Self {
+        Self {
+            session: SessionUse::Sessionless(OwnedSignal::default()),
+            to_read,
+            removed: Vec::new(),
+        }
+    }
+}
+
 impl SessionUse {
     /// Returns the ID for the response; 0 if there is no session.
     pub(super) fn id(&self) -> i32 {
@@ -163,13 +173,20 @@ impl SessionUse {
         else {
             return vec![true; responses.len()];
         };
+
+        // A request that has been superseded must not change the session.
         let mut state = shared.state.lock();
         if state.epoch() != *epoch {
             return vec![true; responses.len()];
         }
-        responses
-            .map(|(token, summary)| state.record_response(token, summary) || *is_full)
-            .collect()
+
+        let mut included = Vec::with_capacity(responses.len());
+        for (token, summary) in responses {
+            let must_report = state.record_response(token, summary);
+            included.push(must_report || *is_full);
+        }
+
+        included
     }
 }
 
@@ -220,41 +237,39 @@ pub(super) fn start_fetch(
     }
 
     let now = broker.context.clock.monotonic();
-    let shared = broker
-        .sessions
-        .0
-        .lock()
-        .get(now, id)
-        .cloned()
-        .ok_or(ErrorCode::FetchSessionIdNotFound)?;
+    let shared = broker.sessions.0.lock().get(now, id).cloned();
+    let shared = shared.ok_or(ErrorCode::FetchSessionIdNotFound)?;
+
     let mut state = shared.state.lock();
-    let before = state.partition_count();
+    let previous_count = state.partition_count();
     let removed = state.update(request)?;
-    let (epoch, partitions) = (state.epoch(), state.partition_count());
-    if partitions == 0 {
+    let epoch = state.epoch();
+    let partition_count = state.partition_count();
+
+    if partition_count == 0 {
         close(broker, id);
-        let session = SessionUse::Sessionless(OwnedSignal::default());
-        return Ok(StartedFetch {
-            session,
-            to_read: Vec::new(),
-            removed: Vec::new(),
+        return Ok(StartedFetch::sessionless(Vec::new()));
+    }
+
+    if partition_count != previous_count {
+        // If the added partitions do not fit, the session is evicted, and the client sends a full fetch.
+        let fits = update_cache(broker, |cache| {
+            cache.resize(now, id, client, partition_count)
         });
+        if !fits {
+            return Err(ErrorCode::FetchSessionIdNotFound);
+        }
     }
-    // If the added partitions do not fit, the session is evicted, and the client sends a full fetch.
-    if partitions != before
-        && !update_cache(broker, |cache| cache.resize(now, id, client, partitions))
-    {
-        return Err(ErrorCode::FetchSessionIdNotFound);
-    }
+
     state.activate(&shared.signal.0.take_changed_tokens());
     let to_read = state.active_partitions();
     drop(state);
-    let has_idle_partitions = to_read.len() < partitions;
+
     let session = SessionUse::InSession {
         id,
         epoch,
         is_full: false,
-        has_idle_partitions,
+        has_idle_partitions: to_read.len() < partition_count,
         shared,
     };
     Ok(StartedFetch {
@@ -264,6 +279,7 @@ pub(super) fn start_fetch(
     })
 }
 
+/// Closes the client's previous session, if any. Creates a new one if the client asks for it and the table has room.
 fn start_full_fetch(
     broker: &Broker,
     previous_id: i32,
@@ -273,38 +289,49 @@ fn start_full_fetch(
     if previous_id != 0 {
         close(broker, previous_id);
     }
-    if request.epoch == INITIAL_EPOCH && !request.has_overlong_name() {
-        let state = Mutex::new(FetchSession::new(request.uses_topic_ids, request.context));
-        let shared = Arc::new(SharedSession {
-            state,
-            signal: OwnedSignal::default(),
-        });
-        let (now, listed) = (broker.context.clock.monotonic(), request.partitions.len());
-        let mut state = shared.state.lock();
-        if let Some(id) = update_cache(broker, |cache| {
-            cache.insert(now, client, listed, Arc::clone(&shared))
-        }) {
-            let to_read = state.add_initial_partitions(request.partitions);
-            // The request may list a partition several times.
-            update_cache(broker, |cache| {
-                cache.resize(now, id, client, state.partition_count())
-            });
-            let epoch = state.epoch();
-            drop(state);
-            let session = SessionUse::InSession {
-                id,
-                epoch,
-                is_full: true,
-                has_idle_partitions: false,
-                shared,
-            };
-            return StartedFetch {
-                session,
-                to_read,
-                removed: Vec::new(),
-            };
-        }
+
+    if request.epoch != INITIAL_EPOCH || request.has_overlong_name() {
+        return start_sessionless_fetch(request);
     }
+
+    let shared = Arc::new(SharedSession {
+        state: Mutex::new(FetchSession::new(request.uses_topic_ids, request.context)),
+        signal: OwnedSignal::default(),
+    });
+    let now = broker.context.clock.monotonic();
+
+    let mut state = shared.state.lock();
+    let inserted = update_cache(broker, |cache| {
+        cache.insert(now, client, request.partitions.len(), Arc::clone(&shared))
+    });
+    let Some(id) = inserted else {
+        return start_sessionless_fetch(request);
+    };
+
+    // Correct the session's size, because the request may list a partition several times.
+    let to_read = state.add_initial_partitions(request.partitions);
+    update_cache(broker, |cache| {
+        cache.resize(now, id, client, state.partition_count())
+    });
+    let epoch = state.epoch();
+    drop(state);
+
+    let session = SessionUse::InSession {
+        id,
+        epoch,
+        is_full: true,
+        has_idle_partitions: false,
+        shared,
+    };
+    StartedFetch {
+        session,
+        to_read,
+        removed: Vec::new(),
+    }
+}
+
+/// Starts a fetch that reads all partitions of the request. Their positions serve as their tokens.
+fn start_sessionless_fetch(request: SessionRequest) -> StartedFetch {
     let partitions = request.partitions.into_iter().enumerate();
     let to_read = partitions
         .map(|(token, (key, request))| PartitionToRead {
@@ -313,11 +340,8 @@ fn start_full_fetch(
             token,
         })
         .collect();
-    StartedFetch {
-        session: SessionUse::Sessionless(OwnedSignal::default()),
-        to_read,
-        removed: Vec::new(),
-    }
+
+    StartedFetch::sessionless(to_read)
 }
 
 fn close(broker: &Broker, id: i32) {
@@ -331,22 +355,24 @@ fn update_cache<T>(
     change: impl FnOnce(&mut FetchSessionCache<Arc<SharedSession>>) -> T,
 ) -> T {
     let mut cache = broker.sessions.0.lock();
-    let (result, counters) = (change(&mut cache), cache.take_counters());
+    let result = change(&mut cache);
+    let counters = cache.take_counters();
     drop(cache);
+
     if counters != SessionCounters::default() {
-        let metrics = &broker.context.metrics;
-        metrics.fetch_sessions.evictions.add(counters.evictions);
-        metrics
-            .fetch_sessions
+        let sessions = &broker.context.metrics.fetch_sessions;
+        sessions.evictions.add(counters.evictions);
+        sessions
             .denials
             .add(counters.slot_denials + counters.partition_denials);
-        metrics
-            .limits
-            .record(HardLimit::FetchSessionSlots, counters.slot_denials);
-        metrics.limits.record(
+
+        let limits = &broker.context.metrics.limits;
+        limits.record(HardLimit::FetchSessionSlots, counters.slot_denials);
+        limits.record(
             HardLimit::FetchSessionPartitions,
             counters.partition_denials,
         );
     }
+
     result
 }

@@ -4,7 +4,7 @@
 //! the consumer gets no remote records, and its next fetch finds them in the cache.
 
 use super::FetchAttempt;
-use super::plan::FetchPlan;
+use super::plan::{FetchPlan, FetchTarget};
 use crate::Broker;
 use network::TimerPool;
 use partition::partition::Isolation;
@@ -28,15 +28,48 @@ pub(super) async fn fetch_remote(
     if !attempt.is_tiered {
         return attempt;
     }
-    let mut left = plan.bytes_max.saturating_sub(attempt.bytes);
-    let mut readings: Vec<(usize, PendingRemoteFetch)> = Vec::new();
-    for (at, target) in plan.targets.iter().enumerate() {
-        let Some(outcome) = attempt.outcomes[at]
-            .as_ref()
-            .ok()
-            .filter(|read| read.is_tiered)
-        else {
-            continue;
+
+    let reads = start_remote_reads(broker, plan, &attempt);
+
+    let wait_ms_max =
+        i64::try_from(wait_max(&broker.replica_manager).as_millis()).unwrap_or(i64::MAX);
+    let read_deadline = broker.context.clock.monotonic().plus_millis(wait_ms_max);
+
+    let mut has_failed = false;
+    for (position, read) in reads {
+        match await_remote_read(broker, timers, read, read_deadline).await {
+            Ok(Some(records)) => add_remote_records(broker, &mut attempt, position, records),
+            Ok(None) => tracing::debug!(
+                "tiered storage read is slow; deferring its records to a later fetch"
+            ),
+            Err(error) => {
+                has_failed = true;
+                set_remote_error(broker, plan, &mut attempt, position, error);
+            }
+        }
+    }
+
+    if has_failed && attempt.bytes == 0 {
+        tiers::delay_error_response(&broker.replica_manager, timers, deadline).await;
+    }
+
+    attempt
+}
+
+/// Starts a read for each partition whose records are in tiered storage, as far as the size limits allow. Returns the
+/// reads with their positions in the plan.
+fn start_remote_reads(
+    broker: &Broker,
+    plan: &FetchPlan,
+    attempt: &FetchAttempt,
+) -> Vec<(usize, PendingRemoteFetch)> {
+    let mut bytes_left = plan.bytes_max.saturating_sub(attempt.bytes);
+    let mut reads = Vec::new();
+
+    for (position, target) in plan.targets.iter().enumerate() {
+        let outcome = match &attempt.outcomes[position] {
+            Ok(outcome) if outcome.is_tiered => outcome,
+            _ => continue,
         };
 
         // The records must agree with the offsets that the response reports.
@@ -45,92 +78,107 @@ pub(super) async fn fetch_remote(
             Isolation::ReadUncommitted | Isolation::LogEnd => outcome.high_watermark,
         };
 
-        let bytes_max = left.min(target.bytes_max);
         // Allow the first partition with data to return its first batch even if that exceeds the size limits, so that
         // the consumer always makes progress.
-        let at_least_one = attempt.bytes == 0 && readings.is_empty();
-        if bytes_max > 0 || at_least_one {
-            readings.push((
-                at,
-                start_remote_fetch(broker, plan, at, visible_end, bytes_max, at_least_one),
-            ));
-            left -= bytes_max;
+        let min_one_batch = attempt.bytes == 0 && reads.is_empty();
+        let bytes_max = bytes_left.min(target.bytes_max);
+        if bytes_max == 0 && !min_one_batch {
+            continue;
         }
+
+        let read = start_remote_fetch(broker, plan, target, visible_end, bytes_max, min_one_batch);
+        reads.push((position, read));
+        bytes_left -= bytes_max;
     }
-    let until = broker.context.clock.monotonic().plus_millis(
-        i64::try_from(wait_max(&broker.replica_manager).as_millis()).unwrap_or(i64::MAX),
-    );
-    let mut has_failed = false;
-    for (at, reading) in readings {
-        let read = match reading {
-            Ok(reading) => {
-                timers
-                    .timeout(until.since(broker.context.clock.monotonic()), reading)
-                    .await
-            }
-            Err(error) => Some(Ok(Err(error))),
-        };
-        match read {
-            None => tracing::debug!(
-                "tiered storage read is slow; deferring its records to a later fetch"
-            ),
-            Some(Ok(Ok(TieredRecords { records, aborted }))) => {
-                broker
-                    .context
-                    .metrics
-                    .tiered_storage
-                    .read_bytes
-                    .add(records.len() as u64);
-                attempt.bytes += records.len();
-                if let Ok(outcome) = &mut attempt.outcomes[at] {
-                    (outcome.fetched, outcome.aborted) =
-                        (Some(records).filter(|records| !records.is_empty()), aborted);
-                }
-            }
-            Some(failed) => {
-                let broken = |_| {
-                    ApiError::new(
-                        ErrorCode::UnknownServerError,
-                        "internal error: the tiered storage read task panicked or was canceled",
-                    )
-                };
-                let error = failed.map_err(broken).and_then(|read| read.map(drop)).err();
-                has_failed = true;
-                broker.context.metrics.tiered_storage.read_failures.add(1);
-                if let (Some(error), Ok(partition)) = (error, &plan.targets[at].partition) {
-                    tracing::warn!(partition = %partition.tp, offset = %plan.targets[at].offset, %error, "failed to read from tiered storage for a consumer");
-                    attempt.outcomes[at] = Err(error);
-                }
-            }
-        }
-    }
-    if has_failed && attempt.bytes == 0 {
-        tiers::delay_error_response(&broker.replica_manager, timers, deadline).await;
-    }
-    attempt
+
+    reads
 }
 
 fn start_remote_fetch(
     broker: &Broker,
     plan: &FetchPlan,
-    at: usize,
+    target: &FetchTarget,
     visible_end: Offset,
     bytes_max: usize,
     min_one_batch: bool,
 ) -> PendingRemoteFetch {
-    let target = &plan.targets[at];
-    let partition = Arc::clone(target.partition.as_ref().map_err(Clone::clone)?);
-    let (offset, isolation) = (target.offset, plan.isolation);
+    let partition = target.partition.as_ref().map_err(Clone::clone)?;
+    let request = RemoteReadRequest {
+        partition: Arc::clone(partition),
+        offset: target.offset,
+        visible_end,
+        bytes_max,
+        min_one_batch,
+        isolation: plan.isolation,
+    };
+
     tiers::start_read(
         &broker.replica_manager,
         broker.remote_log_manager.as_ref(),
-        RemoteReadRequest {
-            partition,
-            offset,
-            visible_end,
-            bytes_max,
-            min_one_batch,
-            isolation,
-        },
+        request,
     )
+}
+
+/// Returns the records of a remote read, or `None` if `deadline` passes first.
+async fn await_remote_read(
+    broker: &Broker,
+    timers: &TimerPool,
+    read: PendingRemoteFetch,
+    deadline: MonotonicTime,
+) -> Result<Option<TieredRecords>, ApiError> {
+    let task = read?;
+    let time_left = deadline.since(broker.context.clock.monotonic());
+
+    match timers.timeout(time_left, task).await {
+        None => Ok(None),
+        Some(Ok(records)) => records.map(Some),
+        Some(Err(_)) => Err(ApiError::new(
+            ErrorCode::UnknownServerError,
+            "internal error: the tiered storage read task panicked or was canceled",
+        )),
+    }
+}
+
+/// Adds the records to the outcome of the plan's partition at `position`.
+fn add_remote_records(
+    broker: &Broker,
+    attempt: &mut FetchAttempt,
+    position: usize,
+    remote: TieredRecords,
+) {
+    let bytes = remote.records.len();
+    broker
+        .context
+        .metrics
+        .tiered_storage
+        .read_bytes
+        .add(bytes as u64);
+    attempt.bytes += bytes;
+
+    if let Ok(outcome) = &mut attempt.outcomes[position] {
+        outcome.fetched = Some(remote.records).filter(|records| !records.is_empty());
+        outcome.aborted = remote.aborted;
+    }
+}
+
+/// Fails the plan's partition at `position` with the error of its remote read.
+fn set_remote_error(
+    broker: &Broker,
+    plan: &FetchPlan,
+    attempt: &mut FetchAttempt,
+    position: usize,
+    error: ApiError,
+) {
+    broker.context.metrics.tiered_storage.read_failures.add(1);
+
+    let target = &plan.targets[position];
+    if let Ok(partition) = &target.partition {
+        tracing::warn!(
+            partition = %partition.tp,
+            offset = %target.offset,
+            %error,
+            "failed to read from tiered storage for a consumer"
+        );
+        attempt.outcomes[position] = Err(error);
+    }
 }

@@ -94,23 +94,26 @@ impl CommitWait {
         self.signal.wake_after_notifications(self.open.len());
 
         let mut group = CommitGroup::default();
-        let keep_if_open = |ack: PendingAck| {
-            match ack
-                .partition
-                .wait_committed(ack.required_offset, &self.signal, &mut group)
-            {
-                Ok(false) => return Some(ack),
-                Ok(true) => {}
-                Err(error) => self.failed.push((ack, error)),
-            }
-
-            self.signal.notify_one();
-            None
-        };
         self.open = std::mem::take(&mut self.open)
             .into_iter()
-            .filter_map(keep_if_open)
+            .filter_map(|ack| self.watch_batch(ack, &mut group))
             .collect();
+    }
+
+    /// Returns the batch if it remains open. Its partition then notifies the signal. A batch that is committed or has
+    /// failed counts as a notification immediately.
+    fn watch_batch(&mut self, ack: PendingAck, group: &mut CommitGroup) -> Option<PendingAck> {
+        let is_committed = ack
+            .partition
+            .wait_committed(ack.required_offset, &self.signal, group);
+        match is_committed {
+            Ok(false) => return Some(ack),
+            Ok(true) => {}
+            Err(error) => self.failed.push((ack, error)),
+        }
+
+        self.signal.notify_one();
+        None
     }
 
     /// Fails the open batches that are still above the high watermark. The others have succeeded.
@@ -144,10 +147,8 @@ impl Drop for CommitWait {
         }
 
         // A pipelined request resumes only after all earlier responses are ready, which is not replication's fault.
-        let committed_at = self
-            .signal
-            .woken_at()
-            .filter(|_| self.signal.is_fulfilled());
+        let woken_at = self.signal.woken_at();
+        let committed_at = woken_at.filter(|_| self.signal.is_fulfilled());
 
         self.caller.trace(|trace| {
             trace.enter_at(RequestPhase::Replication, self.signal.last_sync());

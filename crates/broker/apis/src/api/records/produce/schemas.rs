@@ -27,32 +27,40 @@ pub(super) fn validate_schemas(
     // Apply one decompression limit to all batches of the request together, as batch validation does. The limit is the
     // same as for a single batch.
     let mut bytes_left = MAX_DECOMPRESSED_BATCH_BYTES;
+
     for (data, resolved) in iter_partition_data(request).zip(targets) {
         // Only schemas are checked here. Any other problem with a batch is reported by the append.
         let (Records::Bytes(bytes), Ok(target)) = (&data.records, resolved) else {
             continue;
         };
-        let (partition, parts) = (
-            &target.partition,
-            target.partition.requires_key_and_value_schemas(),
-        );
-        let batch = (parts != (false, false))
-            .then(|| BatchView::parse(bytes).ok())
-            .flatten();
-        let rejection = batch.and_then(|(batch, _)| match broker.schemas.get() {
-            Some(schemas) => validate_records(
-                &batch,
-                schemas.record_validator(&partition.tp.topic, parts),
-                partition,
-                caller,
-                &mut bytes_left,
-            ),
-            None => Some(retriable_rejection(
-                "the topic requires schema validation, but this node has not loaded any schemas yet".to_owned(),
-            )),
-        });
+
+        let rejection = validate_batch(broker, caller, &target.partition, bytes, &mut bytes_left);
         target.schema_error = rejection.map(Box::new);
     }
+}
+
+/// Returns why the batch is rejected, if its topic requires schemas. Ignores bytes that do not form a batch.
+fn validate_batch(
+    broker: &Broker,
+    caller: &Caller,
+    partition: &Partition,
+    bytes: &[u8],
+    bytes_left: &mut usize,
+) -> Option<BatchRejection> {
+    let (checks_keys, checks_values) = partition.requires_key_and_value_schemas();
+    if !checks_keys && !checks_values {
+        return None;
+    }
+
+    let (batch, _) = BatchView::parse(bytes).ok()?;
+    let Some(schemas) = broker.schemas.get() else {
+        let message =
+            "the topic requires schema validation, but this node has not loaded any schemas yet";
+        return Some(retriable_rejection(message.to_owned()));
+    };
+
+    let validator = schemas.record_validator(&partition.tp.topic, (checks_keys, checks_values));
+    validate_records(&batch, validator, partition, caller, bytes_left)
 }
 
 /// If schema validation rejected a batch, loads the latest schemas and validates again.
@@ -66,20 +74,23 @@ pub(super) async fn refresh_schemas_and_recheck(
         .iter()
         .flatten()
         .any(|target| target.schema_error.is_some());
-    let Some(schemas) = broker.schemas.get().filter(|_| has_errors) else {
+    if !has_errors {
+        return;
+    }
+    let Some(schemas) = broker.schemas.get() else {
         return;
     };
-    match schemas.refresh().await {
-        Ok(()) => validate_schemas(broker, caller, request, targets),
-        Err(error) => {
-            for rejection in targets
-                .iter_mut()
-                .flatten()
-                .filter_map(|target| target.schema_error.as_mut())
-            {
-                **rejection =
-                    retriable_rejection(format!("failed to look up the topic's schemas: {error}"));
-            }
+
+    let Err(error) = schemas.refresh().await else {
+        validate_schemas(broker, caller, request, targets);
+        return;
+    };
+
+    // The latest schemas might have accepted the rejected batches, so make the producer retry them.
+    for target in targets.iter_mut().flatten() {
+        if let Some(rejection) = &mut target.schema_error {
+            **rejection =
+                retriable_rejection(format!("failed to look up the topic's schemas: {error}"));
         }
     }
 }
@@ -93,6 +104,7 @@ fn retriable_rejection(message: String) -> BatchRejection {
     }
 }
 
+/// Returns a rejection if a record is invalid, or if the batch uses up `bytes_left`, the request's remaining budget.
 fn validate_records(
     batch: &BatchView<'_>,
     mut validator: RecordValidator,
@@ -100,11 +112,15 @@ fn validate_records(
     caller: &Caller,
     bytes_left: &mut usize,
 ) -> Option<BatchRejection> {
-    let (mut record_errors, mut index) = (Vec::new(), 0);
+    let mut record_errors = Vec::new();
+    let mut record_index = 0;
     let visit = |record: &record::RecordView<'_>| {
-        record_errors.extend(validator(record).map(|reason| (index, reason)));
-        index += 1;
+        if let Some(reason) = validator(record) {
+            record_errors.push((record_index, reason));
+        }
+        record_index += 1;
         *bytes_left = bytes_left.saturating_sub(record.size());
+
         let should_continue = *bytes_left > 0 && record_errors.len() < RECORD_ERRORS_MAX;
         if should_continue {
             ControlFlow::Continue(())
@@ -112,6 +128,7 @@ fn validate_records(
             ControlFlow::Break(())
         }
     };
+
     let record_bytes_max = partition.max_decompressed_bytes();
     // Unreadable records are rejected later, by batch validation.
     let read = batch.for_each_record(&mut caller.validation_buffers(), record_bytes_max, visit);
@@ -125,12 +142,16 @@ fn validate_records(
             record_errors: Vec::new(),
         });
     }
+
+    let (_, first_reason) = record_errors.first()?;
+
     // Do not report a schema error for a batch with a bad checksum. Batch validation then reports it as corrupt, which
     // makes the producer retry.
-    let first = record_errors
-        .first()
-        .filter(|_| batch.verify_crc().is_ok())?;
-    let message = format!("a record for {} was rejected: {}", partition.tp, first.1);
+    if batch.verify_crc().is_err() {
+        return None;
+    }
+
+    let message = format!("a record for {} was rejected: {first_reason}", partition.tp);
     Some(BatchRejection {
         code: ErrorCode::InvalidRecord,
         message,

@@ -7,6 +7,7 @@ use super::{ProduceTargetResult, iter_partition_data};
 use crate::api::transactions::add_or_verify::{TxnPartitionsToAdd, add_or_verify_partitions};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
+use coordinator_core::ProducerIdAndEpoch;
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::coordinators::is_transient_error;
 use node_context::{DynamicConfig, NodeContext};
@@ -26,6 +27,7 @@ pub(super) fn authorize(caller: &Caller, request: &ProduceRequest<'_>) -> Result
     if iter_partition_data(request).all(|data| transactional_batch_header(data).is_none()) {
         return Ok(());
     }
+
     let Some(id) = &request.transactional_id else {
         let message = "the request contains a transactional batch but no transactional ID";
         return Err(ApiError::new(
@@ -33,6 +35,7 @@ pub(super) fn authorize(caller: &Caller, request: &ProduceRequest<'_>) -> Result
             message,
         ));
     };
+
     caller.check(Operation::Write, Resource::transactional_id(id))
 }
 
@@ -44,22 +47,28 @@ pub(super) fn find_new(
     request: &ProduceRequest<'_>,
     targets: &mut [ProduceTargetResult],
 ) {
+    let uses_transaction_v2 = caller.version() >= TRANSACTION_V2_MIN_VERSION;
+
     for (data, resolved) in iter_partition_data(request).zip(targets) {
-        let (Some(header), Ok(target)) = (transactional_batch_header(data), &mut *resolved) else {
+        let Some(header) = transactional_batch_header(data) else {
+            continue;
+        };
+        let Ok(target) = resolved else {
             continue;
         };
         if context.is_internal(&target.partition.tp.topic) {
             continue;
         }
+
         let producer = (header.producer_id, header.producer_epoch);
         match target
             .partition
-            .new_transaction(producer, caller.version() >= TRANSACTION_V2_MIN_VERSION)
+            .new_transaction(producer, uses_transaction_v2)
         {
-            Ok(new) => {
-                target.unverified_txn =
-                    (new.is_some() && needs_txn_verification(context, caller)).then_some(producer);
-                target.new_transaction = new;
+            Ok(guard) => {
+                let must_verify = guard.is_some() && needs_txn_verification(context, caller);
+                target.unverified_txn = must_verify.then_some(producer);
+                target.new_transaction = guard;
             }
             Err(error) if error.code == ErrorCode::InvalidProducerEpoch => {
                 *resolved = Err(error.into())
@@ -78,56 +87,60 @@ pub(super) async fn verify_with_coordinator(
     request: &ProduceRequest<'_>,
     targets: &mut [ProduceTargetResult],
 ) {
-    let mut by_producer: BTreeMap<_, Vec<&mut ProduceTargetResult>> = BTreeMap::new();
-    for resolved in targets {
-        if let Some(producer) = resolved
-            .as_mut()
-            .ok()
-            .and_then(|target| target.unverified_txn.take())
-        {
-            by_producer.entry(producer).or_default().push(resolved);
-        }
-    }
-    let (id, should_add) = (
-        request.transactional_id.as_deref().unwrap_or_default(),
-        caller.version() >= TRANSACTION_V2_MIN_VERSION,
-    );
-    for (producer, targets) in by_producer {
-        let names = targets
+    for (producer, producer_targets) in take_unverified(targets) {
+        let partitions = producer_targets
             .iter()
             .filter_map(|resolved| resolved.as_ref().ok())
-            .map(|target| &target.partition.tp);
-        let partitions = names
-            .map(|tp| (Box::from(&*tp.topic), tp.partition.0))
-            .collect();
-        let mut codes = add_or_verify_partitions(
-            coordinators,
-            &TxnPartitionsToAdd {
-                id,
-                producer,
-                partitions,
-                should_add,
-            },
-        )
-        .await
-        .into_iter();
-        for resolved in targets {
-            match codes.next().unwrap_or(ErrorCode::UnknownServerError) {
-                ErrorCode::None => {}
-                code => *resolved = Err(error_for_version(code, caller.version()).into()),
+            .map(|target| &target.partition.tp)
+            .map(|tp| (Box::from(&*tp.topic), tp.partition.0));
+        let to_add = TxnPartitionsToAdd {
+            id: request.transactional_id.as_deref().unwrap_or_default(),
+            producer,
+            partitions: partitions.collect(),
+            should_add: caller.version() >= TRANSACTION_V2_MIN_VERSION,
+        };
+
+        let mut codes = add_or_verify_partitions(coordinators, &to_add)
+            .await
+            .into_iter();
+
+        for resolved in producer_targets {
+            let code = codes.next().unwrap_or(ErrorCode::UnknownServerError);
+            if code != ErrorCode::None {
+                *resolved = Err(error_for_version(code, caller.version()).into());
             }
         }
     }
 }
 
+/// Returns the targets with an unverified transaction, grouped by producer, and clears their `unverified_txn`.
+fn take_unverified(
+    targets: &mut [ProduceTargetResult],
+) -> BTreeMap<ProducerIdAndEpoch, Vec<&mut ProduceTargetResult>> {
+    let mut by_producer: BTreeMap<_, Vec<_>> = BTreeMap::new();
+
+    for resolved in targets {
+        let Ok(target) = resolved else {
+            continue;
+        };
+
+        if let Some(producer) = target.unverified_txn.take() {
+            by_producer.entry(producer).or_default().push(resolved);
+        }
+    }
+
+    by_producer
+}
+
 /// Returns whether the leader must contact the transaction coordinator before appending. If verification is disabled,
 /// an older client is trusted to have added the partition to its transaction itself.
 fn needs_txn_verification(context: &NodeContext, caller: &Caller) -> bool {
-    let verifies = || {
-        DynamicConfig::new(&context.config, &context.quorum.borrow_image())
-            .verifies_transaction_partitions()
-    };
-    caller.version() >= TRANSACTION_V2_MIN_VERSION || verifies()
+    if caller.version() >= TRANSACTION_V2_MIN_VERSION {
+        return true;
+    }
+
+    DynamicConfig::new(&context.config, &context.quorum.borrow_image())
+        .verifies_transaction_partitions()
 }
 
 /// Returns the batch's header if the batch is transactional.
@@ -154,6 +167,7 @@ fn error_for_version(code: ErrorCode, version: i16) -> ApiError {
         code if is_transient_error(code) => ErrorCode::NotEnoughReplicas,
         code => code,
     };
+
     ApiError::new(
         client_code,
         format!("the transaction coordinator rejected the partition: {code}"),
