@@ -12,11 +12,15 @@ use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use metadata::MetadataImage;
 use node_context::NodeContext;
+use share_coordinator::SharePartitionKey;
 use share_coordinator::sessions::TopicIdPartition;
+use std::sync::Arc;
 use types::{ApiError, ErrorCode};
 
 /// The maximum length of a member ID, which is that of a UUID.
 const MEMBER_LEN_MAX: usize = 36;
+/// Tells `HostedSharePartition::with_state` that a change gives it no reason to wake the waiting fetches.
+const NO_WAKEUP: bool = false;
 
 /// Checks that share groups are enabled by the cluster's finalized `share.version`.
 fn share_protocol(image: &MetadataImage) -> Result<(), ApiError> {
@@ -47,6 +51,7 @@ fn validate_group_member<'a>(
     member: Option<&'a str>,
 ) -> Result<(&'a str, &'a str), ApiError> {
     share_protocol(&context.quorum.borrow_image())?;
+
     let group = group.ok_or_else(|| {
         ApiError::new(
             ErrorCode::InvalidRequest,
@@ -54,26 +59,41 @@ fn validate_group_member<'a>(
         )
     })?;
     caller.check(Operation::Read, Resource::group(group))?;
+
     let member = member.unwrap_or_default();
-    check_member(member).map(|()| (group, member))
+    check_member(member)?;
+
+    Ok((group, member))
 }
 
 /// Checks that the partition exists and that the caller may read it.
 fn check_partition(
     caller: &Caller,
     image: &MetadataImage,
-    (topic, index): TopicIdPartition,
+    (topic_id, index): TopicIdPartition,
 ) -> Result<(), ApiError> {
-    let Some(found) = image.topics().by_id(topic) else {
-        return Err(ApiError::new(
-            ErrorCode::UnknownTopicId,
-            format!("topic id {topic} does not exist"),
-        ));
+    let Some(topic) = image.topics().by_id(topic_id) else {
+        let reason = format!("topic id {topic_id} does not exist");
+        return Err(ApiError::new(ErrorCode::UnknownTopicId, reason));
     };
-    caller.check(Operation::Read, Resource::topic(found.name()))?;
-    if found.partition(index).is_none() {
-        let reason = format!("partition {}-{index} does not exist", found.name());
+
+    caller.check(Operation::Read, Resource::topic(topic.name()))?;
+
+    if topic.partition(index).is_none() {
+        let reason = format!("partition {}-{index} does not exist", topic.name());
         return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, reason));
     }
+
     Ok(())
+}
+
+fn share_partition_key(
+    group: &Arc<str>,
+    (topic, partition): TopicIdPartition,
+) -> SharePartitionKey {
+    SharePartitionKey {
+        group: Arc::clone(group),
+        topic,
+        partition,
+    }
 }

@@ -5,13 +5,16 @@ use super::validate_group_member;
 use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
 use network::Reply;
-use protocol::messages::share_acknowledge_request::ShareAcknowledgeRequest;
+use node_context::NodeContext;
+use protocol::messages::share_acknowledge_request::{
+    AcknowledgePartition, ShareAcknowledgeRequest,
+};
 use protocol::messages::share_acknowledge_response::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeResponse,
     ShareAcknowledgeTopicResponse,
 };
 use share_coordinator::partition::Acknowledgement;
-use share_coordinator::sessions::FINAL_EPOCH;
+use share_coordinator::sessions::{FINAL_EPOCH, TopicIdPartition};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,71 +25,92 @@ pub(crate) fn handle(
     caller: &Caller,
     request: &ShareAcknowledgeRequest<'_>,
 ) -> Reply {
-    let named = request
+    let item_count = request
         .topics
         .iter()
         .map(|topic| topic.partitions.len().max(1))
         .sum();
-    if let Err(reason) = crate::api::check_item_count(&coordinators.context.metrics.limits, named) {
+    if let Err(reason) =
+        crate::api::check_item_count(&coordinators.context.metrics.limits, item_count)
+    {
         return Reply::Close(reason.into());
     }
-    let counted = validate_group_member(
-        &coordinators.context,
-        caller,
-        request.group_id.as_deref(),
-        request.member_id.as_deref(),
-    );
-    let counted = counted.and_then(|(group, member)| {
-        coordinators.share_partitions.sessions().advance_epoch(
-            group,
-            member,
-            request.share_session_epoch,
-        )?;
-        Ok((Arc::from(group), Arc::from(member)))
-    });
-    let (group, member): (Arc<str>, Arc<str>) = match counted {
-        Ok(counted) => counted,
+
+    let (group, member) = match advance_session(coordinators, caller, request) {
+        Ok(ids) => ids,
         Err(error) => return caller.reply_error(request, &error),
     };
+
     let image = coordinators.context.image();
-    let (is_renewal, is_last) = (
-        request.is_renew_ack,
-        request.share_session_epoch == FINAL_EPOCH,
-    );
-    let acker = AcknowledgingMember {
+    let acknowledger = AcknowledgingMember {
         coordinators,
         caller,
         image: &image,
         group: &group,
         member: &member,
-        is_renewal,
+        is_renewal: request.is_renew_ack,
     };
-    let settling = acker.acknowledge(request.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|partition| {
-            let batches = partition
-                .acknowledgement_batches
-                .iter()
-                .map(|batch| Acknowledgement {
-                    first_offset: batch.first_offset,
-                    last_offset: batch.last_offset,
-                    ack_types: batch.acknowledge_types.clone(),
-                });
-            (
-                (topic.topic_id, partition.partition_index),
-                batches.collect(),
-            )
-        })
-    }));
-    let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
+    let pending_acks = acknowledger.acknowledge(request_acks(request));
+
+    let closes_session = request.share_session_epoch == FINAL_EPOCH;
+    let coordinators = Arc::clone(coordinators);
+    let caller = caller.clone();
     Reply::Deferred(Box::pin(async move {
-        let ack_results = settling.await_persisted().await;
-        if is_last {
+        let ack_results = pending_acks.await_persisted().await;
+
+        if closes_session {
             coordinators
                 .share_partitions
                 .end_member_session(&coordinators, &group, &member, None);
         }
+
         caller.encode_delayed(&build_response(&coordinators, &caller, &group, ack_results))
     }))
+}
+
+/// Checks the request's group and member, and advances the epoch of their share session. Returns both IDs.
+fn advance_session(
+    coordinators: &Coordinators,
+    caller: &Caller,
+    request: &ShareAcknowledgeRequest<'_>,
+) -> Result<(Arc<str>, Arc<str>), ApiError> {
+    let (group, member) = validate_group_member(
+        &coordinators.context,
+        caller,
+        request.group_id.as_deref(),
+        request.member_id.as_deref(),
+    )?;
+
+    coordinators.share_partitions.sessions().advance_epoch(
+        group,
+        member,
+        request.share_session_epoch,
+    )?;
+
+    Ok((Arc::from(group), Arc::from(member)))
+}
+
+/// Returns the acknowledgements of each partition in the request.
+fn request_acks(
+    request: &ShareAcknowledgeRequest<'_>,
+) -> impl Iterator<Item = (TopicIdPartition, Vec<Acknowledgement>)> {
+    request.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|partition| {
+            let tp = (topic.topic_id, partition.partition_index);
+            (tp, partition_acks(partition))
+        })
+    })
+}
+
+fn partition_acks(partition: &AcknowledgePartition) -> Vec<Acknowledgement> {
+    let batches = partition.acknowledgement_batches.iter();
+    batches
+        .map(|batch| Acknowledgement {
+            first_offset: batch.first_offset,
+            last_offset: batch.last_offset,
+            ack_types: batch.acknowledge_types.clone(),
+        })
+        .collect()
 }
 
 fn build_response(
@@ -95,45 +119,24 @@ fn build_response(
     group: &str,
     ack_results: AcknowledgeResults,
 ) -> ShareAcknowledgeResponse<'static> {
+    let context = &coordinators.context;
     let mut topics: Vec<ShareAcknowledgeTopicResponse<'static>> = Vec::new();
     let mut leaders = BTreeSet::new();
-    for ((topic_id, partition_index), outcome) in ack_results {
-        let mut data = PartitionData {
-            partition_index,
-            ..PartitionData::default()
-        };
-        if let Err(error) = outcome {
-            data.error_code = error.code.code();
-            data.error_message = non_empty_message(error);
-            if data.error_code == ErrorCode::NotLeaderOrFollower.code()
-                && let Some((leader, epoch)) =
-                    coordinators
-                        .context
-                        .partition_leader(topic_id, "", partition_index)
-            {
-                data.current_leader = LeaderIdAndEpoch {
-                    leader_id: leader.0,
-                    leader_epoch: epoch.0,
-                    ..LeaderIdAndEpoch::default()
-                };
-                leaders.insert(leader.0);
-            }
-        }
-        match topics.last_mut().filter(|topic| topic.topic_id == topic_id) {
-            Some(topic) => topic.partitions.push(data),
-            None => {
-                let partitions = vec![data];
-                let topic = ShareAcknowledgeTopicResponse {
-                    topic_id,
-                    partitions,
-                    ..Default::default()
-                };
-                topics.push(topic);
-            }
+
+    for ((topic_id, index), outcome) in ack_results {
+        let data = partition_data(context, (topic_id, index), outcome, &mut leaders);
+
+        match topics.last_mut() {
+            Some(topic) if topic.topic_id == topic_id => topic.partitions.push(data),
+            _ => topics.push(ShareAcknowledgeTopicResponse {
+                topic_id,
+                partitions: vec![data],
+                ..Default::default()
+            }),
         }
     }
-    let endpoints = coordinators
-        .context
+
+    let endpoints = context
         .broker_endpoints(caller.listener(), &leaders)
         .into_iter()
         .map(|endpoint| NodeEndpoint {
@@ -143,16 +146,47 @@ fn build_response(
             rack: endpoint.rack.map(Cow::Owned),
             ..NodeEndpoint::default()
         });
+    let settings = coordinators
+        .share_partitions
+        .settings(&context.image(), group);
+
     ShareAcknowledgeResponse {
-        acquisition_lock_timeout_ms: coordinators
-            .share_partitions
-            .settings(&coordinators.context.image(), group)
-            .limits
-            .lock_ms,
+        acquisition_lock_timeout_ms: settings.limits.lock_ms,
         responses: topics,
         node_endpoints: endpoints.collect(),
         ..ShareAcknowledgeResponse::default()
     }
+}
+
+/// Returns one partition's result. If it refers the client to another leader, adds that node to `leaders`.
+fn partition_data(
+    context: &NodeContext,
+    (topic_id, partition_index): TopicIdPartition,
+    outcome: Result<(), ApiError>,
+    leaders: &mut BTreeSet<i32>,
+) -> PartitionData<'static> {
+    let mut data = PartitionData {
+        partition_index,
+        ..PartitionData::default()
+    };
+    let Err(error) = outcome else {
+        return data;
+    };
+
+    if error.code == ErrorCode::NotLeaderOrFollower
+        && let Some((leader, epoch)) = context.partition_leader(topic_id, "", partition_index)
+    {
+        data.current_leader = LeaderIdAndEpoch {
+            leader_id: leader.0,
+            leader_epoch: epoch.0,
+            ..LeaderIdAndEpoch::default()
+        };
+        leaders.insert(leader.0);
+    }
+
+    data.error_code = error.code.code();
+    data.error_message = non_empty_message(error);
+    data
 }
 
 /// Returns the error's message, unless it is empty.

@@ -1,12 +1,11 @@
 //! Processes the acknowledgements of acquired records in a ShareAcknowledge or ShareFetch.
 
-use super::check_partition;
+use super::{NO_WAKEUP, check_partition, share_partition_key};
 use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::share_partitions::{HostedSharePartition, persist};
 use metadata::MetadataImage;
-use share_coordinator::SharePartitionKey;
-use share_coordinator::partition::Acknowledgement;
+use share_coordinator::partition::{Acknowledgement, StateWrite};
 use share_coordinator::sessions::TopicIdPartition;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,10 +21,13 @@ const RENEW_MIN_VERSION: i16 = 2;
 /// The outcome of the acknowledgements for each partition.
 pub(super) type AcknowledgeResults = BTreeMap<TopicIdPartition, Result<(), ApiError>>;
 
+/// Receives the result of the write that persists a partition's acknowledgements.
+type PendingWrite = oneshot::Receiver<Result<(), ApiError>>;
+
 /// The results of a request's share acknowledgements, together with the writes that are still persisting some of them.
 pub(super) struct PendingShareAcks {
     results: AcknowledgeResults,
-    pending_writes: Vec<(TopicIdPartition, oneshot::Receiver<Result<(), ApiError>>)>,
+    pending_writes: Vec<(TopicIdPartition, PendingWrite)>,
 }
 
 /// The acknowledging member and its request context.
@@ -45,128 +47,155 @@ impl AcknowledgingMember<'_> {
         &self,
         acks: impl Iterator<Item = (TopicIdPartition, Vec<Acknowledgement>)>,
     ) -> PendingShareAcks {
-        let mut settling = PendingShareAcks {
-            results: AcknowledgeResults::new(),
-            pending_writes: Vec::new(),
-        };
-        let (mut empty_partitions, mut has_no_acks) = (Vec::new(), true);
+        let mut results = AcknowledgeResults::new();
+        let mut pending_writes = Vec::new();
+        let mut empty_partitions = Vec::new();
+        let mut has_acks = false;
+
         for (tp, batches) in acks {
             match self.acknowledge_partition(tp, &batches) {
                 Ok(Some(write)) => {
-                    settling.pending_writes.push((tp, write));
-                    has_no_acks = false;
+                    pending_writes.push((tp, write));
+                    has_acks = true;
                 }
                 Ok(None) if batches.is_empty() => empty_partitions.push(tp),
                 Ok(None) => {
-                    settling.results.insert(tp, Ok(()));
-                    has_no_acks = false;
+                    results.insert(tp, Ok(()));
+                    has_acks = true;
                 }
                 Err(error) => {
-                    has_no_acks &= error.code != ErrorCode::InvalidRecordState;
-                    settling.results.insert(tp, Err(error));
+                    // Only a partition with acknowledgements gets as far as checking the state of its records.
+                    has_acks |= error.code == ErrorCode::InvalidRecordState;
+                    results.insert(tp, Err(error));
                 }
             }
         }
+
         // As in Kafka, a partition without acknowledgements appears in the results only if some other partition in the
         // request has acknowledgements.
-        settling.results.extend(
-            empty_partitions
-                .into_iter()
-                .filter(|_| !has_no_acks)
-                .map(|tp| (tp, Ok(()))),
-        );
-        settling
+        if has_acks {
+            results.extend(empty_partitions.into_iter().map(|tp| (tp, Ok(()))));
+        }
+
+        PendingShareAcks {
+            results,
+            pending_writes,
+        }
     }
 
+    /// Validates and applies one partition's acknowledgements. Starts to persist them, if they have changed the state.
     fn acknowledge_partition(
         &self,
         tp: TopicIdPartition,
         batches: &[Acknowledgement],
-    ) -> Result<Option<oneshot::Receiver<Result<(), ApiError>>>, ApiError> {
-        let coordinators = self.coordinators;
-        if self.image.topics().by_id(tp.0).is_some() {
+    ) -> Result<Option<PendingWrite>, ApiError> {
+        // An unknown topic is reported as such, even if its batches are invalid.
+        let (topic_id, _) = tp;
+        if self.image.topics().by_id(topic_id).is_some() {
             self.validate_batches(batches)?;
         }
         check_partition(self.caller, self.image, tp)?;
         if batches.is_empty() {
             return Ok(None);
         }
-        let key = SharePartitionKey {
-            group: Arc::clone(self.group),
-            topic: tp.0,
-            partition: tp.1,
+
+        let coordinators = self.coordinators;
+        let key = share_partition_key(self.group, tp);
+        let Some(share_partition) = coordinators.share_partitions.get_cached(&key) else {
+            return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, ""));
         };
-        let unknown_partition = || ApiError::new(ErrorCode::UnknownTopicOrPartition, "");
-        let share_partition: Arc<HostedSharePartition> = coordinators
-            .share_partitions
-            .get_cached(&key)
-            .ok_or_else(unknown_partition)?;
+
         let limits = coordinators
             .share_partitions
             .settings(self.image, self.group)
             .limits;
         let now = coordinators.context.clock.monotonic();
         let outcome = share_partition.with_state(coordinators, |share| {
-            (share.acknowledge(now, &limits, self.member, batches), false)
+            let outcome = share.acknowledge(now, &limits, self.member, batches);
+            (outcome, NO_WAKEUP)
         })?;
         tracing::debug!(share = %key, member = %self.member, ?batches, ?outcome, "applied acknowledgements");
-        // The share partition is still loading, so this leader cannot have delivered the records being acknowledged.
-        let never_delivered = || {
-            ApiError::new(
-                ErrorCode::InvalidRecordState,
-                "these records were never delivered",
-            )
+
+        let Some(outcome) = outcome else {
+            // The share partition is still loading, so this leader cannot have delivered the acknowledged records.
+            let reason = "these records were never delivered";
+            return Err(ApiError::new(ErrorCode::InvalidRecordState, reason));
         };
-        let write = outcome.ok_or_else(never_delivered)??;
-        let records = batches
-            .iter()
-            .map(|batch| batch.last_offset.abs_diff(batch.first_offset) + 1);
-        coordinators
-            .context
-            .metrics
-            .share_groups
-            .acknowledgements
-            .add(records.sum());
-        Ok(write.map(|write| {
-            let (tx, rx) = oneshot::channel();
-            let coordinators = Arc::clone(coordinators);
-            tokio::task::spawn_local(async move {
-                // The client may have disconnected in the meantime.
-                let _ignored = tx.send(persist(&coordinators, &share_partition, write).await);
-            });
-            rx
-        }))
+        let update = outcome?;
+        self.count_acknowledged(batches);
+
+        Ok(update.map(|update| self.start_write(share_partition, update)))
     }
 
+    fn count_acknowledged(&self, batches: &[Acknowledgement]) {
+        let record_counts = batches
+            .iter()
+            .map(|batch| batch.last_offset.abs_diff(batch.first_offset) + 1);
+
+        let metrics = &self.coordinators.context.metrics.share_groups;
+        metrics.acknowledgements.add(record_counts.sum());
+    }
+
+    /// Persists the update in a separate task, so that the write outlives the client's connection.
+    fn start_write(
+        &self,
+        share_partition: Arc<HostedSharePartition>,
+        update: StateWrite,
+    ) -> PendingWrite {
+        let (sender, receiver) = oneshot::channel();
+        let coordinators = Arc::clone(self.coordinators);
+
+        tokio::task::spawn_local(async move {
+            let result = persist(&coordinators, &share_partition, update).await;
+            // The client may have disconnected in the meantime.
+            let _ignored = sender.send(result);
+        });
+
+        receiver
+    }
+
+    /// Checks that the batches are in offset order, and that each has valid acknowledge types.
     fn validate_batches(&self, batches: &[Acknowledgement]) -> Result<(), ApiError> {
-        let highest = if self.caller.version() >= RENEW_MIN_VERSION {
+        // This bounds the offsets, so that their differences cannot overflow.
+        let offsets = batches
+            .iter()
+            .flat_map(|batch| [batch.first_offset, batch.last_offset]);
+        share_coordinator::check_offsets(offsets)?;
+
+        let mut previous_last_offset = -1;
+        for batch in batches {
+            let is_in_order = previous_last_offset <= batch.first_offset
+                && batch.first_offset <= batch.last_offset;
+            if !is_in_order || !self.has_valid_ack_types(batch) {
+                return Err(ApiError::new(ErrorCode::InvalidRequest, ""));
+            }
+
+            previous_last_offset = batch.last_offset;
+        }
+
+        Ok(())
+    }
+
+    /// Returns whether the batch has one acknowledge type for all of its records or one for each, and whether this
+    /// request may use those types.
+    fn has_valid_ack_types(&self, batch: &Acknowledgement) -> bool {
+        let record_count = batch.last_offset - batch.first_offset + 1;
+        let type_count = i64::try_from(batch.ack_types.len()).unwrap_or(i64::MAX);
+        if type_count != 1 && type_count != record_count {
+            return false;
+        }
+
+        let may_renew = self.is_renewal && self.caller.version() >= RENEW_MIN_VERSION;
+        let highest_type = if may_renew {
             ACK_TYPE_RENEW
         } else {
             ACK_TYPE_REJECT
         };
-        share_coordinator::check_offsets(
-            batches
-                .iter()
-                .flat_map(|batch| [batch.first_offset, batch.last_offset]),
-        )?;
-        let mut before = -1;
-        let is_valid = batches.iter().all(|batch| {
-            let count = i64::try_from(batch.ack_types.len()).unwrap_or(i64::MAX);
-            let is_after = batch.first_offset >= before && batch.first_offset <= batch.last_offset;
-            before = batch.last_offset;
-            is_after
-                && (count == 1
-                    || (count > 1 && batch.last_offset - batch.first_offset == count - 1))
-                && batch.ack_types.iter().all(|ack_type| {
-                    (0..=highest).contains(ack_type)
-                        && (*ack_type != ACK_TYPE_RENEW || self.is_renewal)
-                })
-        });
-        if is_valid {
-            Ok(())
-        } else {
-            Err(ApiError::new(ErrorCode::InvalidRequest, ""))
-        }
+
+        batch
+            .ack_types
+            .iter()
+            .all(|ack_type| (0..=highest_type).contains(ack_type))
     }
 }
 
@@ -174,15 +203,18 @@ impl PendingShareAcks {
     /// Waits until all acknowledgements are persisted.
     pub(super) async fn await_persisted(self) -> AcknowledgeResults {
         let mut results = self.results;
+
         for (tp, write) in self.pending_writes {
-            let shutting_down = || {
-                Err(ApiError::new(
+            let result = match write.await {
+                Ok(result) => result,
+                Err(_) => Err(ApiError::new(
                     ErrorCode::UnknownServerError,
                     "the node is shutting down",
-                ))
+                )),
             };
-            results.insert(tp, write.await.unwrap_or_else(|_| shutting_down()));
+            results.insert(tp, result);
         }
+
         results
     }
 }

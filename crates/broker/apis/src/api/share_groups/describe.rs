@@ -20,22 +20,22 @@ pub(crate) fn handle(
     if let Err(error) = share_protocol(&coordinators.context.quorum.borrow_image()) {
         return caller.reply_error(request, &error);
     }
+
     let with_history = request.unknown_tags.get(REBALANCE_HISTORY_TAG).is_some();
+    let params = DescribeParams {
+        ids: &request.group_ids,
+        include_operations: request.include_authorized_operations,
+        tags: &request.unknown_tags,
+    };
+
     describe(
         coordinators,
         caller,
-        &DescribeParams {
-            ids: &request.group_ids,
-            include_operations: request.include_authorized_operations,
-            tags: &request.unknown_tags,
-        },
+        &params,
         |groups, cx, ids, effects| groups.describe_share_groups(cx, ids, with_history, effects),
-        |reply| {
-            if let group_coordinator::Reply::ShareDescribe(described) = reply {
-                Some(described)
-            } else {
-                None
-            }
+        |reply| match reply {
+            group_coordinator::Reply::ShareDescribe(described) => Some(described),
+            _ => None,
         },
         referenced_topic_names,
         |groups| ShareGroupDescribeResponse {

@@ -6,17 +6,18 @@ mod response;
 mod tiered;
 
 use super::acknowledgements::{AcknowledgeResults, AcknowledgingMember, PendingShareAcks};
-use super::{check_partition, validate_group_member};
+use super::{check_partition, share_partition_key, validate_group_member};
 use crate::Broker;
 use crate::request::caller::Caller;
 use crate::request::session::Session;
 use coordinator_runtime::share_partitions::{HostedSharePartition, ShareGroupSettings};
+use metadata::MetadataImage;
 use network::{ConnectionContext, Reply};
 use partition::partition::{PartitionEvent, WakeupSignal};
-use protocol::messages::share_fetch_request::ShareFetchRequest;
+use protocol::messages::share_fetch_request::{FetchPartition, ShareFetchRequest};
+use protocol::wire::Request;
 use read::{AcquireAttempt, RecordAcquirer};
 use remote_log_runtime as tiers;
-use share_coordinator::SharePartitionKey;
 use share_coordinator::partition::{Acknowledgement, AcquireMode, AcquireRequest};
 use share_coordinator::sessions::{FINAL_EPOCH, INITIAL_EPOCH, TopicIdPartition};
 use std::borrow::Cow;
@@ -56,25 +57,29 @@ pub(crate) fn handle(
     cx: &mut ConnectionContext<Session>,
     request: &ShareFetchRequest<'_>,
 ) -> Reply {
-    let named = request
+    let item_count = request
         .topics
         .iter()
         .map(|topic| topic.partitions.len().max(1))
         .sum();
-    if let Err(reason) = crate::api::check_item_count(&broker.context.metrics.limits, named) {
+    if let Err(reason) = crate::api::check_item_count(&broker.context.metrics.limits, item_count) {
         return Reply::Close(reason.into());
     }
-    let (plan, settling) = match prepare_fetch(broker, caller, cx, request) {
-        Ok(started) => started,
+
+    let (plan, pending_acks) = match prepare_fetch(broker, caller, cx, request) {
+        Ok(prepared) => prepared,
         Err(error) if error.code == ErrorCode::ShareSessionLimitReached => {
             return delayed_error_reply(broker, caller, request, error);
         }
         Err(error) => return caller.reply_error(request, &error),
     };
-    let (broker, caller) = (Arc::clone(broker), caller.clone());
+
+    let broker = Arc::clone(broker);
+    let caller = caller.clone();
     Reply::Deferred(Box::pin(async move {
         let fetch = wait_for_records(&broker, &caller, &plan);
-        let (attempt, ack_results) = tokio::join!(fetch, await_acks(settling));
+        let (attempt, ack_results) = tokio::join!(fetch, await_acks(pending_acks));
+
         if plan.closes_session {
             broker.coordinators.share_partitions.end_member_session(
                 &broker.coordinators,
@@ -83,6 +88,7 @@ pub(crate) fn handle(
                 None,
             );
         }
+
         let response = response::encode(&broker.context, &caller, &plan, attempt, ack_results);
         response
             .inspect_err(
@@ -92,9 +98,9 @@ pub(crate) fn handle(
     }))
 }
 
-async fn await_acks(settling: Option<PendingShareAcks>) -> AcknowledgeResults {
-    match settling {
-        Some(settling) => settling.await_persisted().await,
+async fn await_acks(pending_acks: Option<PendingShareAcks>) -> AcknowledgeResults {
+    match pending_acks {
+        Some(pending_acks) => pending_acks.await_persisted().await,
         None => AcknowledgeResults::new(),
     }
 }
@@ -107,14 +113,12 @@ fn delayed_error_reply(
     request: &ShareFetchRequest<'_>,
     error: ApiError,
 ) -> Reply {
-    use protocol::wire::Request;
     let response = request.error_response(caller.version(), &error);
-    let deadline = broker
-        .context
-        .clock
-        .monotonic()
-        .plus_millis(i64::from(request.max_wait_ms));
-    let (broker, caller) = (Arc::clone(broker), caller.clone());
+    let now = broker.context.clock.monotonic();
+    let deadline = now.plus_millis(i64::from(request.max_wait_ms));
+
+    let broker = Arc::clone(broker);
+    let caller = caller.clone();
     Reply::Deferred(Box::pin(async move {
         broker
             .replica_manager
@@ -126,27 +130,33 @@ fn delayed_error_reply(
 
 /// Checks that a lock renewal does not also ask for records or wait for them.
 fn validate_lock_renewal(request: &ShareFetchRequest<'_>) -> Result<(), ApiError> {
+    if !request.is_renew_ack {
+        return Ok(());
+    }
+
     let limits = [
         ("maxBytes", request.max_bytes),
         ("minBytes", request.min_bytes),
         ("maxRecords", request.max_records),
         ("maxWaitMs", request.max_wait_ms),
     ];
-    let violations = limits
+    let violations: String = limits
         .iter()
-        .filter(|(_, limit)| request.is_renew_ack && *limit != 0);
-    let violations: String = violations
+        .filter(|(_, limit)| *limit != 0)
         .map(|(name, _)| format!("{name} must be set to 0, "))
         .collect();
     if violations.is_empty() {
         return Ok(());
     }
+
     Err(ApiError::new(
         ErrorCode::InvalidRequest,
         format!("{violations}if isRenewAck is true."),
     ))
 }
 
+/// Applies the request to its share session and applies its acknowledgements. Returns what to fetch, and the
+/// acknowledgements that are being persisted.
 fn prepare_fetch(
     broker: &Arc<Broker>,
     caller: &Caller,
@@ -160,84 +170,106 @@ fn prepare_fetch(
         request.member_id.as_deref(),
     )?;
     validate_lock_renewal(request)?;
-    let (group, member): (Arc<str>, Arc<str>) = (group.into(), member.into());
-    let epoch = request.share_session_epoch;
-    let has_acks = request.topics.iter().flat_map(|topic| &topic.partitions);
-    let has_acks = has_acks
-        .into_iter()
-        .any(|partition| !partition.acknowledgement_batches.is_empty());
-    let partitions = session_partitions(broker, cx, request, &group, &member, has_acks)?;
+    let group: Arc<str> = group.into();
+    let member: Arc<str> = member.into();
+
+    let mut partitions = session_partitions(broker, cx, request, &group, &member)?;
     let image = broker.context.image();
-    let settling = has_acks.then(|| {
-        let is_renewal = request.is_renew_ack;
-        let acker = AcknowledgingMember {
+
+    let mut pending_acks = None;
+    if has_acks(request) {
+        let acknowledger = AcknowledgingMember {
             coordinators: &broker.coordinators,
             caller,
             image: &image,
             group: &group,
             member: &member,
-            is_renewal,
+            is_renewal: request.is_renew_ack,
         };
-        acker.acknowledge(request_acks(request))
-    });
-    let partitions = if epoch == FINAL_EPOCH || request.is_renew_ack {
-        Vec::new()
-    } else {
-        partitions
-    };
-    let target = |topic_partition: TopicIdPartition| {
-        let key = SharePartitionKey {
-            group: Arc::clone(&group),
-            topic: topic_partition.0,
-            partition: topic_partition.1,
-        };
-        let share_partition = check_partition(caller, &image, topic_partition).and_then(|()| {
-            broker
-                .coordinators
-                .share_partitions
-                .get_or_load(&broker.coordinators, &key)
-        });
-        ShareFetchTarget {
-            topic_partition,
-            share_partition,
-        }
-    };
-    let is_limited = request.share_acquire_mode == RECORD_LIMIT;
-    let of_quota = broker.throttle.max_response_bytes(caller);
-    let bytes_max = usize::try_from(request.max_bytes)
-        .unwrap_or(0)
-        .min(broker.context.config.fetch_bytes_max)
-        .min(of_quota);
+        pending_acks = Some(acknowledger.acknowledge(request_acks(request)));
+    }
+
+    let closes_session = request.share_session_epoch == FINAL_EPOCH;
+    let only_acknowledges = closes_session || request.is_renew_ack;
+    if only_acknowledges {
+        partitions.clear();
+    }
+
+    let bytes_max = response_bytes_max(broker, caller, request);
+    let settings = broker
+        .coordinators
+        .share_partitions
+        .settings(&image, &group);
+    let targets = partitions
+        .into_iter()
+        .map(|tp| resolve_target(broker, caller, &image, &group, tp))
+        .collect();
+
+    let now = broker.context.clock.monotonic();
     let plan = ShareFetchPlan {
-        settings: broker
-            .coordinators
-            .share_partitions
-            .settings(&image, &group),
-        targets: partitions.into_iter().map(target).collect(),
-        acquire_request: AcquireRequest {
-            member,
-            mode: if is_limited {
-                AcquireMode::RecordLimit
-            } else {
-                AcquireMode::BatchOptimized
-            },
-            records_max: i64::from(request.max_records),
-            batch_size: i64::from(request.batch_size),
-        },
+        group,
+        settings,
+        targets,
+        acquire_request: acquire_request(request, member),
         bytes_min: usize::try_from(request.min_bytes)
             .unwrap_or(0)
             .min(bytes_max),
         bytes_max,
-        deadline: broker
-            .context
-            .clock
-            .monotonic()
-            .plus_millis(i64::from(request.max_wait_ms)),
-        opens_session: epoch == INITIAL_EPOCH,
-        closes_session: epoch == FINAL_EPOCH,
-        group,
+        deadline: now.plus_millis(i64::from(request.max_wait_ms)),
+        opens_session: request.share_session_epoch == INITIAL_EPOCH,
+        closes_session,
     };
-    Ok((plan, settling))
+    Ok((plan, pending_acks))
+}
+
+fn has_acks(request: &ShareFetchRequest<'_>) -> bool {
+    let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
+    partitions.any(|partition| !partition.acknowledgement_batches.is_empty())
+}
+
+/// Returns the lowest of the request's limit, `fetch.max.bytes` and the client's quota.
+fn response_bytes_max(broker: &Broker, caller: &Caller, request: &ShareFetchRequest<'_>) -> usize {
+    usize::try_from(request.max_bytes)
+        .unwrap_or(0)
+        .min(broker.context.config.fetch_bytes_max)
+        .min(broker.throttle.max_response_bytes(caller))
+}
+
+/// Authorizes a partition, and looks up or starts to load the group's share partition for it.
+fn resolve_target(
+    broker: &Broker,
+    caller: &Caller,
+    image: &MetadataImage,
+    group: &Arc<str>,
+    topic_partition: TopicIdPartition,
+) -> ShareFetchTarget {
+    let coordinators = &broker.coordinators;
+    let key = share_partition_key(group, topic_partition);
+    let share_partition = check_partition(caller, image, topic_partition).and_then(|()| {
+        coordinators
+            .share_partitions
+            .get_or_load(coordinators, &key)
+    });
+
+    ShareFetchTarget {
+        topic_partition,
+        share_partition,
+    }
+}
+
+fn acquire_request(request: &ShareFetchRequest<'_>, member: Arc<str>) -> AcquireRequest {
+    let mode = if request.share_acquire_mode == RECORD_LIMIT {
+        AcquireMode::RecordLimit
+    } else {
+        AcquireMode::BatchOptimized
+    };
+
+    AcquireRequest {
+        member,
+        mode,
+        records_max: i64::from(request.max_records),
+        batch_size: i64::from(request.batch_size),
+    }
 }
 
 /// Returns the partitions in the share session. The order is rotated on each request, so that no partition is starved.
@@ -247,77 +279,90 @@ fn session_partitions(
     request: &ShareFetchRequest<'_>,
     group: &Arc<str>,
     member: &Arc<str>,
-    has_acks: bool,
 ) -> Result<Vec<TopicIdPartition>, ApiError> {
-    let named = request.topics.iter().flat_map(|topic| {
-        topic
-            .partitions
-            .iter()
-            .map(|partition| (topic.topic_id, partition.partition_index))
-    });
-    let named: Vec<TopicIdPartition> = named.collect();
-    match request.share_session_epoch {
-        INITIAL_EPOCH if has_acks => Err(ApiError::new(
-            ErrorCode::InvalidRequest,
-            "the first request of a share session cannot contain acknowledgements",
-        )),
-        INITIAL_EPOCH => {
-            let connection = cx.session.share_members(&broker.coordinators);
-            broker.coordinators.share_partitions.sessions().open(
-                group,
-                member,
-                named.clone(),
-                connection.connection_id(),
-            )?;
-            connection.add(group, member);
-            Ok(named)
+    let share_partitions = &broker.coordinators.share_partitions;
+    let epoch = request.share_session_epoch;
+    let requested = requested_partitions(request);
+
+    if epoch == INITIAL_EPOCH {
+        if has_acks(request) {
+            let reason = "the first request of a share session cannot contain acknowledgements";
+            return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
         }
-        epoch => {
-            let forgotten = request.forgotten_topics_data.iter();
-            let forgotten = forgotten.flat_map(|topic| {
-                topic
-                    .partitions
-                    .iter()
-                    .map(|index| (topic.topic_id, *index))
-            });
-            let forgotten: Vec<TopicIdPartition> = forgotten.collect();
-            let mut partitions = broker
-                .coordinators
-                .share_partitions
-                .sessions()
-                .update_partitions(group, member, epoch, &named, &forgotten)?;
-            let rotation = usize::try_from(epoch)
-                .unwrap_or(0)
-                .checked_rem(partitions.len())
-                .unwrap_or(0);
-            partitions.rotate_left(rotation);
-            Ok(partitions)
-        }
+
+        let connection = cx.session.share_members(&broker.coordinators);
+        share_partitions.sessions().open(
+            group,
+            member,
+            requested.clone(),
+            connection.connection_id(),
+        )?;
+        connection.add(group, member);
+        return Ok(requested);
     }
+
+    let forgotten = forgotten_partitions(request);
+    let mut partitions = share_partitions
+        .sessions()
+        .update_partitions(group, member, epoch, &requested, &forgotten)?;
+
+    if !partitions.is_empty() {
+        let rotation = usize::try_from(epoch).unwrap_or(0) % partitions.len();
+        partitions.rotate_left(rotation);
+    }
+
+    Ok(partitions)
 }
 
+fn requested_partitions(request: &ShareFetchRequest<'_>) -> Vec<TopicIdPartition> {
+    let mut partitions = Vec::new();
+
+    for topic in &request.topics {
+        for partition in &topic.partitions {
+            partitions.push((topic.topic_id, partition.partition_index));
+        }
+    }
+
+    partitions
+}
+
+fn forgotten_partitions(request: &ShareFetchRequest<'_>) -> Vec<TopicIdPartition> {
+    let mut partitions = Vec::new();
+
+    for topic in &request.forgotten_topics_data {
+        for index in &topic.partitions {
+            partitions.push((topic.topic_id, *index));
+        }
+    }
+
+    partitions
+}
+
+/// Returns the acknowledgements of each partition that has any.
 fn request_acks(
     request: &ShareFetchRequest<'_>,
 ) -> impl Iterator<Item = (TopicIdPartition, Vec<Acknowledgement>)> {
-    let with_words = |partition: &&protocol::messages::share_fetch_request::FetchPartition| {
-        !partition.acknowledgement_batches.is_empty()
-    };
-    request.topics.iter().flat_map(move |topic| {
-        topic.partitions.iter().filter(with_words).map(|partition| {
-            let batches = partition
-                .acknowledgement_batches
-                .iter()
-                .map(|batch| Acknowledgement {
-                    first_offset: batch.first_offset,
-                    last_offset: batch.last_offset,
-                    ack_types: batch.acknowledge_types.clone(),
-                });
-            (
-                (topic.topic_id, partition.partition_index),
-                batches.collect(),
-            )
-        })
+    request.topics.iter().flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .filter(|partition| !partition.acknowledgement_batches.is_empty())
+            .map(|partition| {
+                let tp = (topic.topic_id, partition.partition_index);
+                (tp, partition_acks(partition))
+            })
     })
+}
+
+fn partition_acks(partition: &FetchPartition) -> Vec<Acknowledgement> {
+    let batches = partition.acknowledgement_batches.iter();
+    batches
+        .map(|batch| Acknowledgement {
+            first_offset: batch.first_offset,
+            last_offset: batch.last_offset,
+            ack_types: batch.acknowledge_types.clone(),
+        })
+        .collect()
 }
 
 /// Waits until enough records can be acquired or the deadline passes.
@@ -327,41 +372,35 @@ async fn wait_for_records(
     plan: &ShareFetchPlan,
 ) -> AcquireAttempt {
     let signal = Arc::new(WakeupSignal::default());
-    let _watch = WatchGuard {
+    let watch = WatchGuard {
         targets: &plan.targets,
         signal: &signal,
     };
     let mut remote_reads: Vec<RemoteRead> = Vec::new();
+
     loop {
         // Register for notifications before reading. A change that happens in between is then either seen by the read
         // or triggers a notification.
-        for share_partition in plan
-            .targets
-            .iter()
-            .filter_map(|target| target.share_partition.as_ref().ok())
-        {
-            share_partition
-                .partition
-                .watch(&signal, PartitionEvent::RecordsVisible);
-            share_partition.watch(&signal);
-        }
-        let is_over = broker.context.clock.monotonic() >= plan.deadline;
-        let has_failed = remote_reads
-            .iter()
-            .any(|remote_reads| remote_reads.read.is_err());
+        watch.register();
+
+        let is_expired = broker.context.clock.monotonic() >= plan.deadline;
+        let has_failed = remote_reads.iter().any(|remote| remote.read.is_err());
+
         // The first read from tiered storage is always allowed. More reads may be needed, because another member can
         // acquire the records before a read completes. Allow those until the deadline passes, a read fails or
         // `MAX_REMOTE_READS` is reached.
         let may_read_remote = remote_reads.is_empty()
-            || (remote_reads.len() < MAX_REMOTE_READS && !is_over && !has_failed);
-        let attempt = RecordAcquirer::new(&broker.coordinators, plan, &remote_reads)
-            .acquire(is_over, may_read_remote);
+            || (remote_reads.len() < MAX_REMOTE_READS && !is_expired && !has_failed);
+
+        let acquirer = RecordAcquirer::new(&broker.coordinators, plan, &remote_reads);
+        let attempt = acquirer.acquire(is_expired, may_read_remote);
         if let Some(missing) = attempt.required_remote_read {
             // This attempt acquired no records, so the member holds no locks while it waits for the remote read.
             remote_reads.push(tiered::fetch_remote(broker, caller, plan, missing).await);
             continue;
         }
-        if is_over || attempt.should_respond(plan) {
+
+        if is_expired || attempt.should_respond(plan) {
             if has_failed && attempt.bytes == 0 {
                 tiers::delay_error_response(
                     &broker.replica_manager,
@@ -372,6 +411,7 @@ async fn wait_for_records(
             }
             return attempt;
         }
+
         broker
             .replica_manager
             .wait_for_signal(caller.timers(), &signal, plan.deadline)
@@ -385,12 +425,28 @@ struct WatchGuard<'w> {
     signal: &'w Arc<WakeupSignal>,
 }
 
+impl WatchGuard<'_> {
+    /// Registers the signal with each share partition and with its log.
+    fn register(&self) {
+        for share_partition in self
+            .targets
+            .iter()
+            .flat_map(|target| &target.share_partition)
+        {
+            share_partition
+                .partition
+                .watch(self.signal, PartitionEvent::RecordsVisible);
+            share_partition.watch(self.signal);
+        }
+    }
+}
+
 impl Drop for WatchGuard<'_> {
     fn drop(&mut self) {
         for share_partition in self
             .targets
             .iter()
-            .filter_map(|target| target.share_partition.as_ref().ok())
+            .flat_map(|target| &target.share_partition)
         {
             share_partition.partition.unwatch(self.signal);
             share_partition.unwatch(self.signal);

@@ -1,7 +1,7 @@
 //! ShareGroupHeartbeat. When a group gets partitions that it has never consumed, their state is initialized in the
 //! share coordinator before they are assigned to any member.
 
-use super::{check_member, share_protocol};
+use super::{check_member, share_partition_key, share_protocol};
 use crate::Broker;
 use crate::api::groups::find_coordinator::{CoordinatorType, ensure_internal_topic};
 use crate::api::groups::{run_on_group_detached, unexpected_reply_error};
@@ -15,8 +15,8 @@ use network::Reply;
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use protocol::messages::share_group_heartbeat_response::ShareGroupHeartbeatResponse;
 use protocol::wire::FromApiError;
-use share_coordinator::SharePartitionKey;
 use share_coordinator::coordinator::InitialState;
+use share_coordinator::sessions::TopicIdPartition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::{ApiError, Uuid};
@@ -29,28 +29,29 @@ pub(crate) fn handle(
     if let Err(error) = validate_request(broker, caller, request) {
         return caller.reply_error(request, &error);
     }
+
     let group: Arc<str> = (*request.group_id).into();
-    let (of_node, task_broker) = (caller.with_node_privileges(), Arc::clone(broker));
+    let node_caller = caller.with_node_privileges();
+    let task_broker = Arc::clone(broker);
+
+    let respond = move |outcome| match outcome {
+        Ok(group_coordinator::Reply::ShareHeartbeat(heartbeat)) => {
+            if let Some(initialize) = heartbeat.initialize {
+                let task = initialize_share_state(task_broker, node_caller, group, initialize);
+                tokio::task::spawn_local(task);
+            }
+            heartbeat.response
+        }
+        Ok(_) => ShareGroupHeartbeatResponse::from_error(&unexpected_reply_error()),
+        Err(error) => ShareGroupHeartbeatResponse::from_error(&error),
+    };
+
     run_on_group_detached(
         &broker.coordinators,
         caller,
         &request.group_id,
         |groups, cx, effects| groups.share_heartbeat(cx, request, effects),
-        move |outcome| match outcome {
-            Ok(group_coordinator::Reply::ShareHeartbeat(heartbeat)) => {
-                if let Some(initialize) = heartbeat.initialize {
-                    tokio::task::spawn_local(initialize_share_state(
-                        task_broker,
-                        of_node,
-                        group,
-                        initialize,
-                    ));
-                }
-                heartbeat.response
-            }
-            Ok(_) => ShareGroupHeartbeatResponse::from_error(&unexpected_reply_error()),
-            Err(error) => ShareGroupHeartbeatResponse::from_error(&error),
-        },
+        respond,
     )
 }
 
@@ -62,92 +63,99 @@ fn validate_request(
     share_protocol(&broker.context.quorum.borrow_image())?;
     caller.check(Operation::Read, Resource::group(&request.group_id))?;
     check_member(&request.member_id)?;
-    let mut topics = request.subscribed_topic_names.iter().flatten();
-    topics.try_for_each(|topic| caller.check(Operation::Describe, Resource::topic(topic)))
+
+    for topic in request.subscribed_topic_names.iter().flatten() {
+        caller.check(Operation::Describe, Resource::topic(topic))?;
+    }
+
+    Ok(())
 }
 
 /// Initializes the partitions' state in the share coordinator and reports the outcomes to the group.
 pub(super) async fn initialize_share_state(
     broker: Arc<Broker>,
-    of_node: Caller,
+    node_caller: Caller,
     group: Arc<str>,
     initialize: InitializeStateRequest,
 ) {
-    let mut outcomes: [BTreeMap<Uuid, BTreeSet<i32>>; 2] = Default::default();
-    for (tp, outcome) in initialize_states(&broker, &of_node, &group, initialize).await {
-        if let Err(error) = &outcome {
-            tracing::warn!(%group, topic = %tp.0, partition = tp.1, %error, "failed to initialize partition state for a share group");
+    let outcomes = initialize_states(&broker, &node_caller, &group, initialize).await;
+
+    for ((topic, partition), outcome) in &outcomes {
+        if let Err(error) = outcome {
+            tracing::warn!(
+                %group,
+                %topic,
+                partition = *partition,
+                %error,
+                "failed to initialize partition state for a share group"
+            );
         }
-        outcomes[usize::from(outcome.is_ok())]
-            .entry(tp.0)
-            .or_default()
-            .insert(tp.1);
     }
+
     report_initialized(&broker, &group, &outcomes);
 }
 
-/// Tells the group coordinator which partitions now have share state. `outcomes[0]` lists the partitions whose
-/// initialization failed, and `outcomes[1]` lists those that were initialized.
+/// Tells the group coordinator which partitions now have share state, and which have failed to get it.
 pub(super) fn report_initialized(
     broker: &Broker,
     group: &str,
-    outcomes: &[BTreeMap<Uuid, BTreeSet<i32>>; 2],
+    outcomes: &[(TopicIdPartition, Result<(), ApiError>)],
 ) {
     let Ok(index) = GroupCoordinator::partition_for(&broker.context.image(), group) else {
         return;
     };
-    for (topics, is_initialized) in outcomes
-        .iter()
-        .zip([false, true])
-        .filter(|(topics, _)| !topics.is_empty())
-    {
-        broker
-            .coordinators
-            .groups
-            .run_operation(index, |groups, now, effects| {
-                groups.on_share_state_initialized(now, group, topics, is_initialized, effects)
-            });
+
+    let mut failed: BTreeMap<Uuid, BTreeSet<i32>> = BTreeMap::new();
+    let mut initialized: BTreeMap<Uuid, BTreeSet<i32>> = BTreeMap::new();
+    for ((topic, partition), outcome) in outcomes {
+        let topics = match outcome {
+            Ok(()) => &mut initialized,
+            Err(_) => &mut failed,
+        };
+        topics.entry(*topic).or_default().insert(*partition);
+    }
+
+    let coordinator = &broker.coordinators.groups;
+    for (topics, is_initialized) in [(&failed, false), (&initialized, true)] {
+        if topics.is_empty() {
+            continue;
+        }
+
+        coordinator.run_operation(index, |groups, now, effects| {
+            groups.on_share_state_initialized(now, group, topics, is_initialized, effects)
+        });
     }
 }
 
 /// Asks the share coordinator to initialize these states, and returns the outcome of each.
 pub(super) async fn initialize_states(
     broker: &Arc<Broker>,
-    of_node: &Caller,
+    node_caller: &Caller,
     group: &Arc<str>,
     initialize: InitializeStateRequest,
-) -> Vec<(
-    share_coordinator::sessions::TopicIdPartition,
-    Result<(), ApiError>,
-)> {
-    let InitializeStateRequest {
-        state_epoch,
-        topics,
-        replaces_existing,
-    } = initialize;
-    let partitions = topics
-        .into_iter()
-        .flat_map(|(topic, starts)| starts.into_iter().map(move |start| (topic, start)));
-    let created = ensure_internal_topic(broker, CoordinatorType::Share, of_node).await;
+) -> Vec<(TopicIdPartition, Result<(), ApiError>)> {
+    let state_topic = ensure_internal_topic(broker, CoordinatorType::Share, node_caller).await;
+
     let mut outcomes = Vec::new();
-    for (topic, (partition, start)) in partitions {
-        let key = SharePartitionKey {
-            group: Arc::clone(group),
-            topic,
-            partition,
-        };
-        let request = ShareStateRequest::Initialize(InitialState {
-            state_epoch,
-            start,
-            replaces_existing,
-        });
-        let outcome = match &created {
-            Ok(()) => persister::send_with_retry(&broker.coordinators, &key, &request)
-                .await
-                .map(drop),
-            Err(error) => Err(error.clone()),
-        };
-        outcomes.push(((topic, partition), outcome));
+    for (topic, start_offsets) in initialize.topics {
+        for (partition, start) in start_offsets {
+            let tp = (topic, partition);
+            if let Err(error) = &state_topic {
+                outcomes.push((tp, Err(error.clone())));
+                continue;
+            }
+
+            let key = share_partition_key(group, tp);
+            let request = ShareStateRequest::Initialize(InitialState {
+                state_epoch: initialize.state_epoch,
+                start,
+                replaces_existing: initialize.replaces_existing,
+            });
+
+            let reply = persister::send_with_retry(&broker.coordinators, &key, &request).await;
+            outcomes.push((tp, reply.map(drop)));
+        }
     }
+
     outcomes
 }

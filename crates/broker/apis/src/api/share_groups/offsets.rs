@@ -5,8 +5,8 @@
 mod end_offsets;
 
 use super::heartbeat::{initialize_states, report_initialized};
-use super::share_protocol;
 use super::states::summary_request;
+use super::{share_partition_key, share_protocol};
 use crate::Broker;
 use crate::api::groups::{await_submitted_reply, unexpected_reply_error};
 use crate::request::caller::Caller;
@@ -18,6 +18,7 @@ use coordinator_runtime::share_partitions::persister;
 use coordinator_runtime::share_partitions::persister::ShareStateRequest;
 use group_coordinator::share::PartitionsByTopicId;
 use group_coordinator::{GroupShardState, RequestContext};
+use metadata::{MetadataImage, TopicImage};
 use network::Reply;
 use protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestTopic,
@@ -32,6 +33,7 @@ use protocol::messages::delete_share_group_offsets_response::{
 };
 use protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
+    DescribeShareGroupOffsetsRequestTopic,
 };
 use protocol::messages::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponse, DescribeShareGroupOffsetsResponseGroup as Group,
@@ -39,10 +41,11 @@ use protocol::messages::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponseTopic as Topic,
 };
 use protocol::wire::FromApiError;
-use share_coordinator::coordinator::Reply as Said;
-use share_coordinator::{SharePartitionKey, ShareStateSummary};
+use share_coordinator::ShareStateSummary;
+use share_coordinator::coordinator::Reply as ShareCoordinatorReply;
+use share_coordinator::sessions::TopicIdPartition;
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{ApiError, ErrorCode, Uuid};
 
@@ -53,27 +56,37 @@ async fn run_on_group(
     group: &str,
     decide: impl FnOnce(&mut GroupShardState, RequestContext<'_>, &mut Effects<GroupShardState>),
 ) -> Result<group_coordinator::Reply, ApiError> {
-    let submitted =
-        GroupCoordinator::partition_for(&broker.context.image(), group).and_then(|index| {
-            broker
-                .coordinators
-                .groups
-                .submit(index, |groups, now, ticket, effects| {
-                    decide(groups, caller.group_request_context(now, ticket), effects)
-                })
-        });
+    let index = GroupCoordinator::partition_for(&broker.context.image(), group);
+    let submitted = index.and_then(|index| {
+        broker
+            .coordinators
+            .groups
+            .submit(index, |groups, now, ticket, effects| {
+                decide(groups, caller.group_request_context(now, ticket), effects)
+            })
+    });
+
     await_submitted_reply(submitted).await
 }
 
-fn check_id(group: &str) -> Result<(), ApiError> {
+/// Checks that share groups are enabled, that the caller may perform `operation` on the group, and that it has an ID.
+fn check_group_change(
+    broker: &Broker,
+    caller: &Caller,
+    operation: Operation,
+    group: &str,
+) -> Result<(), ApiError> {
+    share_protocol(&broker.context.quorum.borrow_image())?;
+    caller.check(operation, Resource::group(group))?;
+
     if group.is_empty() {
-        Err(ApiError::new(
+        return Err(ApiError::new(
             ErrorCode::InvalidGroupId,
             "the group ID must not be empty",
-        ))
-    } else {
-        Ok(())
+        ));
     }
+
+    Ok(())
 }
 
 /// Returns the error's message, unless it is empty.
@@ -86,28 +99,28 @@ pub(crate) fn describe(
     caller: &Caller,
     request: DescribeShareGroupOffsetsRequest<'_>,
 ) -> Reply {
-    let (broker, caller, request) = (Arc::clone(broker), caller.clone(), request.into_owned());
+    let broker = Arc::clone(broker);
+    let caller = caller.clone();
+    let request = request.into_owned();
+
     Reply::Deferred(Box::pin(async move {
         let mut groups = Vec::with_capacity(request.groups.len());
         for group in request.groups {
-            let group_id = group.group_id.clone();
-            groups.push(match describe_group(&broker, &caller, group).await {
-                Ok(topics) => Group {
-                    group_id,
-                    topics,
-                    ..Group::default()
-                },
+            let mut result = Group {
+                group_id: group.group_id.clone(),
+                ..Group::default()
+            };
+
+            match describe_group(&broker, &caller, group).await {
+                Ok(topics) => result.topics = topics,
                 Err(error) => {
-                    let (error_code, error_message) = (error.code.code(), error_message(&error));
-                    Group {
-                        group_id,
-                        error_code,
-                        error_message,
-                        ..Group::default()
-                    }
+                    result.error_code = error.code.code();
+                    result.error_message = error_message(&error);
                 }
-            });
+            }
+            groups.push(result);
         }
+
         caller.encode_delayed(&DescribeShareGroupOffsetsResponse {
             groups,
             ..DescribeShareGroupOffsetsResponse::default()
@@ -115,84 +128,126 @@ pub(crate) fn describe(
     }))
 }
 
+/// Returns a group's start offset and lag in the requested partitions, or in all of its partitions if none are listed.
 async fn describe_group(
     broker: &Arc<Broker>,
     caller: &Caller,
     requested_group: DescribeShareGroupOffsetsRequestGroup<'static>,
 ) -> Result<Vec<Topic<'static>>, ApiError> {
-    let wordless = |error: ApiError| ApiError::new(error.code, "");
-    share_protocol(&broker.context.image()).map_err(wordless)?;
+    let group: Arc<str> = (*requested_group.group_id).into();
+    let without_message = |error: ApiError| ApiError::new(error.code, "");
+    share_protocol(&broker.context.image()).map_err(without_message)?;
     caller
-        .check(
-            Operation::Describe,
-            Resource::group(&requested_group.group_id),
-        )
-        .map_err(wordless)?;
+        .check(Operation::Describe, Resource::group(&group))
+        .map_err(without_message)?;
+
     let image = broker.context.image();
-    let (mut partitions_by_topic, mut others) = (PartitionsByTopicId::new(), Vec::new());
-    match requested_group.topics {
-        None => {
-            let reply = run_on_group(
-                broker,
-                caller,
-                &requested_group.group_id,
-                |groups, cx, effects| {
-                    groups.list_share_partitions(cx, &requested_group.group_id, effects);
-                },
-            );
-            let group_coordinator::Reply::SharePartitions(known) = reply.await? else {
-                return Err(unexpected_reply_error());
-            };
-            let is_seen = |topic: &(String, _)| {
-                caller.is_authorized(Operation::Describe, Resource::topic(&topic.0))
-            };
-            partitions_by_topic.extend(
-                known
-                    .into_iter()
-                    .filter(|(id, topic)| image.topics().by_id(*id).is_some() && is_seen(topic)),
-            );
-        }
-        Some(topics) => {
-            for topic in topics {
-                let denied = caller
-                    .check(Operation::Describe, Resource::topic(&topic.topic_name))
-                    .err();
-                match image
-                    .topics()
-                    .by_name(&topic.topic_name)
-                    .filter(|_| denied.is_none())
-                {
-                    Some(found) => {
-                        partitions_by_topic.insert(
-                            found.id(),
-                            (
-                                topic.topic_name.into_owned(),
-                                topic.partitions.into_iter().collect(),
-                            ),
-                        );
-                    }
-                    None => others.push(unavailable_topic_result(
-                        topic.topic_name,
-                        &topic.partitions,
-                        denied.as_ref(),
-                    )),
-                }
-            }
+    let (partitions_by_topic, unavailable_topics) = match requested_group.topics {
+        Some(topics) => resolve_topics(caller, &image, topics),
+        None => (
+            list_partitions(broker, caller, &image, &group).await?,
+            Vec::new(),
+        ),
+    };
+
+    let request = summary_request(&requested_group.unknown_tags);
+    let summaries = read_summaries(broker, &group, &partitions_by_topic, &request).await?;
+    let latest = end_offsets::fetch_latest_offsets(
+        &broker.replica_manager,
+        caller.timers(),
+        &partitions_by_topic,
+        |tp| summaries.get(&tp).is_some_and(can_compute_lag),
+    )
+    .await;
+
+    let mut topics = Vec::new();
+    for (topic_id, (name, indexes)) in partitions_by_topic {
+        let partitions = indexes.into_iter().map(|index| {
+            let tp = (topic_id, index);
+            describe_partition_offset(index, summaries.get(&tp), latest.get(&tp))
+        });
+
+        topics.push(Topic {
+            topic_id,
+            topic_name: Cow::Owned(name),
+            partitions: partitions.collect(),
+            ..Topic::default()
+        });
+    }
+
+    topics.extend(unavailable_topics);
+    Ok(topics)
+}
+
+/// Looks up the requested topics. Returns the partitions to describe, and the results for the topics that do not exist
+/// or that the caller may not describe.
+fn resolve_topics(
+    caller: &Caller,
+    image: &MetadataImage,
+    topics: Vec<DescribeShareGroupOffsetsRequestTopic<'static>>,
+) -> (PartitionsByTopicId, Vec<Topic<'static>>) {
+    let mut partitions_by_topic = PartitionsByTopicId::new();
+    let mut unavailable_topics = Vec::new();
+
+    for requested in topics {
+        let name = requested.topic_name;
+        let denial = caller
+            .check(Operation::Describe, Resource::topic(&name))
+            .err();
+
+        if denial.is_none()
+            && let Some(topic) = image.topics().by_name(&name)
+        {
+            let indexes = requested.partitions.into_iter().collect();
+            partitions_by_topic.insert(topic.id(), (name.into_owned(), indexes));
+        } else {
+            let result = unavailable_topic_result(name, &requested.partitions, denial.as_ref());
+            unavailable_topics.push(result);
         }
     }
-    let group: Arc<str> = (*requested_group.group_id).into();
-    let request = summary_request(&requested_group.unknown_tags);
-    let mut summaries: BTreeMap<(Uuid, i32), ShareStateSummary> = BTreeMap::new();
-    for (topic, (_, partitions)) in &partitions_by_topic {
-        for partition in partitions {
-            let key = SharePartitionKey {
-                group: Arc::clone(&group),
-                topic: *topic,
-                partition: *partition,
-            };
-            match persister::send_with_retry(&broker.coordinators, &key, &request).await {
-                Ok(Said::Summary(summary)) => {
-                    summaries.insert((*topic, *partition), summary);
+
+    (partitions_by_topic, unavailable_topics)
+}
+
+/// Returns the partitions for which the group has state, except in deleted topics and those hidden from the caller.
+async fn list_partitions(
+    broker: &Broker,
+    caller: &Caller,
+    image: &MetadataImage,
+    group: &str,
+) -> Result<PartitionsByTopicId, ApiError> {
+    let reply = run_on_group(broker, caller, group, |groups, cx, effects| {
+        groups.list_share_partitions(cx, group, effects);
+    });
+    let group_coordinator::Reply::SharePartitions(mut partitions_by_topic) = reply.await? else {
+        return Err(unexpected_reply_error());
+    };
+
+    partitions_by_topic.retain(|id, (name, _)| {
+        let exists = image.topics().by_id(*id).is_some();
+        exists && caller.is_authorized(Operation::Describe, Resource::topic(name))
+    });
+
+    Ok(partitions_by_topic)
+}
+
+/// Reads each partition's state summary from the share coordinator. Omits the partitions for which that fails.
+async fn read_summaries(
+    broker: &Broker,
+    group: &Arc<str>,
+    partitions_by_topic: &PartitionsByTopicId,
+    request: &ShareStateRequest,
+) -> Result<BTreeMap<TopicIdPartition, ShareStateSummary>, ApiError> {
+    let mut summaries = BTreeMap::new();
+
+    for (&topic_id, (_, indexes)) in partitions_by_topic {
+        for &index in indexes {
+            let tp = (topic_id, index);
+            let key = share_partition_key(group, tp);
+
+            match persister::send_with_retry(&broker.coordinators, &key, request).await {
+                Ok(ShareCoordinatorReply::Summary(summary)) => {
+                    summaries.insert(tp, summary);
                 }
                 Ok(_) => return Err(unexpected_reply_error()),
                 Err(error) => {
@@ -201,70 +256,50 @@ async fn describe_group(
             }
         }
     }
-    let latest = end_offsets::fetch_latest_offsets(
-        &broker.replica_manager,
-        caller.timers(),
-        &partitions_by_topic,
-        |tp| summaries.get(&tp).is_some_and(is_counted),
-    )
-    .await;
-    let topics = partitions_by_topic
-        .into_iter()
-        .map(|(topic_id, (name, partitions))| {
-            let partitions = partitions.into_iter().map(|index| {
-                let tp = (topic_id, index);
-                describe_partition_offset(index, summaries.get(&tp), latest.get(&tp))
-            });
-            let (topic_name, partitions) = (Cow::Owned(name), partitions.collect());
-            Topic {
-                topic_id,
-                topic_name,
-                partitions,
-                ..Topic::default()
-            }
-        });
-    Ok(topics.chain(others).collect())
+
+    Ok(summaries)
 }
 
 /// Returns whether the summary has enough information to compute the lag.
-fn is_counted(summary: &ShareStateSummary) -> bool {
+fn can_compute_lag(summary: &ShareStateSummary) -> bool {
     summary.start >= 0 && summary.complete_count >= 0
 }
 
+/// Returns one partition's start offset and lag, each of which is -1 if it is unknown. `latest` is the log's latest
+/// offset, if it was looked up.
 fn describe_partition_offset(
     index: i32,
     summary: Option<&ShareStateSummary>,
     latest: Option<&Result<i64, ErrorCode>>,
 ) -> Partition<'static> {
-    let nowhere = Partition {
+    let mut result = Partition {
         partition_index: index,
         start_offset: -1,
         lag: -1,
         ..Partition::default()
     };
     let Some(summary) = summary else {
-        return nowhere;
+        return result;
     };
-    let found = Partition {
-        start_offset: summary.start,
-        leader_epoch: summary.leader_epoch,
-        ..nowhere
-    };
-    match latest.filter(|_| is_counted(summary)) {
-        None => found,
+
+    result.start_offset = summary.start;
+    result.leader_epoch = summary.leader_epoch;
+    if !can_compute_lag(summary) {
+        return result;
+    }
+
+    match latest {
+        None => result,
         Some(Ok(end)) => Partition {
             lag: (end - summary.start).saturating_sub(i64::from(summary.complete_count)),
-            ..found
+            ..result
         },
-        Some(Err(code)) => {
-            let (error_code, error_message) = (code.code(), Some(Cow::Borrowed(code.name())));
-            Partition {
-                partition_index: index,
-                error_code,
-                error_message,
-                ..Partition::default()
-            }
-        }
+        Some(Err(code)) => Partition {
+            partition_index: index,
+            error_code: code.code(),
+            error_message: Some(Cow::Borrowed(code.name())),
+            ..Partition::default()
+        },
     }
 }
 
@@ -282,6 +317,7 @@ fn unavailable_topic_result(
         error_message: denied.map(|error| Cow::Borrowed(error.code.name())),
         ..Partition::default()
     });
+
     Topic {
         topic_name,
         topic_id: Uuid::ZERO,
@@ -295,53 +331,36 @@ pub(crate) fn alter(
     caller: &Caller,
     request: AlterShareGroupOffsetsRequest<'_>,
 ) -> Reply {
-    let checked = share_protocol(&broker.context.quorum.borrow_image())
-        .and_then(|()| caller.check(Operation::Read, Resource::group(&request.group_id)))
-        .and_then(|()| check_id(&request.group_id));
-    if let Err(error) = checked {
+    if let Err(error) = check_group_change(broker, caller, Operation::Read, &request.group_id) {
         return caller.reply_error(&request, &error);
     }
-    let (broker, caller, request) = (Arc::clone(broker), caller.clone(), request.into_owned());
+
+    let broker = Arc::clone(broker);
+    let caller = caller.clone();
+    let request = request.into_owned();
     Reply::Deferred(Box::pin(async move {
-        let response = alter_offsets(&broker, &caller, request).await;
-        caller.encode_delayed(
-            &response.unwrap_or_else(|error| AlterShareGroupOffsetsResponse::from_error(&error)),
-        )
+        let response = match alter_offsets(&broker, &caller, request).await {
+            Ok(response) => response,
+            Err(error) => AlterShareGroupOffsetsResponse::from_error(&error),
+        };
+        caller.encode_delayed(&response)
     }))
 }
 
+/// Resets the start offsets: first in the group coordinator, and then in the share coordinator.
 async fn alter_offsets(
     broker: &Arc<Broker>,
     caller: &Caller,
     request: AlterShareGroupOffsetsRequest<'static>,
 ) -> Result<AlterShareGroupOffsetsResponse<'static>, ApiError> {
-    let (image, mut topics, mut responses) = (broker.context.image(), Vec::new(), Vec::new());
+    let image = broker.context.image();
+    let mut topics = Vec::new();
+    let mut responses = Vec::new();
+
     for topic in request.topics {
-        let found = image.topics().by_name(&topic.topic_name);
-        let unknown = || {
-            ApiError::new(
-                ErrorCode::UnknownTopicOrPartition,
-                format!("topic {} does not exist", topic.topic_name),
-            )
-        };
-        let checked = caller.check(Operation::Read, Resource::topic(&topic.topic_name));
-        let checked = checked.and_then(|()| {
-            share_coordinator::check_offsets(topic.partitions.iter().map(|one| one.start_offset))
-        });
-        match checked.and_then(|()| found.map(drop).ok_or_else(unknown)) {
+        match check_topic_to_alter(caller, &image, &topic) {
             Ok(()) => topics.push(topic),
-            Err(error) => {
-                let partitions = topic
-                    .partitions
-                    .iter()
-                    .map(|one| alter_result(one.partition_index, Some(&error)));
-                responses.push(AlterShareGroupOffsetsResponseTopic {
-                    partitions: partitions.collect(),
-                    topic_id: found.map_or(Uuid::ZERO, metadata::TopicImage::id),
-                    topic_name: topic.topic_name,
-                    ..AlterShareGroupOffsetsResponseTopic::default()
-                });
-            }
+            Err(error) => responses.push(rejected_topic_result(&image, topic, &error)),
         }
     }
 
@@ -354,40 +373,87 @@ async fn alter_offsets(
     let reply = run_on_group(broker, caller, &request.group_id, |groups, cx, effects| {
         groups.alter_share_offsets(cx, &request.group_id, &topics, effects);
     });
-    let group_coordinator::Reply::AlterShareOffsets(mut done) = reply.await? else {
+    let group_coordinator::Reply::AlterShareOffsets(mut altered) = reply.await? else {
         return Err(unexpected_reply_error());
     };
-    let group: Arc<str> = (*request.group_id).into();
-    if !done.initialize.topics.is_empty() {
-        let mut outcomes: [BTreeMap<Uuid, BTreeSet<i32>>; 2] = Default::default();
-        for ((topic, index), outcome) in initialize_states(
-            broker,
-            &caller.with_node_privileges(),
-            &group,
-            done.initialize,
-        )
-        .await
-        {
-            outcomes[usize::from(outcome.is_ok())]
-                .entry(topic)
-                .or_default()
-                .insert(index);
-            let Err(error) = outcome else { continue };
-            let mut of_topic = done.topics.iter_mut().filter(|one| one.topic_id == topic);
-            let partitions = of_topic
-                .next()
-                .into_iter()
-                .flat_map(|one| &mut one.partitions);
-            let failed = partitions.filter(|one| one.partition_index == index);
-            failed.for_each(|one| *one = alter_result(index, Some(&error)));
+
+    if !altered.initialize.topics.is_empty() {
+        let group: Arc<str> = (*request.group_id).into();
+        let node_caller = caller.with_node_privileges();
+        let outcomes = initialize_states(broker, &node_caller, &group, altered.initialize).await;
+
+        for (tp, outcome) in &outcomes {
+            if let Err(error) = outcome {
+                set_partition_error(&mut altered.topics, *tp, error);
+            }
         }
         report_initialized(broker, &group, &outcomes);
     }
-    responses.extend(done.topics);
+
+    responses.extend(altered.topics);
     Ok(AlterShareGroupOffsetsResponse {
         responses,
         ..AlterShareGroupOffsetsResponse::default()
     })
+}
+
+/// Checks that the caller may read the topic, that the new offsets are in range, and that the topic exists.
+fn check_topic_to_alter(
+    caller: &Caller,
+    image: &MetadataImage,
+    topic: &AlterShareGroupOffsetsRequestTopic<'_>,
+) -> Result<(), ApiError> {
+    caller.check(Operation::Read, Resource::topic(&topic.topic_name))?;
+
+    let start_offsets = topic
+        .partitions
+        .iter()
+        .map(|partition| partition.start_offset);
+    share_coordinator::check_offsets(start_offsets)?;
+
+    if image.topics().by_name(&topic.topic_name).is_none() {
+        let reason = format!("topic {} does not exist", topic.topic_name);
+        return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, reason));
+    }
+
+    Ok(())
+}
+
+/// Returns a result in which every requested partition of the topic has `error`.
+fn rejected_topic_result(
+    image: &MetadataImage,
+    requested: AlterShareGroupOffsetsRequestTopic<'static>,
+    error: &ApiError,
+) -> AlterShareGroupOffsetsResponseTopic<'static> {
+    let topic = image.topics().by_name(&requested.topic_name);
+    let partitions = requested
+        .partitions
+        .iter()
+        .map(|partition| alter_result(partition.partition_index, Some(error)));
+
+    AlterShareGroupOffsetsResponseTopic {
+        partitions: partitions.collect(),
+        topic_id: topic.map_or(Uuid::ZERO, TopicImage::id),
+        topic_name: requested.topic_name,
+        ..AlterShareGroupOffsetsResponseTopic::default()
+    }
+}
+
+/// Replaces a partition's results in the first entry of its topic with `error`.
+fn set_partition_error(
+    topics: &mut [AlterShareGroupOffsetsResponseTopic<'static>],
+    (topic_id, index): TopicIdPartition,
+    error: &ApiError,
+) {
+    let Some(topic) = topics.iter_mut().find(|topic| topic.topic_id == topic_id) else {
+        return;
+    };
+
+    for result in &mut topic.partitions {
+        if result.partition_index == index {
+            *result = alter_result(index, Some(error));
+        }
+    }
 }
 
 fn describe_start_offsets(
@@ -397,7 +463,12 @@ fn describe_start_offsets(
     let offsets = topics.iter().flat_map(|topic| {
         let name = &topic.topic_name;
         let partitions = topic.partitions.iter();
-        partitions.map(move |one| format!("{name}-{} to {}", one.partition_index, one.start_offset))
+        partitions.map(move |partition| {
+            format!(
+                "{name}-{} to {}",
+                partition.partition_index, partition.start_offset
+            )
+        })
     });
 
     format!(
@@ -424,54 +495,61 @@ pub(crate) fn delete(
     caller: &Caller,
     request: DeleteShareGroupOffsetsRequest<'_>,
 ) -> Reply {
-    let checked = share_protocol(&broker.context.quorum.borrow_image())
-        .and_then(|()| caller.check(Operation::Delete, Resource::group(&request.group_id)))
-        .and_then(|()| check_id(&request.group_id));
-    if let Err(error) = checked {
+    if let Err(error) = check_group_change(broker, caller, Operation::Delete, &request.group_id) {
         return caller.reply_error(&request, &error);
     }
-    let (broker, caller, request) = (Arc::clone(broker), caller.clone(), request.into_owned());
+
+    let broker = Arc::clone(broker);
+    let caller = caller.clone();
+    let request = request.into_owned();
     Reply::Deferred(Box::pin(async move {
-        let response = delete_offsets(&broker, &caller, &request).await;
-        caller.encode_delayed(
-            &response.unwrap_or_else(|error| DeleteShareGroupOffsetsResponse::from_error(&error)),
-        )
+        let response = match delete_offsets(&broker, &caller, &request).await {
+            Ok(response) => response,
+            Err(error) => DeleteShareGroupOffsetsResponse::from_error(&error),
+        };
+        caller.encode_delayed(&response)
     }))
 }
 
+/// Deletes the group's state for those of the requested topics that the caller may read.
 async fn delete_offsets(
     broker: &Arc<Broker>,
     caller: &Caller,
     request: &DeleteShareGroupOffsetsRequest<'_>,
 ) -> Result<DeleteShareGroupOffsetsResponse<'static>, ApiError> {
-    let (mut topics, mut responses) = (Vec::new(), Vec::new());
+    let mut topics = Vec::new();
+    let mut responses = Vec::new();
+
     for topic in &request.topics {
-        match caller.check(Operation::Read, Resource::topic(&topic.topic_name)) {
-            Ok(()) => topics.push(&*topic.topic_name),
-            Err(error) => responses.push(topic_deletion_result(
-                &topic.topic_name,
-                Uuid::ZERO,
-                Some(&error),
-            )),
+        let name = &*topic.topic_name;
+        match caller.check(Operation::Read, Resource::topic(name)) {
+            Ok(()) => topics.push(name),
+            Err(error) => responses.push(topic_deletion_result(name, Uuid::ZERO, Some(&error))),
         }
     }
+
     let reply = run_on_group(broker, caller, &request.group_id, |groups, cx, effects| {
         groups.delete_share_offsets(cx, &request.group_id, &topics, effects);
     });
-    let group_coordinator::Reply::ShareDeleted(found) = reply.await? else {
+    let group_coordinator::Reply::ShareDeleted(deletion) = reply.await? else {
         return Err(unexpected_reply_error());
     };
-    responses.extend(
-        found
-            .unknown
-            .iter()
-            .map(|(name, error)| topic_deletion_result(name, Uuid::ZERO, Some(error))),
-    );
-    let group: Arc<str> = (*request.group_id).into();
-    for (topic, outcome) in delete_group_state(broker, &group, &found.topics).await {
-        let name = found.topics.get(&topic).map_or("", |(name, _)| name);
-        responses.push(topic_deletion_result(name, topic, outcome.as_ref().err()));
+
+    for (name, error) in &deletion.unknown {
+        responses.push(topic_deletion_result(name, Uuid::ZERO, Some(error)));
     }
+
+    let group: Arc<str> = (*request.group_id).into();
+    let outcomes = delete_group_state(broker, &group, &deletion.topics).await;
+    for (topic_id, outcome) in outcomes {
+        let name = deletion.topics.get(&topic_id).map_or("", |(name, _)| name);
+        responses.push(topic_deletion_result(
+            name,
+            topic_id,
+            outcome.as_ref().err(),
+        ));
+    }
+
     Ok(DeleteShareGroupOffsetsResponse {
         responses,
         ..DeleteShareGroupOffsetsResponse::default()
@@ -486,29 +564,27 @@ pub(crate) async fn delete_group_state(
     partitions_by_topic: &PartitionsByTopicId,
 ) -> Vec<(Uuid, Result<(), ApiError>)> {
     let mut outcomes = Vec::with_capacity(partitions_by_topic.len());
-    for (topic, (_, partitions)) in partitions_by_topic {
+    let mut deleted_ids = Vec::new();
+
+    for (&topic_id, (_, indexes)) in partitions_by_topic {
+        // Try every partition, and keep the first error.
         let mut outcome = Ok(());
-        for partition in partitions {
-            let key = SharePartitionKey {
-                group: Arc::clone(group),
-                topic: *topic,
-                partition: *partition,
-            };
-            let deleted =
+        for &index in indexes {
+            let key = share_partition_key(group, (topic_id, index));
+            let reply =
                 persister::send_with_retry(&broker.coordinators, &key, &ShareStateRequest::Delete)
-                    .await
-                    .map(drop);
-            outcome = outcome.and(deleted);
+                    .await;
+            outcome = outcome.and(reply.map(drop));
         }
-        outcomes.push((*topic, outcome));
+
+        if outcome.is_ok() {
+            deleted_ids.push(topic_id);
+        }
+        outcomes.push((topic_id, outcome));
     }
-    let deleted_ids: Vec<Uuid> = outcomes
-        .iter()
-        .filter(|(_, outcome)| outcome.is_ok())
-        .map(|(topic, _)| *topic)
-        .collect();
-    if let Ok(index) = GroupCoordinator::partition_for(&broker.context.image(), group).map_err(drop)
-        && !deleted_ids.is_empty()
+
+    if !deleted_ids.is_empty()
+        && let Ok(index) = GroupCoordinator::partition_for(&broker.context.image(), group)
     {
         broker
             .coordinators
@@ -517,6 +593,7 @@ pub(crate) async fn delete_group_state(
                 groups.on_share_state_deleted(now, group, &deleted_ids, effects)
             });
     }
+
     outcomes
 }
 

@@ -2,6 +2,7 @@
 
 use super::tiered::RemoteRead;
 use super::{ShareFetchPlan, ShareFetchTarget};
+use crate::api::share_groups::NO_WAKEUP;
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::share_partitions::HostedSharePartition;
 use partition::partition::{ReadOutcome, ReadRequest};
@@ -44,34 +45,36 @@ impl BatchSource {
         }
     }
 
-    /// Reads into `buffer`, starting `at` bytes into the source. Returns the number of bytes read.
-    pub(super) fn read_at(&self, at: usize, buffer: &mut [u8]) -> Result<usize, ApiError> {
+    /// Reads into `buffer`, starting `position` bytes into the source. Returns the number of bytes read.
+    pub(super) fn read_at(&self, position: usize, buffer: &mut [u8]) -> Result<usize, ApiError> {
         match self {
             BatchSource::Local(slice) => slice
                 .file
-                .read_at(buffer, slice.position + at as u64)
+                .read_at(buffer, slice.position + position as u64)
                 .map_err(|error| {
                     ApiError::new(
                         ErrorCode::KafkaStorageError,
                         format!("failed to read the log segment: {error}"),
                     )
                 }),
-            BatchSource::Remote { records, start, .. } => Ok(records.read_at(start + at, buffer)),
+            BatchSource::Remote { records, start, .. } => {
+                Ok(records.read_at(start + position, buffer))
+            }
         }
     }
 
     /// Returns a subrange of the source.
-    fn subrange(&self, at: usize, len: usize) -> BatchSource {
+    fn subrange(&self, position: usize, len: usize) -> BatchSource {
         match self {
             BatchSource::Local(slice) => BatchSource::Local(SegmentSlice {
                 file: slice.file.clone(),
-                position: slice.position + at as u64,
+                position: slice.position + position as u64,
                 len,
                 ..*slice
             }),
             BatchSource::Remote { records, start, .. } => BatchSource::Remote {
                 records: records.clone(),
-                start: start + at,
+                start: start + position,
                 len,
             },
         }
@@ -84,6 +87,15 @@ pub(super) struct AcquiredBatches {
     pub(super) acquired: Vec<AcquiredRange>,
 }
 
+impl AcquiredBatches {
+    fn record_count(&self) -> i64 {
+        self.acquired
+            .iter()
+            .map(|range| range.last_offset - range.first_offset + 1)
+            .sum()
+    }
+}
+
 /// The result of one pass over a member's partitions.
 pub(super) struct AcquireAttempt {
     /// One outcome per partition, in plan order.
@@ -94,22 +106,29 @@ pub(super) struct AcquireAttempt {
 }
 
 impl AcquireAttempt {
+    /// Returns whether the fetch has no reason to wait any longer.
     pub(super) fn should_respond(&self, plan: &ShareFetchPlan) -> bool {
-        // An error for a deleted topic does not complete the fetch early. Otherwise the member would poll the deleted
-        // topic in a tight loop.
-        let errors = || {
-            self.outcomes
-                .iter()
-                .filter_map(|outcome| Some(outcome.as_ref().err()?.code))
-        };
-        let is_lasting = |code| {
-            matches!(
-                code,
-                ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition
-            )
-        };
-        let is_urgent = errors().count() == plan.targets.len() || !errors().all(is_lasting);
-        is_urgent || plan.acquire_request.records_max <= 0 || self.bytes >= plan.bytes_min.max(1)
+        let mut unknown_partition_count = 0;
+        for error in self
+            .outcomes
+            .iter()
+            .filter_map(|outcome| outcome.as_ref().err())
+        {
+            match error.code {
+                // An error for a deleted topic does not complete the fetch early. Otherwise the member would poll the
+                // deleted topic in a tight loop.
+                ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition => {
+                    unknown_partition_count += 1
+                }
+                _ => return true,
+            }
+        }
+
+        let has_nothing_to_read = unknown_partition_count == plan.targets.len();
+        let wants_no_records = plan.acquire_request.records_max <= 0;
+        let has_enough_bytes = self.bytes >= plan.bytes_min.max(1);
+
+        has_nothing_to_read || wants_no_records || has_enough_bytes
     }
 }
 
@@ -143,94 +162,102 @@ impl<'a> RecordAcquirer<'a> {
     }
 
     /// Acquires records for the member from each of its partitions.
-    /// `is_over` means that the request's wait time has expired. Before then, nothing is acquired unless `min_bytes`
+    /// `is_expired` means that the request's wait time has expired. Before then, nothing is acquired unless `min_bytes`
     /// are available, because the member would hold the record locks while waiting for more.
     /// If `may_read_remote` is set, stops at a partition whose next records exist only in tiered storage.
-    pub(super) fn acquire(&self, is_over: bool, may_read_remote: bool) -> AcquireAttempt {
+    pub(super) fn acquire(&self, is_expired: bool, may_read_remote: bool) -> AcquireAttempt {
         let plan = self.plan;
         let mut attempt = AcquireAttempt {
             outcomes: Vec::with_capacity(plan.targets.len()),
             required_remote_read: None,
             bytes: 0,
         };
-        if !is_over && plan.bytes_min > 1 && self.acquirable_bytes() < plan.bytes_min {
-            let outcomes = plan.targets.iter().map(|target| {
-                target
-                    .share_partition
-                    .as_ref()
-                    .map(|_| None)
-                    .map_err(Clone::clone)
-            });
+
+        let must_wait =
+            !is_expired && plan.bytes_min > 1 && self.acquirable_bytes() < plan.bytes_min;
+        if must_wait {
+            let outcomes = plan
+                .targets
+                .iter()
+                .map(|target| match &target.share_partition {
+                    Ok(_) => Ok(None),
+                    Err(error) => Err(error.clone()),
+                });
             attempt.outcomes.extend(outcomes);
             return attempt;
         }
+
+        let metrics = &self.coordinators.context.metrics.share_groups;
         let mut request = plan.acquire_request.clone();
         for target in &plan.targets {
-            let left = plan.bytes_max.saturating_sub(attempt.bytes);
-            let outcome = self.acquire_from(target, &request, left, attempt.bytes == 0);
-            if let Ok(Some(range)) = &outcome {
-                attempt.bytes += range.source.len();
-                let records: i64 = range
-                    .acquired
-                    .iter()
-                    .map(|range| range.last_offset - range.first_offset + 1)
-                    .sum();
-                request.records_max -= records;
-                self.coordinators
-                    .context
-                    .metrics
-                    .share_groups
-                    .deliveries
-                    .add(records.unsigned_abs());
+            let outcome = self.acquire_from(target, &request, attempt.bytes);
+            if let Ok(Some(batches)) = &outcome {
+                let record_count = batches.record_count();
+                attempt.bytes += batches.source.len();
+                request.records_max -= record_count;
+                metrics.deliveries.add(record_count.unsigned_abs());
             }
             attempt.outcomes.push(outcome);
+
             // If this partition needs a remote read and nothing has been acquired yet, stop here. Otherwise later
             // partitions with local records would starve it.
-            attempt.required_remote_read = self
-                .required_remote_read
-                .take()
-                .filter(|_| attempt.bytes == 0 && may_read_remote);
-            if attempt.required_remote_read.is_some() {
+            let required_remote_read = self.required_remote_read.take();
+            if required_remote_read.is_some() && attempt.bytes == 0 && may_read_remote {
+                attempt.required_remote_read = required_remote_read;
                 break;
             }
         }
+
         attempt
     }
 
     /// Returns the number of bytes that could be acquired now.
     fn acquirable_bytes(&self) -> usize {
-        let plan = self.plan;
-        let bytes_of = |target: &ShareFetchTarget| {
-            let share_partition = target.share_partition.as_ref().ok()?;
-            let (from, _) = self
-                .acquirable_range(share_partition, &plan.acquire_request)
-                .ok()??;
-            let read = self
-                .read(share_partition, from, plan.bytes_min, false)
-                .ok()?;
-            // If the records are in tiered storage, assume that there are enough of them to satisfy `min_bytes`.
-            Some(if read.is_tiered {
-                plan.bytes_min
-            } else {
-                read.len()
-            })
-        };
-        plan.targets.iter().filter_map(bytes_of).sum()
+        let targets = self.plan.targets.iter();
+        targets
+            .filter_map(|target| self.acquirable_bytes_in(target))
+            .sum()
     }
 
+    /// Returns the bytes that could be acquired from one partition, up to `min_bytes`. Returns `None` if the partition
+    /// has failed or has no available records.
+    fn acquirable_bytes_in(&self, target: &ShareFetchTarget) -> Option<usize> {
+        let plan = self.plan;
+        let share_partition = target.share_partition.as_ref().ok()?;
+        let Ok(Some((from, _))) = self.acquirable_range(share_partition, &plan.acquire_request)
+        else {
+            return None;
+        };
+
+        let read = self
+            .read(share_partition, from, plan.bytes_min, false)
+            .ok()?;
+
+        // If the records are in tiered storage, assume that there are enough of them to satisfy `min_bytes`.
+        if read.is_tiered {
+            return Some(plan.bytes_min);
+        }
+
+        Some(read.len())
+    }
+
+    /// Returns the offsets to read for the request, or `None` if nothing can be acquired now.
     fn acquirable_range(
         &self,
         share_partition: &HostedSharePartition,
         request: &AcquireRequest,
     ) -> Result<Option<(i64, i64)>, ApiError> {
         let limits = &self.plan.settings.limits;
+
         let range = share_partition.with_state(self.coordinators, |share| {
-            let range = match self.plan.settings.preserves_key_order {
-                true => share.key_ordered_fetch_range(limits, request.records_max),
-                false => share.fetch_range(limits, request.records_max),
+            let range = if self.plan.settings.preserves_key_order {
+                share.key_ordered_fetch_range(limits, request.records_max)
+            } else {
+                share.fetch_range(limits, request.records_max)
             };
-            (range, false)
+            (range, NO_WAKEUP)
         })?;
+
         Ok(range.flatten())
     }
 
@@ -247,86 +274,103 @@ impl<'a> RecordAcquirer<'a> {
             min_one_batch,
             isolation: self.plan.settings.isolation,
             current_leader_epoch: share_partition.epoch,
-            last_fetched_epoch: LeaderEpoch(-1),
+            last_fetched_epoch: LeaderEpoch::NONE,
             follower: None,
             leader_only: true,
         })
     }
 
+    /// Acquires records from one partition. `bytes_acquired` is the size of the batches from earlier partitions.
     fn acquire_from(
         &self,
         target: &ShareFetchTarget,
         request: &AcquireRequest,
-        left: usize,
-        nothing_yet: bool,
+        bytes_acquired: usize,
     ) -> Result<Option<AcquiredBatches>, ApiError> {
         let share_partition = target.share_partition.as_ref().map_err(Clone::clone)?;
-        if request.records_max <= 0 || left == 0 {
+        let bytes_left = self.plan.bytes_max.saturating_sub(bytes_acquired);
+        if request.records_max <= 0 || bytes_left == 0 {
             return Ok(None);
         }
+
+        // Read again if the records were deleted, or if the range yields nothing, as after an aborted transaction.
         for _ in 0..MAX_READS_PER_PARTITION {
             let Some((from, to)) = self.acquirable_range(share_partition, request)? else {
                 return Ok(None);
             };
-            let read = match self.read(share_partition, from, left, nothing_yet) {
+
+            let min_one_batch = bytes_acquired == 0;
+            let read = match self.read(share_partition, from, bytes_left, min_one_batch) {
                 Ok(read) => read,
                 Err(error) if error.code == ErrorCode::OffsetOutOfRange => {
-                    if !self.advance_to_log_start(share_partition, from)? {
-                        return Ok(None);
+                    let has_advanced = self.advance_to_log_start(share_partition, from)?;
+                    if has_advanced {
+                        continue;
                     }
-                    continue;
+                    return Ok(None);
                 }
                 Err(error) => return Err(error),
             };
+
             let Some((source, aborted)) =
                 self.load_batch_source(target.topic_partition, from, read)?
             else {
                 return Ok(None);
             };
-            let found = scan_batches(&source, to, &aborted)?;
-            let log: Vec<LogBatch> = found.iter().map(|found| found.batch).collect();
-            let Some(last) = log.last() else {
+            let batches = scan_batches(&source, to, &aborted)?;
+            if batches.is_empty() {
                 return Ok(None);
-            };
-            let (now, limits) = (
-                self.coordinators.context.clock.monotonic(),
-                &self.plan.settings.limits,
-            );
-            let acquired = if self.plan.settings.preserves_key_order {
-                let keyed = read_record_key_hashes(&source, &found)?;
-                share_partition.with_state(self.coordinators, |share| {
-                    (
-                        share.acquire_in_key_order(
-                            now,
-                            limits,
-                            request,
-                            &keyed,
-                            last.last_offset_in_batch,
-                        ),
-                        false,
-                    )
-                })?
-            } else {
-                share_partition.with_state(self.coordinators, |share| {
-                    (share.acquire(now, limits, request, from, &log), false)
-                })?
-            };
-            let acquired = acquired.unwrap_or_default();
-            if !acquired.is_empty() {
-                return Ok(Some(AcquiredBatches {
-                    source: trim_to_acquired(&source, &found, &acquired),
-                    acquired,
-                }));
             }
+
+            let acquired =
+                self.acquire_batches(share_partition, request, from, &source, &batches)?;
+            if !acquired.is_empty() {
+                let source = trim_to_acquired(&source, &batches, &acquired);
+                return Ok(Some(AcquiredBatches { source, acquired }));
+            }
+
             // Another member acquired the records first, or none were available.
-            if self
-                .acquirable_range(share_partition, request)?
-                .is_none_or(|next| next == (from, to))
-            {
+            let next_range = self.acquirable_range(share_partition, request)?;
+            if next_range.is_none() || next_range == Some((from, to)) {
                 return Ok(None);
             }
         }
+
         Ok(None)
+    }
+
+    /// Acquires the available records in `batches`, which were read starting at offset `from`.
+    fn acquire_batches(
+        &self,
+        share_partition: &HostedSharePartition,
+        request: &AcquireRequest,
+        from: i64,
+        source: &BatchSource,
+        batches: &[LocatedBatch],
+    ) -> Result<Vec<AcquiredRange>, ApiError> {
+        let Some(last) = batches.last() else {
+            return Ok(Vec::new());
+        };
+
+        let now = self.coordinators.context.clock.monotonic();
+        let limits = &self.plan.settings.limits;
+
+        let acquired = if self.plan.settings.preserves_key_order {
+            let records = read_record_key_hashes(source, batches)?;
+            let last_offset = last.batch.last_offset_in_batch;
+            share_partition.with_state(self.coordinators, |share| {
+                let acquired =
+                    share.acquire_in_key_order(now, limits, request, &records, last_offset);
+                (acquired, NO_WAKEUP)
+            })?
+        } else {
+            let log: Vec<LogBatch> = batches.iter().map(|located| located.batch).collect();
+            share_partition.with_state(self.coordinators, |share| {
+                (share.acquire(now, limits, request, from, &log), NO_WAKEUP)
+            })?
+        };
+
+        Ok(acquired.unwrap_or_default())
     }
 
     /// Advances the share partition's start offset to the log start offset after records were deleted. Returns whether
@@ -340,12 +384,15 @@ impl<'a> RecordAcquirer<'a> {
             .partition
             .earliest_offset(share_partition.epoch)?
             .offset;
+        let has_advanced = start > from;
+
         // Wake waiting fetches only if the log start offset is past `from`. This function is also called when `from` is
         // beyond the log end, and a wake-up would then make this request spin.
         share_partition.with_state(self.coordinators, |share| {
-            (share.advance_to_log_start(start), start > from)
+            (share.advance_to_log_start(start), has_advanced)
         })?;
-        Ok(start > from)
+
+        Ok(has_advanced)
     }
 
     /// Returns the batches read locally or fetched from tiered storage, with their aborted transactions. Returns `None`
@@ -357,27 +404,36 @@ impl<'a> RecordAcquirer<'a> {
         read: ReadOutcome,
     ) -> Result<Option<(BatchSource, Vec<TxnEntry>)>, ApiError> {
         if !read.is_tiered {
-            let slice = read.slice.filter(|slice| slice.len > 0);
-            return Ok(
-                slice.map(|slice| (BatchSource::Local(slice), read.aborted.unwrap_or_default()))
-            );
+            return match read.slice {
+                Some(slice) if slice.len > 0 => Ok(Some((
+                    BatchSource::Local(slice),
+                    read.aborted.unwrap_or_default(),
+                ))),
+                _ => Ok(None),
+            };
         }
-        let Some(remote) = self
+
+        let remote_read = self
             .remote_reads
             .iter()
-            .find(|remote| (remote.topic_partition, remote.fetch_offset) == (tp, from))
-        else {
+            .find(|remote| remote.topic_partition == tp && remote.fetch_offset == from);
+        let Some(remote_read) = remote_read else {
             self.required_remote_read.set(Some((tp, from)));
             return Ok(None);
         };
-        let remote = remote.read.clone()?;
+
+        let remote = remote_read.read.clone()?;
         let len = remote.records.len();
+        if len == 0 {
+            return Ok(None);
+        }
+
         let source = BatchSource::Remote {
             records: remote.records,
             start: 0,
             len,
         };
-        Ok(Some((source, remote.aborted.unwrap_or_default())).filter(|_| len > 0))
+        Ok(Some((source, remote.aborted.unwrap_or_default())))
     }
 }
 
@@ -387,110 +443,123 @@ fn scan_batches(
     to: i64,
     aborted: &[TxnEntry],
 ) -> Result<Vec<LocatedBatch>, ApiError> {
-    let mut found: Vec<LocatedBatch> = Vec::new();
+    let mut batches = Vec::new();
+    let mut position = 0;
+
+    // The window holds the bytes from `window_start` on, so that one read covers the headers of many small batches.
     let mut window = Vec::new();
-    let (mut window_at, mut position) = (0, 0);
+    let mut window_start = 0;
+
     while position + BATCH_OVERHEAD <= source.len() {
-        if position < window_at || position + BATCH_OVERHEAD > window_at + window.len() {
+        let is_header_in_window = position + BATCH_OVERHEAD <= window_start + window.len();
+        if !is_header_in_window {
             window.resize(HEADER_SCAN_BYTES.min(source.len() - position), 0);
-            let got = source.read_at(position, &mut window)?;
-            window.truncate(got);
-            window_at = position;
+            let bytes_read = source.read_at(position, &mut window)?;
+            window.truncate(bytes_read);
+            window_start = position;
         }
-        let Ok(header) = BatchHeader::parse(&window[position - window_at..]) else {
+
+        let Ok(header) = BatchHeader::parse(&window[position - window_start..]) else {
             break;
         };
         if position + header.size > source.len() {
             break;
         }
-        let (first_offset, last_offset_in_batch) = (
-            header.base_offset.0,
-            header.base_offset.0 + i64::from(header.last_offset_delta),
-        );
-        let aborted = aborted.iter().any(|aborted| {
-            aborted.producer_id == header.producer_id
-                && (aborted.first_offset.0..=aborted.last_offset.0).contains(&first_offset)
-        });
-        let is_aborted = aborted && header.is_transactional() && !header.is_control();
-        found.push(LocatedBatch {
-            batch: LogBatch {
-                first_offset,
-                last_offset_in_batch,
-                is_aborted,
-            },
+
+        let batch = to_log_batch(&header, aborted);
+        batches.push(LocatedBatch {
+            batch,
             position,
             size: header.size,
         });
         position += header.size;
-        if last_offset_in_batch >= to {
+
+        if batch.last_offset_in_batch >= to {
             break;
         }
     }
-    Ok(found)
+
+    Ok(batches)
+}
+
+/// Returns a batch's offsets, and whether it holds records of one of the `aborted` transactions.
+fn to_log_batch(header: &BatchHeader, aborted: &[TxnEntry]) -> LogBatch {
+    let first_offset = header.base_offset.0;
+    let is_in_aborted_range = aborted.iter().any(|txn| {
+        txn.producer_id == header.producer_id
+            && (txn.first_offset.0..=txn.last_offset.0).contains(&first_offset)
+    });
+
+    LogBatch {
+        first_offset,
+        last_offset_in_batch: first_offset + i64::from(header.last_offset_delta),
+        is_aborted: is_in_aborted_range && header.is_transactional() && !header.is_control(),
+    }
 }
 
 /// Returns the records of these batches with their key hashes, excluding aborted transactions.
 fn read_record_key_hashes(
     source: &BatchSource,
-    found: &[LocatedBatch],
+    batches: &[LocatedBatch],
 ) -> Result<Vec<KeyedRecord>, ApiError> {
-    let damaged = |error: &dyn std::fmt::Display| {
-        ApiError::new(
-            ErrorCode::KafkaStorageError,
-            format!("failed to read record keys from a batch: {error}"),
-        )
-    };
-    let (mut keyed, mut scratch) = (Vec::new(), Vec::new());
-    for found in found.iter().filter(|found| !found.batch.is_aborted) {
-        let mut bytes = vec![0; found.size];
-        let got = source.read_at(found.position, &mut bytes)?;
-        let (batch, _) = BatchView::parse(&bytes[..got]).map_err(|error| damaged(&error))?;
+    let mut keyed_records = Vec::new();
+    let mut scratch = Vec::new();
+
+    for located in batches.iter().filter(|located| !located.batch.is_aborted) {
+        let mut bytes = vec![0; located.size];
+        let bytes_read = source.read_at(located.position, &mut bytes)?;
+
+        let (batch, _) = BatchView::parse(&bytes[..bytes_read]).map_err(corrupt_batch_error)?;
         if batch.header.is_control() {
             continue;
         }
-        for record in batch
+
+        let records = batch
             .records(&mut scratch, BATCH_BYTES_MAX)
-            .map_err(|error| damaged(&error))?
-        {
-            let record = record.map_err(|error| damaged(&error))?;
-            let hash = |key: &[u8]| {
-                let mut hasher = DefaultHasher::new();
-                hasher.write(key);
-                hasher.finish()
-            };
-            keyed.push(KeyedRecord {
+            .map_err(corrupt_batch_error)?;
+        for record in records {
+            let record = record.map_err(corrupt_batch_error)?;
+            keyed_records.push(KeyedRecord {
                 offset: record.offset.0,
-                key: record.key.map(hash),
+                key: record.key.map(hash_key),
             });
         }
     }
-    Ok(keyed)
+
+    Ok(keyed_records)
+}
+
+fn corrupt_batch_error(error: impl std::fmt::Display) -> ApiError {
+    ApiError::new(
+        ErrorCode::KafkaStorageError,
+        format!("failed to read record keys from a batch: {error}"),
+    )
+}
+
+fn hash_key(key: &[u8]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(key);
+    hasher.finish()
 }
 
 /// Returns the part of the source that contains the acquired records.
 fn trim_to_acquired(
     source: &BatchSource,
-    found: &[LocatedBatch],
+    batches: &[LocatedBatch],
     acquired: &[AcquiredRange],
 ) -> BatchSource {
-    let is_acquired = |found: &&LocatedBatch| {
-        let LogBatch {
-            first_offset,
-            last_offset_in_batch,
-            ..
-        } = found.batch;
+    let has_acquired_records = |located: &&LocatedBatch| {
         acquired.iter().any(|range| {
-            range.first_offset <= last_offset_in_batch && range.last_offset >= first_offset
+            range.first_offset <= located.batch.last_offset_in_batch
+                && range.last_offset >= located.batch.first_offset
         })
     };
-    let first_offset = found
-        .iter()
-        .find(is_acquired)
-        .map_or(0, |found| found.position);
-    let end = found
-        .iter()
-        .rev()
-        .find(is_acquired)
-        .map_or(first_offset, |found| found.position + found.size);
-    source.subrange(first_offset, end - first_offset)
+
+    let Some(first) = batches.iter().find(has_acquired_records) else {
+        return source.subrange(0, 0);
+    };
+    let last = batches.iter().rfind(has_acquired_records).unwrap_or(first);
+
+    let end = last.position + last.size;
+    source.subrange(first.position, end - first.position)
 }

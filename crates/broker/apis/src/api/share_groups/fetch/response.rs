@@ -2,7 +2,7 @@
 //! acknowledgements.
 
 use super::read::{AcquireAttempt, AcquiredBatches, BatchSource};
-use super::{ShareFetchPlan, non_empty_message};
+use super::{ShareFetchPlan, ShareFetchTarget, non_empty_message};
 use crate::api::share_groups::acknowledgements::AcknowledgeResults;
 use crate::request::caller::Caller;
 use log_dirs::SegmentFile;
@@ -23,6 +23,8 @@ use types::{ApiError, ErrorCode};
 /// Records up to this size are copied into the response, which is cheaper than a separate system call.
 const MAX_INLINE_RECORD_BYTES: usize = 8 * 1024;
 
+/// Encodes the acquired records and the acknowledgement results. Unless the request opens the session, omits the
+/// partitions that have nothing to report.
 pub(super) fn encode(
     context: &NodeContext,
     caller: &Caller,
@@ -30,54 +32,70 @@ pub(super) fn encode(
     attempt: AcquireAttempt,
     mut ack_results: AcknowledgeResults,
 ) -> Result<OutgoingResponse, ProtocolError> {
-    let lock_ms = plan.settings.limits.lock_ms;
     let mut response = ShareFetchResponse {
-        acquisition_lock_timeout_ms: lock_ms,
+        acquisition_lock_timeout_ms: plan.settings.limits.lock_ms,
         ..ShareFetchResponse::default()
     };
-    let (mut files, mut leaders, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
-    let mut results: Vec<_> = plan.targets.iter().zip(attempt.outcomes).collect();
+    let mut files = Vec::new();
+    let mut leaders = BTreeSet::new();
+    let mut fetched_bytes = 0;
+
     // Sort the results so that all partitions of a topic share one response entry. The session's own partition order is
     // rotated on each request.
+    let mut results: Vec<_> = plan.targets.iter().zip(attempt.outcomes).collect();
     results.sort_by_key(|(target, _)| target.topic_partition);
+
     for (target, outcome) in results {
-        let ack_result = ack_results.remove(&target.topic_partition);
-        if !plan.opens_session && ack_result.is_none() && matches!(outcome, Ok(None)) {
+        let tp = target.topic_partition;
+        let ack_result = ack_results.remove(&tp);
+        let has_nothing_to_report = ack_result.is_none() && matches!(outcome, Ok(None));
+        if has_nothing_to_report && !plan.opens_session {
             continue;
         }
-        let mut data = empty_partition_data(target.topic_partition);
+
+        let mut data = empty_partition_data(tp);
         match outcome {
             Ok(None) => {}
             Ok(Some(batches)) => {
-                bytes += batches.source.len() as u64;
-                if let Ok(share_partition) = &target.share_partition {
-                    share_partition.partition.topic_traffic_stats.fetches.add(1);
-                    share_partition
-                        .partition
-                        .topic_traffic_stats
-                        .fetched_bytes
-                        .add(batches.source.len() as u64);
-                }
+                let bytes = batches.source.len() as u64;
+                fetched_bytes += bytes;
+                count_topic_fetch(target, bytes);
                 set_records(&mut data, batches, &mut files)?;
             }
-            Err(error) => set_error(
-                context,
-                &mut data,
-                target.topic_partition,
-                &error,
-                &mut leaders,
-            ),
+            Err(error) => set_error(context, &mut data, tp, &error, &mut leaders),
         }
         set_acknowledge_error(&mut data, ack_result);
-        push_partition_data(&mut response, target.topic_partition, data);
+        push_partition_data(&mut response, tp, data);
     }
+
+    // The remaining partitions were acknowledged, but not fetched.
     for (tp, ack_result) in ack_results {
         let mut data = empty_partition_data(tp);
         set_acknowledge_error(&mut data, Some(ack_result));
         push_partition_data(&mut response, tp, data);
     }
-    let endpoints = context
-        .broker_endpoints(caller.listener(), &leaders)
+
+    response.node_endpoints = node_endpoints(context, caller, &leaders);
+    context.metrics.fetched_bytes.add(fetched_bytes);
+    caller.encode(&response, files)
+}
+
+fn count_topic_fetch(target: &ShareFetchTarget, bytes: u64) {
+    if let Ok(share_partition) = &target.share_partition {
+        let stats = &share_partition.partition.topic_traffic_stats;
+        stats.fetches.add(1);
+        stats.fetched_bytes.add(bytes);
+    }
+}
+
+/// Returns the endpoints of the leaders named in the response, which saves the client a Metadata request.
+fn node_endpoints(
+    context: &NodeContext,
+    caller: &Caller,
+    leaders: &BTreeSet<i32>,
+) -> Vec<NodeEndpoint<'static>> {
+    let endpoints = context.broker_endpoints(caller.listener(), leaders);
+    endpoints
         .into_iter()
         .map(|endpoint| NodeEndpoint {
             node_id: endpoint.node.0,
@@ -85,10 +103,8 @@ pub(super) fn encode(
             port: endpoint.port,
             rack: endpoint.rack.map(Cow::Owned),
             ..NodeEndpoint::default()
-        });
-    response.node_endpoints = endpoints.collect();
-    context.metrics.fetched_bytes.add(bytes);
-    caller.encode(&response, files)
+        })
+        .collect()
 }
 
 fn empty_partition_data((_, partition_index): TopicIdPartition) -> PartitionData<'static> {
@@ -107,53 +123,46 @@ fn push_partition_data(
     (topic_id, _): TopicIdPartition,
     data: PartitionData<'static>,
 ) {
+    let topics = &mut response.responses;
+
     // Records sent directly from files must appear in the response in the same order as their file ranges, so they can
     // only be added to the last topic entry.
-    let known = if matches!(data.records, Records::FileRegionLen(_)) {
-        response
-            .responses
-            .last_mut()
-            .filter(|topic| topic.topic_id == topic_id)
+    let existing_entry = if matches!(data.records, Records::FileRegionLen(_)) {
+        topics.last_mut().filter(|topic| topic.topic_id == topic_id)
     } else {
-        response
-            .responses
-            .iter_mut()
-            .rev()
-            .find(|topic| topic.topic_id == topic_id)
+        topics.iter_mut().rfind(|topic| topic.topic_id == topic_id)
     };
-    match known {
+
+    match existing_entry {
         Some(topic) => topic.partitions.push(data),
-        None => {
-            let partitions = vec![data];
-            let topic = ShareFetchableTopicResponse {
-                topic_id,
-                partitions,
-                ..ShareFetchableTopicResponse::default()
-            };
-            response.responses.push(topic);
-        }
+        None => topics.push(ShareFetchableTopicResponse {
+            topic_id,
+            partitions: vec![data],
+            ..ShareFetchableTopicResponse::default()
+        }),
     }
 }
 
+/// Sets a partition's records and acquired ranges. Records that are not copied into the response are added to `files`.
 fn set_records(
     data: &mut PartitionData<'static>,
     batches: AcquiredBatches,
     files: &mut Vec<FileRange>,
 ) -> Result<(), ProtocolError> {
     let AcquiredBatches { source, acquired } = batches;
+
     data.records = match source {
         BatchSource::Local(slice) if slice.len > MAX_INLINE_RECORD_BYTES => {
-            let (position, len) = (slice.position, slice.len);
             let file = Arc::new(SegmentFile {
                 file: slice.file,
                 page_cache_start_position: slice.page_cache_start_position,
             });
             files.push(FileRange {
                 file,
-                position,
-                len,
+                position: slice.position,
+                len: slice.len,
             });
-            Records::FileRegionLen(len)
+            Records::FileRegionLen(slice.len)
         }
         BatchSource::Remote {
             records,
@@ -165,27 +174,30 @@ fn set_records(
         }
         source @ BatchSource::Local(_) => {
             let mut bytes = vec![0; source.len()];
-            let got = source
+            let bytes_read = source
                 .read_at(0, &mut bytes)
                 .map_err(|error| error.message.into_owned())?;
-            bytes.truncate(got);
+            bytes.truncate(bytes_read);
             Records::Bytes(Cow::Owned(bytes))
         }
     };
-    let acquired = acquired.into_iter().map(|batches| AcquiredRecords {
-        first_offset: batches.first_offset,
-        last_offset: batches.last_offset,
-        delivery_count: batches.count,
+
+    let acquired = acquired.into_iter().map(|range| AcquiredRecords {
+        first_offset: range.first_offset,
+        last_offset: range.last_offset,
+        delivery_count: range.count,
         ..AcquiredRecords::default()
     });
     data.acquired_records = acquired.collect();
+
     Ok(())
 }
 
+/// Sets a partition's error. If it refers the client to another leader, adds that node to `leaders`.
 fn set_error(
     context: &NodeContext,
     data: &mut PartitionData<'static>,
-    tp: TopicIdPartition,
+    (topic_id, index): TopicIdPartition,
     error: &ApiError,
     leaders: &mut BTreeSet<i32>,
 ) {
@@ -198,17 +210,23 @@ fn set_error(
     };
     data.error_code = code.code();
     data.error_message = non_empty_message(error);
-    if matches!(
+
+    let is_leader_change = matches!(
         error.code,
         ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch
-    ) && let Some((leader, epoch)) = context.partition_leader(tp.0, "", tp.1)
+    );
+    if is_leader_change && let Some((leader, epoch)) = context.partition_leader(topic_id, "", index)
     {
         data.current_leader = LeaderIdAndEpoch {
             leader_id: leader.0,
             leader_epoch: epoch.0,
             ..LeaderIdAndEpoch::default()
         };
-        leaders.extend(Some(leader.0).filter(|leader| *leader >= 0));
+
+        let has_leader = leader.0 >= 0;
+        if has_leader {
+            leaders.insert(leader.0);
+        }
     }
 }
 

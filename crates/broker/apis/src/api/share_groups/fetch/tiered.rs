@@ -26,34 +26,22 @@ pub(super) async fn fetch_remote(
     plan: &ShareFetchPlan,
     (topic_partition, fetch_offset): (TopicIdPartition, i64),
 ) -> RemoteRead {
-    let read = match start_remote_fetch(broker, plan, topic_partition, fetch_offset) {
-        Ok(reading) => match caller
-            .timers()
-            .timeout(wait_max(&broker.replica_manager), reading)
-            .await
-        {
-            None => Ok(TieredRecords::default()),
-            Some(read) => read.unwrap_or_else(|_| {
-                Err(ApiError::new(
-                    ErrorCode::UnknownServerError,
-                    "internal error: the tiered storage read task panicked or was canceled",
-                ))
-            }),
-        },
-        Err(error) => Err(error),
-    };
+    let read = read_with_timeout(broker, caller, plan, topic_partition, fetch_offset).await;
+
+    let metrics = &broker.context.metrics.tiered_storage;
     match &read {
-        Ok(read) => broker
-            .context
-            .metrics
-            .tiered_storage
-            .read_bytes
-            .add(read.records.len() as u64),
+        Ok(read) => metrics.read_bytes.add(read.records.len() as u64),
         Err(error) => {
-            broker.context.metrics.tiered_storage.read_failures.add(1);
-            tracing::warn!(group = %plan.group, offset = fetch_offset, %error, "failed to read from tiered storage for a share group");
+            metrics.read_failures.add(1);
+            tracing::warn!(
+                group = %plan.group,
+                offset = fetch_offset,
+                %error,
+                "failed to read from tiered storage for a share group"
+            );
         }
     }
+
     RemoteRead {
         topic_partition,
         fetch_offset,
@@ -61,37 +49,53 @@ pub(super) async fn fetch_remote(
     }
 }
 
+/// Reads from tiered storage. Returns no records if that takes longer than `remote.fetch.max.wait.ms`.
+async fn read_with_timeout(
+    broker: &Broker,
+    caller: &Caller,
+    plan: &ShareFetchPlan,
+    tp: TopicIdPartition,
+    fetch_offset: i64,
+) -> Result<TieredRecords, ApiError> {
+    let task = start_remote_fetch(broker, plan, tp, fetch_offset)?;
+    let timeout = wait_max(&broker.replica_manager);
+
+    match caller.timers().timeout(timeout, task).await {
+        None => Ok(TieredRecords::default()),
+        Some(Ok(read)) => read,
+        Some(Err(_)) => Err(ApiError::new(
+            ErrorCode::UnknownServerError,
+            "internal error: the tiered storage read task panicked or was canceled",
+        )),
+    }
+}
+
 fn start_remote_fetch(
     broker: &Broker,
     plan: &ShareFetchPlan,
     tp: TopicIdPartition,
-    from: i64,
+    fetch_offset: i64,
 ) -> Result<tokio::task::JoinHandle<Result<TieredRecords, ApiError>>, ApiError> {
     let target = plan
         .targets
         .iter()
         .find(|target| target.topic_partition == tp)
         .expect("the partition was just read, so it is in the fetch plan");
-    let partition = Arc::clone(
-        &target
-            .share_partition
-            .as_ref()
-            .map_err(Clone::clone)?
-            .partition,
-    );
-    let (offset, bytes_max) = (Offset(from), plan.bytes_max.min(BYTES_MAX));
+    let share_partition = target.share_partition.as_ref().map_err(Clone::clone)?;
+
     let isolation = plan.settings.isolation;
-    let visible_end = partition.visible_end_offset(isolation);
+    let request = RemoteReadRequest {
+        partition: Arc::clone(&share_partition.partition),
+        offset: Offset(fetch_offset),
+        visible_end: share_partition.partition.visible_end_offset(isolation),
+        bytes_max: plan.bytes_max.min(BYTES_MAX),
+        min_one_batch: true,
+        isolation,
+    };
+
     tiers::start_read(
         &broker.replica_manager,
         broker.remote_log_manager.as_ref(),
-        RemoteReadRequest {
-            partition,
-            offset,
-            visible_end,
-            bytes_max,
-            min_one_batch: true,
-            isolation,
-        },
+        request,
     )
 }
