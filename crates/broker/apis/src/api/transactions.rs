@@ -7,6 +7,8 @@ pub(crate) mod end_txn;
 pub(crate) mod init_producer_id;
 pub(crate) mod write_markers;
 
+use crate::request::caller::Caller;
+use authorizer::{Operation, Resource};
 use coordinator_core::{CurrentTime, Effects, PendingRequestId};
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::coordinators::TransactionCoordinator;
@@ -16,6 +18,11 @@ use types::{ApiError, ErrorCode, ProducerId};
 /// The first version of the transaction APIs in which clients understand PRODUCER_FENCED. Clients that use an older
 /// version get INVALID_PRODUCER_EPOCH instead (KIP-588).
 const PRODUCER_FENCED_MIN_VERSION: i16 = 2;
+
+/// The `transaction.version` of a client that adds partitions itself and keeps its epoch across transactions.
+const CLASSIC_CLIENT_VERSION: i16 = 0;
+/// The `transaction.version` of a KIP-890 client, which gets a new epoch for each transaction.
+const TRANSACTION_V2_CLIENT_VERSION: i16 = 2;
 
 /// Replaces PRODUCER_FENCED with INVALID_PRODUCER_EPOCH if the request `version` is below `fenced_since`, because such
 /// clients do not understand it.
@@ -41,17 +48,15 @@ async fn run_on_shard(
     ),
 ) -> Result<txn_coordinator::TxnReply, ApiError> {
     let index = TransactionCoordinator::partition_for(&coordinators.context.image(), id)?;
-    let not_coordinator = |_| {
-        ApiError::new(
+    let receiver = coordinators.transactions.submit(index, decide)?;
+
+    match receiver.await {
+        Ok(reply) => reply,
+        Err(_) => Err(ApiError::new(
             ErrorCode::NotCoordinator,
             "the coordinator moved while the request was pending",
-        )
-    };
-    coordinators
-        .transactions
-        .submit(index, decide)?
-        .await
-        .map_err(not_coordinator)?
+        )),
+    }
 }
 
 /// Like [`run_on_shard`], but if the coordinator replies that it needs a new producer ID, allocates one and runs the
@@ -67,19 +72,21 @@ async fn run_with_producer_id(
         &mut Effects<TransactionShardState>,
     ),
 ) -> Result<txn_coordinator::TxnReply, ApiError> {
-    let reply = run_on_shard(coordinators, id, |all, now, ticket, effects| {
-        decide(all, None, now, ticket, effects)
+    let reply = run_on_shard(coordinators, id, |shard, now, ticket, effects| {
+        decide(shard, None, now, ticket, effects)
     })
     .await?;
     if !matches!(reply, txn_coordinator::TxnReply::NeedsProducerId) {
         return Ok(reply);
     }
-    let spare = match coordinators.cached_producer_id() {
-        Some(spare) => spare,
+
+    let new_producer_id = match coordinators.cached_producer_id() {
+        Some(cached) => cached,
         None => coordinators.next_producer_id().await?,
     };
-    run_on_shard(coordinators, id, |all, now, ticket, effects| {
-        decide(all, Some(spare), now, ticket, effects)
+
+    run_on_shard(coordinators, id, |shard, now, ticket, effects| {
+        decide(shard, Some(new_producer_id), now, ticket, effects)
     })
     .await
 }
@@ -90,6 +97,12 @@ fn unexpected_reply_error() -> ApiError {
         ErrorCode::UnknownServerError,
         "internal error: the coordinator's response does not match the request",
     )
+}
+
+/// Checks that the transactional ID is valid, and that the caller may write with it.
+fn check_write_access(caller: &Caller, id: &str) -> Result<(), ApiError> {
+    check_id(id)?;
+    caller.check(Operation::Write, Resource::transactional_id(id))
 }
 
 fn check_id(id: &str) -> Result<(), ApiError> {

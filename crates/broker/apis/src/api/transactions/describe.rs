@@ -4,6 +4,7 @@ use super::{check_id, run_on_shard, unexpected_reply_error};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
+use coordinator_runtime::coordinators::ReplyReceiver;
 use network::Reply;
 use protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
 use protocol::messages::describe_transactions_response::{
@@ -13,7 +14,9 @@ use protocol::messages::list_transactions_request::ListTransactionsRequest;
 use protocol::messages::list_transactions_response::{self as listed, ListTransactionsResponse};
 use std::borrow::Cow;
 use std::sync::Arc;
-use txn_coordinator::{ListTransactionsFilter, State, TransactionMetadata, TransactionalId};
+use txn_coordinator::{
+    ListTransactionsFilter, State, TransactionMetadata, TransactionShardState, TransactionalId,
+};
 use types::{ApiError, ErrorCode, ProducerId};
 
 pub(crate) fn handle(
@@ -26,15 +29,13 @@ pub(crate) fn handle(
         .iter()
         .map(ToString::to_string)
         .collect();
-    let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
+    let coordinators = Arc::clone(coordinators);
+    let caller = caller.clone();
+
     Reply::Deferred(Box::pin(async move {
         let mut transaction_states = Vec::with_capacity(ids.len());
         for id in ids {
-            let found = match caller.check(Operation::Describe, Resource::transactional_id(&id)) {
-                Ok(()) => describe_transaction(&coordinators, &id).await,
-                Err(error) => Err(error),
-            };
-            let state = match found {
+            let state = match describe_transaction(&coordinators, &caller, &id).await {
                 Ok(entry) => to_transaction_state(&caller, id, &entry),
                 Err(error) => TransactionState {
                     transactional_id: Cow::Owned(id),
@@ -44,6 +45,7 @@ pub(crate) fn handle(
             };
             transaction_states.push(state);
         }
+
         caller.encode_delayed(&DescribeTransactionsResponse {
             transaction_states,
             ..DescribeTransactionsResponse::default()
@@ -53,14 +55,17 @@ pub(crate) fn handle(
 
 async fn describe_transaction(
     coordinators: &Coordinators,
+    caller: &Caller,
     id: &str,
 ) -> Result<TransactionMetadata, ApiError> {
+    caller.check(Operation::Describe, Resource::transactional_id(id))?;
     check_id(id)?;
-    match run_on_shard(coordinators, id, |all, _, ticket, effects| {
-        all.describe(ticket, id, effects)
-    })
-    .await?
-    {
+
+    let reply = run_on_shard(coordinators, id, |shard, _, ticket, effects| {
+        shard.describe(ticket, id, effects)
+    });
+
+    match reply.await? {
         txn_coordinator::TxnReply::Described(Some(entry)) => Ok(*entry),
         txn_coordinator::TxnReply::Described(None) => Err(ApiError::new(
             ErrorCode::TransactionalIdNotFound,
@@ -85,13 +90,15 @@ fn to_transaction_state(
         partitions: partitions.iter().copied().collect(),
         ..TopicData::default()
     });
+
+    let (producer_id, producer_epoch) = entry.producer;
     TransactionState {
         transactional_id: Cow::Owned(id),
         transaction_state: Cow::Borrowed(entry.state.name()),
         transaction_timeout_ms: entry.timeout_ms,
         transaction_start_time_ms: entry.started_at.0,
-        producer_id: entry.producer.0.0,
-        producer_epoch: entry.producer.1.0,
+        producer_id: producer_id.0,
+        producer_epoch: producer_epoch.0,
         topics: topics.collect(),
         ..TransactionState::default()
     }
@@ -103,97 +110,120 @@ pub(crate) fn handle_list(
     caller: &Caller,
     request: &ListTransactionsRequest<'_>,
 ) -> Reply {
-    let pattern = match request
-        .transactional_id_pattern
-        .as_deref()
-        .filter(|pattern| !pattern.is_empty())
-    {
-        None => None,
+    let pattern = match request.transactional_id_pattern.as_deref() {
+        None | Some("") => None,
         Some(pattern) => match group_coordinator::compile_anchored(pattern) {
             Ok(pattern) => Some(pattern),
-            Err(reason) => {
-                let reason = format!(
-                    "the transactional ID pattern is not a valid regular expression: {reason}"
-                );
-                return caller.reply_error(
-                    request,
-                    &ApiError::new(ErrorCode::InvalidRegularExpression, reason),
-                );
-            }
+            Err(reason) => return caller.reply_error(request, &invalid_pattern_error(&reason)),
         },
     };
-    let known = |name: &str| State::ALL.into_iter().find(|state| state.name() == name);
-    let names = request.state_filters.iter();
-    let (states, unknown): (Vec<_>, Vec<_>) = names
-        .map(|name| (known(name), name))
-        .partition(|(state, _)| state.is_some());
-    let unknown_state_filters: Vec<Cow<'static, str>> = unknown
-        .into_iter()
-        .map(|(_, name)| Cow::Owned(name.to_string()))
-        .collect();
-    let filter = ListTransactionsFilter {
-        states: states.into_iter().filter_map(|(state, _)| state).collect(),
-        producers: request
-            .producer_id_filters
-            .iter()
-            .copied()
-            .map(ProducerId)
-            .collect(),
-        min_duration_ms: Some(request.duration_filter).filter(|ms| *ms >= 0),
-    };
+    let (filter, unknown_state_filters) = parse_filter(request);
+
     // A filter with only unknown states matches nothing.
-    let admits_none = filter.states.is_empty() && !request.state_filters.is_empty();
-    let indexes = if admits_none {
+    let matches_nothing = filter.states.is_empty() && !request.state_filters.is_empty();
+    let shard_replies = if matches_nothing {
         Vec::new()
     } else {
-        coordinators.transactions.shard_indexes()
+        submit_to_all_shards(coordinators, &filter)
     };
-    let list = |index| {
-        coordinators
-            .transactions
-            .submit(index, |all, now, ticket, effects| {
-                all.list(now, ticket, &filter, effects)
-            })
-    };
-    let replies: Vec<_> = indexes.into_iter().map(list).collect();
+
     let caller = caller.clone();
     Reply::Deferred(Box::pin(async move {
         let mut response = ListTransactionsResponse {
             unknown_state_filters,
             ..ListTransactionsResponse::default()
         };
-        for reply in replies {
-            let outcome = match reply {
-                Ok(reply) => reply
-                    .await
-                    .unwrap_or_else(|_| Ok(txn_coordinator::TxnReply::Listed(Vec::new()))),
-                Err(error) => Err(error),
-            };
-            match outcome {
-                Ok(txn_coordinator::TxnReply::Listed(all)) => {
-                    let is_seen = |id: &str| {
-                        caller.is_authorized(Operation::Describe, Resource::transactional_id(id))
-                    };
-                    let matches_pattern =
-                        |id: &str| pattern.as_ref().is_none_or(|pattern| pattern.is_match(id));
-                    let admitted = all
-                        .into_iter()
-                        .filter(|(id, ..)| matches_pattern(id) && is_seen(id));
-                    response
-                        .transaction_states
-                        .extend(admitted.map(listed_state));
+        let is_listed = |id: &str| {
+            let matches_pattern = pattern.as_ref().is_none_or(|pattern| pattern.is_match(id));
+            matches_pattern
+                && caller.is_authorized(Operation::Describe, Resource::transactional_id(id))
+        };
+
+        for shard_reply in shard_replies {
+            match await_shard_list(shard_reply).await {
+                Ok(transactions) => {
+                    let listed = transactions.into_iter().filter(|(id, ..)| is_listed(id));
+                    response.transaction_states.extend(listed.map(listed_state));
                 }
-                Ok(_) => response.error_code = unexpected_reply_error().code.code(),
-                // This `__transaction_state` partition has moved to another broker, which now lists its transactions.
-                Err(error) if error.code == ErrorCode::NotCoordinator => {}
                 Err(error) => response.error_code = error.code.code(),
             }
         }
-        if response.error_code != 0 {
+
+        if response.error_code != ErrorCode::None.code() {
             response.transaction_states.clear();
         }
         caller.encode_delayed(&response)
     }))
+}
+
+fn invalid_pattern_error(reason: &str) -> ApiError {
+    let message =
+        format!("the transactional ID pattern is not a valid regular expression: {reason}");
+    ApiError::new(ErrorCode::InvalidRegularExpression, message)
+}
+
+/// Returns the request's filter, and the names in it that are not transaction states.
+fn parse_filter(
+    request: &ListTransactionsRequest<'_>,
+) -> (ListTransactionsFilter, Vec<Cow<'static, str>>) {
+    let mut states = Vec::new();
+    let mut unknown_states = Vec::new();
+    for name in &request.state_filters {
+        match State::ALL.into_iter().find(|state| state.name() == &**name) {
+            Some(state) => states.push(state),
+            None => unknown_states.push(Cow::Owned(name.to_string())),
+        }
+    }
+
+    let producer_ids = request.producer_id_filters.iter().copied().map(ProducerId);
+    let filter = ListTransactionsFilter {
+        states,
+        producers: producer_ids.collect(),
+        min_duration_ms: Some(request.duration_filter).filter(|ms| *ms >= 0),
+    };
+
+    (filter, unknown_states)
+}
+
+/// A shard's pending reply, or the reason why the shard has not accepted the request.
+type ShardReply = Result<ReplyReceiver<TransactionShardState>, ApiError>;
+
+fn submit_to_all_shards(
+    coordinators: &Coordinators,
+    filter: &ListTransactionsFilter,
+) -> Vec<ShardReply> {
+    let coordinator = &coordinators.transactions;
+    let mut replies = Vec::new();
+
+    for index in coordinator.shard_indexes() {
+        let reply = coordinator.submit(index, |shard, now, ticket, effects| {
+            shard.list(now, ticket, filter, effects)
+        });
+        replies.push(reply);
+    }
+
+    replies
+}
+
+/// Returns the transactions that one shard lists. A shard that has been closed or has moved lists none.
+async fn await_shard_list(
+    shard_reply: ShardReply,
+) -> Result<Vec<(TransactionalId, ProducerId, State)>, ApiError> {
+    let outcome = match shard_reply {
+        Ok(receiver) => match receiver.await {
+            Ok(outcome) => outcome,
+            Err(_) => return Ok(Vec::new()),
+        },
+        Err(error) => Err(error),
+    };
+
+    match outcome {
+        Ok(txn_coordinator::TxnReply::Listed(transactions)) => Ok(transactions),
+        Ok(_) => Err(unexpected_reply_error()),
+        // This `__transaction_state` partition has moved to another broker, which now lists its transactions.
+        Err(error) if error.code == ErrorCode::NotCoordinator => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
 }
 
 fn listed_state(

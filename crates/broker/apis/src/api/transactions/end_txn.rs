@@ -1,11 +1,10 @@
 //! EndTxn (KIP-98, KIP-890): commits or aborts a transaction.
 
 use super::{
-    PRODUCER_FENCED_MIN_VERSION, check_id, error_for_version, run_with_producer_id,
-    unexpected_reply_error,
+    CLASSIC_CLIENT_VERSION, PRODUCER_FENCED_MIN_VERSION, TRANSACTION_V2_CLIENT_VERSION,
+    check_write_access, error_for_version, run_with_producer_id, unexpected_reply_error,
 };
 use crate::request::caller::Caller;
-use authorizer::{Operation, Resource};
 use coordinator_core::{ProducerIdAndEpoch, TransactionOutcome};
 use coordinator_runtime::Coordinators;
 use network::Reply;
@@ -24,36 +23,16 @@ pub(crate) fn handle(
     caller: &Caller,
     request: &EndTxnRequest<'_>,
 ) -> Reply {
-    if let Err(error) = check_id(&request.transactional_id) {
+    if let Err(error) = check_write_access(caller, &request.transactional_id) {
         return caller.reply_error(request, &error);
     }
-    if let Err(error) = caller.check(
-        Operation::Write,
-        Resource::transactional_id(&request.transactional_id),
-    ) {
-        return caller.reply_error(request, &error);
-    }
-    let end = EndTxnParams {
-        id: (&*request.transactional_id).into(),
-        producer: (
-            ProducerId(request.producer_id),
-            ProducerEpoch(request.producer_epoch),
-        ),
-        outcome: if request.committed {
-            TransactionOutcome::Commit
-        } else {
-            TransactionOutcome::Abort
-        },
-        client_version: if caller.version() >= EPOCH_BUMP_MIN_VERSION {
-            2
-        } else {
-            0
-        },
-        new_producer_id: None,
-    };
-    let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
+
+    let params = end_txn_params(request, caller.version());
+    let coordinators = Arc::clone(coordinators);
+    let caller = caller.clone();
+
     Reply::Deferred(Box::pin(async move {
-        let response = match end_transaction(&coordinators, &end).await {
+        let response = match end_transaction(&coordinators, &params).await {
             Ok((id, epoch)) => EndTxnResponse {
                 producer_id: id.0,
                 producer_epoch: epoch.0,
@@ -65,29 +44,52 @@ pub(crate) fn handle(
                 EndTxnResponse::from_error(&ApiError { code, ..error })
             }
         };
+
         caller.encode_delayed(&response)
     }))
 }
 
+fn end_txn_params(request: &EndTxnRequest<'_>, version: i16) -> EndTxnParams {
+    let outcome = if request.committed {
+        TransactionOutcome::Commit
+    } else {
+        TransactionOutcome::Abort
+    };
+    let client_version = if version >= EPOCH_BUMP_MIN_VERSION {
+        TRANSACTION_V2_CLIENT_VERSION
+    } else {
+        CLASSIC_CLIENT_VERSION
+    };
+
+    EndTxnParams {
+        id: (&*request.transactional_id).into(),
+        producer: (
+            ProducerId(request.producer_id),
+            ProducerEpoch(request.producer_epoch),
+        ),
+        outcome,
+        client_version,
+        new_producer_id: None,
+    }
+}
+
+/// Commits or aborts the transaction. Returns the ID and epoch that the producer must use next.
 async fn end_transaction(
     coordinators: &Coordinators,
-    end: &EndTxnParams,
+    params: &EndTxnParams,
 ) -> Result<ProducerIdAndEpoch, ApiError> {
     let reply = run_with_producer_id(
         coordinators,
-        &end.id,
-        |transactions, new_producer_id, now, ticket, effects| {
-            transactions.end_txn(
-                now,
-                ticket,
-                &EndTxnParams {
-                    new_producer_id,
-                    ..end.clone()
-                },
-                effects,
-            );
+        &params.id,
+        |shard, new_producer_id, now, ticket, effects| {
+            let params = EndTxnParams {
+                new_producer_id,
+                ..params.clone()
+            };
+            shard.end_txn(now, ticket, &params, effects);
         },
     );
+
     match reply.await? {
         txn_coordinator::TxnReply::Producer(producer) => Ok(producer),
         _ => Err(unexpected_reply_error()),

@@ -1,6 +1,7 @@
 //! WriteTxnMarkers (KIP-98): writes commit or abort markers to this node's partitions. The request is sent by a
 //! transaction coordinator or by an operator.
 
+use super::TRANSACTION_V2_CLIENT_VERSION;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::{TransactionEnd, TransactionOutcome};
@@ -15,7 +16,7 @@ use protocol::messages::write_txn_markers_response::{
 };
 use std::borrow::Cow;
 use std::sync::Arc;
-use types::{ErrorCode, ProducerEpoch, ProducerId};
+use types::{ApiError, ErrorCode, ProducerEpoch, ProducerId};
 
 /// How long (ms) to wait for markers to be replicated. After a timeout, the transaction coordinator retries.
 const COMMIT_MS_MAX: i64 = 25_000;
@@ -32,12 +33,50 @@ pub(crate) fn handle(
     {
         return caller.reply_error(request, &error);
     }
+
     let markers: Vec<TxnMarker> = request.markers.iter().flat_map(partition_markers).collect();
-    // An operator's abort looks like that of a coordinator before transaction version 2, so both are recorded.
-    for marker in markers
-        .iter()
-        .filter(|one| one.end.outcome == TransactionOutcome::Abort && !one.is_epoch_bumped)
-    {
+    if let Err(error) = audit_aborts(caller, &markers) {
+        return caller.reply_error(request, &error);
+    }
+
+    let signal = Arc::new(WakeupSignal::default());
+    let mut writes = LocalMarkerWrites::start(coordinators, &markers, &signal);
+
+    let request = request.clone().into_owned();
+    let coordinators = Arc::clone(coordinators);
+    let caller = caller.clone();
+    Reply::Deferred(Box::pin(async move {
+        let now = coordinators.context.clock.monotonic();
+        let deadline = now.plus_millis(COMMIT_MS_MAX);
+
+        while !writes.poll_complete(&signal, &mut CommitGroup::default()) {
+            let is_woken = coordinators
+                .replica_manager
+                .wait_for_signal(caller.timers(), &signal, deadline)
+                .await;
+            if !is_woken {
+                break;
+            }
+        }
+
+        let codes = writes
+            .into_error_codes()
+            .into_iter()
+            .map(to_retriable_error);
+        caller.encode_delayed(&build_response(&request, codes))
+    }))
+}
+
+/// Records the abort markers that may come from an operator in the audit log.
+fn audit_aborts(caller: &Caller, markers: &[TxnMarker]) -> Result<(), ApiError> {
+    for marker in markers {
+        // An operator's abort looks like that of a coordinator before transaction version 2, so both are recorded.
+        let may_be_from_operator =
+            marker.end.outcome == TransactionOutcome::Abort && !marker.is_epoch_bumped;
+        if !may_be_from_operator {
+            continue;
+        }
+
         let describe = || {
             let (producer, _) = marker.end.transaction;
             let topic = telemetry::truncate_and_escape(&marker.topic);
@@ -46,43 +85,12 @@ pub(crate) fn handle(
                 producer.0, marker.partition
             )
         };
-        let resource = Resource::topic(&marker.topic);
 
-        if let Err(error) = caller
-            .authorization()
-            .audit
-            .record_requested_change(caller, resource, describe)
-        {
-            return caller.reply_error(request, &error);
-        }
+        let audit = &caller.authorization().audit;
+        audit.record_requested_change(caller, Resource::topic(&marker.topic), describe)?;
     }
-    let signal = Arc::new(WakeupSignal::default());
-    let mut writing = LocalMarkerWrites::start(coordinators, &markers, &signal);
-    let request = request.clone().into_owned();
-    let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
-    Reply::Deferred(Box::pin(async move {
-        let deadline = coordinators
-            .context
-            .clock
-            .monotonic()
-            .plus_millis(COMMIT_MS_MAX);
-        while !writing.poll_complete(&signal, &mut CommitGroup::default()) {
-            if !coordinators
-                .replica_manager
-                .wait_for_signal(caller.timers(), &signal, deadline)
-                .await
-            {
-                break;
-            }
-        }
-        caller.encode_delayed(&build_response(
-            &request,
-            writing
-                .into_error_codes()
-                .into_iter()
-                .map(to_retriable_error),
-        ))
-    }))
+
+    Ok(())
 }
 
 /// Maps a transient error to one that a Kafka transaction coordinator retries.
@@ -104,33 +112,35 @@ fn to_retriable_error(code: ErrorCode) -> ErrorCode {
     }
 }
 
+/// Returns a marker for each partition that the request's entry lists.
 fn partition_markers<'a>(
     marker: &'a WritableTxnMarker<'_>,
 ) -> impl Iterator<Item = TxnMarker> + 'a {
+    let outcome = if marker.transaction_result {
+        TransactionOutcome::Commit
+    } else {
+        TransactionOutcome::Abort
+    };
     let end = TransactionEnd {
         transaction: (
             ProducerId(marker.producer_id),
             ProducerEpoch(marker.producer_epoch),
         ),
-        outcome: if marker.transaction_result {
-            TransactionOutcome::Commit
-        } else {
-            TransactionOutcome::Abort
-        },
+        outcome,
         coordinator_epoch: marker.coordinator_epoch,
     };
-    let is_epoch_bumped = marker.transaction_version >= 2;
-    let partitions = marker.topics.iter().flat_map(|topic| {
+    let is_epoch_bumped = i16::from(marker.transaction_version) >= TRANSACTION_V2_CLIENT_VERSION;
+
+    marker.topics.iter().flat_map(move |topic| {
         topic
             .partition_indexes
             .iter()
-            .map(|one| (&topic.name, *one))
-    });
-    partitions.map(move |(topic, partition)| TxnMarker {
-        end,
-        is_epoch_bumped,
-        topic: (&**topic).into(),
-        partition,
+            .map(move |&partition| TxnMarker {
+                end,
+                is_epoch_bumped,
+                topic: (&*topic.name).into(),
+                partition,
+            })
     })
 }
 
@@ -139,31 +149,43 @@ fn build_response<'a>(
     request: &'a WriteTxnMarkersRequest<'_>,
     mut codes: impl Iterator<Item = ErrorCode>,
 ) -> WriteTxnMarkersResponse<'a> {
-    let markers = request.markers.iter().map(|marker| {
-        let topics = marker.topics.iter().map(|topic| {
-            let partitions =
-                topic
-                    .partition_indexes
-                    .iter()
-                    .map(|index| WritableTxnMarkerPartitionResult {
-                        partition_index: *index,
-                        error_code: codes.next().unwrap_or(ErrorCode::UnknownServerError).code(),
-                        ..WritableTxnMarkerPartitionResult::default()
-                    });
-            WritableTxnMarkerTopicResult {
+    let mut response = WriteTxnMarkersResponse::default();
+
+    for marker in &request.markers {
+        let mut topics = Vec::with_capacity(marker.topics.len());
+        for topic in &marker.topics {
+            topics.push(WritableTxnMarkerTopicResult {
                 name: Cow::Borrowed(&*topic.name),
-                partitions: partitions.collect(),
+                partitions: take_partition_results(&topic.partition_indexes, &mut codes),
                 ..WritableTxnMarkerTopicResult::default()
-            }
-        });
-        WritableTxnMarkerResult {
-            producer_id: marker.producer_id,
-            topics: topics.collect(),
-            ..WritableTxnMarkerResult::default()
+            });
         }
-    });
-    WriteTxnMarkersResponse {
-        markers: markers.collect(),
-        ..WriteTxnMarkersResponse::default()
+
+        response.markers.push(WritableTxnMarkerResult {
+            producer_id: marker.producer_id,
+            topics,
+            ..WritableTxnMarkerResult::default()
+        });
     }
+
+    response
+}
+
+/// Pairs each partition with the next of `codes`.
+fn take_partition_results(
+    indexes: &[i32],
+    codes: &mut impl Iterator<Item = ErrorCode>,
+) -> Vec<WritableTxnMarkerPartitionResult> {
+    let mut results = Vec::with_capacity(indexes.len());
+
+    for &partition_index in indexes {
+        let code = codes.next().unwrap_or(ErrorCode::UnknownServerError);
+        results.push(WritableTxnMarkerPartitionResult {
+            partition_index,
+            error_code: code.code(),
+            ..WritableTxnMarkerPartitionResult::default()
+        });
+    }
+
+    results
 }
