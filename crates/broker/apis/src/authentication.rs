@@ -107,32 +107,28 @@ impl Authentication {
     /// # Errors
     /// Returns an error that names the listener, the config and the problem.
     pub fn new(config: &Arc<NodeConfig>) -> Result<Arc<Authentication>, ConfigError> {
-        let LoadedSecurityConfig {
-            listeners,
-            inter_broker_security,
-            controller_security,
-        } = LoadedSecurityConfig::read(config, &StoreFiles::default())?;
-        let tls = listeners
-            .iter()
-            .filter_map(|(name, login)| Some((name.clone(), login.tls.clone()?)))
-            .collect_map();
+        let loaded = LoadedSecurityConfig::read(config, &StoreFiles::default())?;
+
+        let mut tls = BTreeMap::new();
+        for (name, listener) in &loaded.listeners {
+            if let Some(server) = &listener.tls {
+                tls.insert(name.clone(), Arc::clone(server));
+            }
+        }
+
+        let failure_delay_ms = config.get_i64("connection.failed.authentication.delay.ms");
+        let max_receive_bytes = config.get_i64("sasl.server.max.receive.size");
+
         Ok(Arc::new(Authentication {
-            listeners: ArcSwap::from_pointee(listeners),
+            listeners: ArcSwap::from_pointee(loaded.listeners),
             tls,
             config: Arc::clone(config),
             dynamic_config: Mutex::default(),
             rejects_secured_connections: AtomicBool::new(false),
-            inter_broker_security,
-            controller_security,
-            failure_delay: Duration::from_millis(
-                config
-                    .get_i64("connection.failed.authentication.delay.ms")
-                    .unsigned_abs(),
-            ),
-            max_unauthenticated_bytes: usize::try_from(
-                config.get_i64("sasl.server.max.receive.size"),
-            )
-            .unwrap_or(0),
+            inter_broker_security: loaded.inter_broker_security,
+            controller_security: loaded.controller_security,
+            failure_delay: Duration::from_millis(failure_delay_ms.unsigned_abs()),
+            max_unauthenticated_bytes: usize::try_from(max_receive_bytes).unwrap_or(0),
             token_key: token_key(config),
             fake_salt_secret: random_hex(),
         }))
@@ -142,16 +138,16 @@ impl Authentication {
     /// current settings. Applying them is retried later, because the cause may be a file that does not exist yet.
     pub fn on_metadata_update(&self, image: &MetadataImage) {
         let configs = dynamic_configs(&self.config, image);
-        let mut following = self.dynamic_config.lock();
+        let mut dynamic = self.dynamic_config.lock();
 
-        if following.configs != configs {
-            following.configs = configs;
-            if let Err(reason) = self.apply_dynamic_config(&mut following) {
+        if dynamic.configs != configs {
+            dynamic.configs = configs;
+            if let Err(reason) = self.apply_dynamic_config(&mut dynamic) {
                 tracing::error!(%reason, "failed to apply the updated TLS and authentication settings");
             }
         }
 
-        following.has_started |= following.failure.is_none();
+        dynamic.has_started |= dynamic.failure.is_none();
     }
 
     /// Returns the dynamic TLS and SASL configs that are in use.
@@ -159,36 +155,41 @@ impl Authentication {
         self.dynamic_config.lock().applied.clone()
     }
 
-    fn apply_dynamic_config(
-        &self,
-        following: &mut DynamicSecurityConfig,
-    ) -> Result<(), ConfigError> {
-        let loaded = if following.has_started {
-            self.load_renewal(&following.configs)
+    /// Loads and activates the dynamic settings, or records why that failed. Until they have been applied once, a
+    /// failure makes the secured listeners reject all connections.
+    fn apply_dynamic_config(&self, dynamic: &mut DynamicSecurityConfig) -> Result<(), ConfigError> {
+        let loaded = if dynamic.has_started {
+            self.load_renewal(&dynamic.configs)
         } else {
             LoadedSecurityConfig::load_with_overrides(
                 &self.config,
-                &following.configs,
+                &dynamic.configs,
                 &StoreFiles::default(),
             )
         };
 
-        following.failure = loaded.as_ref().err().map(ToString::to_string);
-        following.has_started |= loaded.is_ok();
+        dynamic.failure = loaded.as_ref().err().map(ToString::to_string);
+        dynamic.has_started |= loaded.is_ok();
         self.rejects_secured_connections
-            .store(!following.has_started, Ordering::Release);
+            .store(!dynamic.has_started, Ordering::Release);
 
         self.activate_security_config(loaded?);
-        following.applied.clone_from(&following.configs);
+        dynamic.applied.clone_from(&dynamic.configs);
         tracing::info!("applied the updated TLS and authentication settings to new connections");
         Ok(())
     }
 
     /// If the listener currently rejects all connections, returns the reason.
     pub fn rejection_reason(&self, listener: &str) -> Option<&'static str> {
-        let is_open = || self.config.security_protocol_for(listener) == SecurityProtocol::Plaintext;
-        (self.rejects_secured_connections.load(Ordering::Acquire) && !is_open())
-            .then_some("failed to apply the dynamically updated TLS and authentication settings; see the node's log")
+        let is_rejected = self.rejects_secured_connections.load(Ordering::Acquire)
+            && self.config.security_protocol_for(listener) != SecurityProtocol::Plaintext;
+        if !is_rejected {
+            return None;
+        }
+
+        Some(
+            "failed to apply the dynamically updated TLS and authentication settings; see the node's log",
+        )
     }
 
     /// Checks that the changed security configs for this broker are valid, without applying them.
@@ -207,48 +208,52 @@ impl Authentication {
             self.load_renewal(changed)?
         };
 
-        let listeners = loaded.listeners;
-        let is_locked = |name: &&String| {
-            listeners[*name].mechanisms.is_empty() && !self.mechanisms(name).is_empty()
-        };
-        listeners.keys().find(is_locked).map_or(Ok(()), |name| {
-            Err(format!(
-                "sasl.enabled.mechanisms would leave listener {name} without a supported mechanism"
-            )
-            .into())
-        })
+        for (name, listener) in &loaded.listeners {
+            let loses_all_mechanisms =
+                listener.mechanisms.is_empty() && !self.mechanisms(name).is_empty();
+            if loses_all_mechanisms {
+                let reason = format!(
+                    "sasl.enabled.mechanisms would leave listener {name} without a supported mechanism"
+                );
+                return Err(reason.into());
+            }
+        }
+
+        Ok(())
     }
 
     /// Activates newly loaded security settings. The listeners' TLS servers and the node's own credentials are updated
     /// in place, because other components hold references to them.
     fn activate_security_config(&self, loaded: LoadedSecurityConfig) {
-        for (name, tls) in &self.tls {
-            loaded
-                .listeners
-                .get(name)
-                .and_then(|login| login.tls.as_ref())
-                .iter()
-                .for_each(|new| tls.update_from(new));
-        }
-        for (current, new) in [
-            (&self.inter_broker_security, &loaded.inter_broker_security),
-            (&self.controller_security, &loaded.controller_security),
-        ] {
-            current
-                .as_ref()
-                .zip(new.as_ref())
-                .iter()
-                .for_each(|(current, new)| current.update_from(new));
-        }
-        let before = self.listeners.load();
-        for (name, login) in &loaded.listeners {
-            if let Some((new, old)) = login
-                .oauth_validator()
-                .zip(before.get(name).and_then(|old| old.oauth_validator()))
+        for (name, current) in &self.tls {
+            if let Some(listener) = loaded.listeners.get(name)
+                && let Some(new) = &listener.tls
             {
-                new.inherit_keys(old);
+                current.update_from(new);
             }
         }
+
+        if let Some(current) = &self.inter_broker_security
+            && let Some(new) = &loaded.inter_broker_security
+        {
+            current.update_from(new);
+        }
+        if let Some(current) = &self.controller_security
+            && let Some(new) = &loaded.controller_security
+        {
+            current.update_from(new);
+        }
+
+        let previous_listeners = self.listeners.load();
+        for (name, listener) in &loaded.listeners {
+            if let Some(validator) = listener.oauth_validator()
+                && let Some(previous_listener) = previous_listeners.get(name)
+                && let Some(previous_validator) = previous_listener.oauth_validator()
+            {
+                validator.inherit_keys(previous_validator);
+            }
+        }
+
         self.listeners.store(Arc::new(loaded.listeners));
     }
 
@@ -280,16 +285,18 @@ impl Authentication {
     /// Reloads keys and certificates that have changed. May block on a file or on an OAuth provider.
     pub fn reload_changed_credentials(&self) {
         self.reload_changed_tls_files();
-        self.listeners
-            .load_full()
-            .values()
-            .filter_map(|listener| listener.oauth_validator())
-            .for_each(OauthTokenValidator::refresh_keys);
-        let mut following = self.dynamic_config.lock();
-        if following.failure.is_some() {
+
+        for listener in self.listeners.load_full().values() {
+            if let Some(validator) = listener.oauth_validator() {
+                validator.refresh_keys();
+            }
+        }
+
+        let mut dynamic = self.dynamic_config.lock();
+        if dynamic.failure.is_some() {
             // Ignore the result of this retry. The failure was already logged when the settings changed, and
             // `apply_dynamic_config` logs a success itself.
-            let _ignored = self.apply_dynamic_config(&mut following);
+            let _ignored = self.apply_dynamic_config(&mut dynamic);
         }
     }
 
@@ -298,7 +305,7 @@ impl Authentication {
         let listeners = self.listeners.load();
         listeners
             .get(listener)
-            .map(|login| login.mechanisms.keys().copied().collect())
+            .map(|auth_config| auth_config.mechanisms.keys().copied().collect())
             .unwrap_or_default()
     }
 
@@ -314,18 +321,20 @@ impl Authentication {
             return Ok(None);
         };
         let listeners = self.listeners.load();
-        let Some(login) = listeners.get(&*peer.listener) else {
+        let Some(auth_config) = listeners.get(&*peer.listener) else {
             return Ok(None);
         };
+
         let name = certificate_subject(certificate)
             .ok_or("the client certificate has no readable subject name")?;
-        let user = login.mapping_rules.apply(&name);
-        user.map(Some).ok_or_else(|| {
-            format!(
+        let Some(user) = auth_config.mapping_rules.apply(&name) else {
+            let reason = format!(
                 "no rule in ssl.principal.mapping.rules matches the client certificate `{name}`"
-            )
-            .into()
-        })
+            );
+            return Err(reason.into());
+        };
+
+        Ok(Some(user))
     }
 
     /// Returns a snapshot of the users who can authenticate with a SASL mechanism.
@@ -336,16 +345,17 @@ impl Authentication {
         mechanism: Mechanism,
     ) -> Option<KnownUsers> {
         let auth_config = Arc::clone(self.listeners.load().get(listener)?);
-        auth_config
-            .mechanisms
-            .contains_key(&mechanism)
-            .then(|| KnownUsers {
-                auth_config,
-                mechanism,
-                image: context.image(),
-                authentication: Arc::clone(self),
-                now_ms: context.clock.wall_time().0,
-            })
+        if !auth_config.mechanisms.contains_key(&mechanism) {
+            return None;
+        }
+
+        Some(KnownUsers {
+            auth_config,
+            mechanism,
+            image: context.image(),
+            authentication: Arc::clone(self),
+            now_ms: context.clock.wall_time().0,
+        })
     }
 }
 
@@ -362,10 +372,11 @@ impl LoadedSecurityConfig {
         let mut listeners = BTreeMap::new();
         for listener in &config.listeners {
             let name = &listener.name;
-            let login = listener_auth_config(config, listener, files)
+            let auth_config = listener_auth_config(config, listener, files)
                 .map_err(|reason| format!("listener {name}: {reason}"))?;
-            listeners.insert(name.clone(), Arc::new(login));
+            listeners.insert(name.clone(), Arc::new(auth_config));
         }
+
         // A standalone node never connects to another node, so it needs no outbound credentials. It can therefore
         // enable a SASL mechanism for which it has no client credentials. Features that connect to the node itself
         // then get the error from `internal_client_security`.
@@ -376,14 +387,17 @@ impl LoadedSecurityConfig {
             Err(_) if is_standalone => None,
             loaded => loaded?,
         };
+
         let controller_security = match config.controller_listener() {
             Some(listener) => outbound_security(
                 config,
-                (listener, "sasl.mechanism.controller.protocol"),
+                &listener,
+                "sasl.mechanism.controller.protocol",
                 files,
             )?,
             None => None,
         };
+
         Ok(LoadedSecurityConfig {
             listeners,
             inter_broker_security,
@@ -399,12 +413,11 @@ impl LoadedSecurityConfig {
         let dynamic = dynamic
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()));
-        LoadedSecurityConfig::read(
-            &config
-                .with_dynamic_configs(dynamic)
-                .map_err(|errors| errors.join("; "))?,
-            files,
-        )
+        let merged = config
+            .with_dynamic_configs(dynamic)
+            .map_err(|errors| errors.join("; "))?;
+
+        LoadedSecurityConfig::read(&merged, files)
     }
 }
 
@@ -414,10 +427,10 @@ pub(crate) fn dynamic_configs(
     image: &MetadataImage,
 ) -> BTreeMap<String, String> {
     let broker = config.node_id.to_string();
-    let set = image
+    image
         .configs(BROKER_CONFIGS, &broker)
-        .filter(|(name, _)| is_security_config(name));
-    set.map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .filter(|(name, _)| is_security_config(name))
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .collect_map()
 }
 
@@ -434,6 +447,7 @@ pub fn token_key(config: &NodeConfig) -> Option<TokenKey> {
     Some(TokenKey::new(&Secret::new(key)))
 }
 
+/// Loads a listener's TLS server, principal mapping rules and SASL mechanisms.
 fn listener_auth_config(
     config: &NodeConfig,
     listener: &Listener,
@@ -451,21 +465,24 @@ fn listener_auth_config(
         tls = Some(TlsServer::new(settings)?);
     }
 
-    let mapping_rules =
-        MappingRules::parse(&value("ssl.principal.mapping.rules").unwrap_or_default());
-    let mapping_rules =
-        mapping_rules.map_err(|reason| format!("ssl.principal.mapping.rules: {reason}"))?;
+    let rules = value("ssl.principal.mapping.rules").unwrap_or_default();
+    let mapping_rules = MappingRules::parse(&rules)
+        .map_err(|reason| format!("ssl.principal.mapping.rules: {reason}"))?;
+
     let mut mechanisms = BTreeMap::new();
     if protocol.has_sasl() {
-        for word in config::list_items(&value("sasl.enabled.mechanisms").unwrap_or_default()) {
-            let mechanism = Mechanism::parse(word)
+        let enabled = value("sasl.enabled.mechanisms").unwrap_or_default();
+        for mechanism_name in config::list_items(&enabled) {
+            let mechanism = Mechanism::parse(mechanism_name)
                 .map_err(|reason| format!("sasl.enabled.mechanisms: {reason}"))?;
             mechanisms.insert(mechanism, load_mechanism_config(config, name, mechanism)?);
         }
+
         if mechanisms.is_empty() {
             return Err("sasl.enabled.mechanisms is empty, so no client could authenticate".into());
         }
     }
+
     Ok(ListenerAuthConfig {
         tls,
         mapping_rules,
@@ -494,6 +511,7 @@ fn shares_files_with_peers(config: &NodeConfig, listener: &Listener) -> bool {
         || is_shared_with(config.inter_broker_listener())
 }
 
+/// Loads a listener's settings for one SASL mechanism.
 fn load_mechanism_config(
     config: &NodeConfig,
     listener: &str,
@@ -504,61 +522,77 @@ fn load_mechanism_config(
             .mechanism_value(listener, mechanism.name(), name)
             .filter(|value| !value.is_empty())
     };
-    let mut passwords = BTreeMap::new();
+
     // Without TLS, PLAIN would expose passwords that SCRAM never sends.
     let accepts_scram_users = config.security_protocol_for(listener).has_tls()
         && config
             .value("thalweg.sasl.plain.scram.enable")
             .is_some_and(|set| set.eq_ignore_ascii_case("true"));
-    if mechanism == Mechanism::Plain
-        && (!accepts_scram_users || value("sasl.jaas.config").is_some())
-    {
-        let jaas = value("sasl.jaas.config").ok_or_else(|| {
-            let listener = listener.to_ascii_lowercase();
-            format!(
-                "PLAIN has no users; define them in listener.name.{listener}.plain.sasl.jaas.config, or admit SCRAM \
-                 users on a SASL_SSL listener with thalweg.sasl.plain.scram.enable=true"
-            )
-        })?;
-        let module =
-            parse_login_module(jaas).map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
-        if module.simple_class_name() != "PlainLoginModule" {
-            return Err(format!(
-                "sasl.jaas.config for PLAIN specifies {}, but PlainLoginModule is required",
-                module.class
-            )
-            .into());
+
+    let mut mechanism_config = SaslMechanismConfig {
+        passwords: BTreeMap::new(),
+        accepts_scram_users,
+        oauth_validator: None,
+        gssapi: None,
+        session_ms: value("connections.max.reauth.ms")
+            .and_then(|millis| millis.parse().ok())
+            .filter(|millis| *millis > 0),
+    };
+
+    match mechanism {
+        Mechanism::Plain => match value("sasl.jaas.config") {
+            Some(jaas) => mechanism_config.passwords = parse_plain_users(jaas)?,
+            None if accepts_scram_users => {}
+            None => return Err(no_plain_users_error(listener)),
+        },
+        Mechanism::OauthBearer => {
+            mechanism_config.oauth_validator = Some(OauthTokenValidator::new(config, listener)?);
         }
-        passwords = module
-            .users()
-            .map(|(user, password)| (user.to_owned(), Secret::new(password)))
-            .collect_map();
-        // Reject the reserved user names "", "*" and "ANONYMOUS", because such a user would be indistinguishable from
-        // the wildcard or from unauthenticated clients (attack S37 in `docs/internals/attacks.md`).
-        if let Some(odd) = passwords
-            .keys()
-            .find(|user| ["", "*", "ANONYMOUS"].contains(&user.as_str()))
-        {
-            return Err(
-                format!("sasl.jaas.config defines user `{odd}`, which is a reserved name").into(),
-            );
+        Mechanism::Gssapi => mechanism_config.gssapi = Some(GssapiConfig::new(config, listener)?),
+        // SCRAM credentials are stored in the cluster metadata.
+        Mechanism::Scram(_) => {}
+    }
+
+    Ok(mechanism_config)
+}
+
+/// Returns the password of each user that a `PlainLoginModule` defines.
+fn parse_plain_users(jaas: &str) -> Result<BTreeMap<String, Secret>, ConfigError> {
+    let module =
+        parse_login_module(jaas).map_err(|reason| format!("sasl.jaas.config: {reason}"))?;
+    if module.simple_class_name() != "PlainLoginModule" {
+        let reason = format!(
+            "sasl.jaas.config for PLAIN specifies {}, but PlainLoginModule is required",
+            module.class
+        );
+        return Err(reason.into());
+    }
+
+    let passwords: BTreeMap<String, Secret> = module
+        .users()
+        .map(|(user, password)| (user.to_owned(), Secret::new(password)))
+        .collect_map();
+
+    // Reject the reserved user names "", "*" and "ANONYMOUS", because such a user would be indistinguishable from
+    // the wildcard or from unauthenticated clients (attack S37 in `docs/internals/attacks.md`).
+    for user in passwords.keys() {
+        if ["", "*", "ANONYMOUS"].contains(&user.as_str()) {
+            let reason =
+                format!("sasl.jaas.config defines user `{user}`, which is a reserved name");
+            return Err(reason.into());
         }
     }
-    let oauth_validator = match mechanism {
-        Mechanism::OauthBearer => Some(OauthTokenValidator::new(config, listener)?),
-        Mechanism::Plain | Mechanism::Scram(_) | Mechanism::Gssapi => None,
-    };
-    let gssapi = (mechanism == Mechanism::Gssapi)
-        .then(|| GssapiConfig::new(config, listener))
-        .transpose()?;
-    let session_ms = value("connections.max.reauth.ms").and_then(|millis| millis.parse().ok());
-    Ok(SaslMechanismConfig {
-        passwords,
-        accepts_scram_users,
-        oauth_validator,
-        gssapi,
-        session_ms: session_ms.filter(|millis| *millis > 0),
-    })
+
+    Ok(passwords)
+}
+
+fn no_plain_users_error(listener: &str) -> ConfigError {
+    let listener = listener.to_ascii_lowercase();
+    let message = format!(
+        "PLAIN has no users; define them in listener.name.{listener}.plain.sasl.jaas.config, or admit SCRAM \
+         users on a SASL_SSL listener with thalweg.sasl.plain.scram.enable=true"
+    );
+    message.into()
 }
 
 /// Returns the security settings for this node's connections to the inter-broker listener.
@@ -568,34 +602,35 @@ fn inter_broker_security(
 ) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
     outbound_security(
         config,
-        (
-            config.inter_broker_listener().to_owned(),
-            "sasl.mechanism.inter.broker.protocol",
-        ),
+        config.inter_broker_listener(),
+        "sasl.mechanism.inter.broker.protocol",
         files,
     )
 }
 
 /// Returns the security settings for this node's connections to a listener on other nodes.
+/// `mechanism_config` is the config that selects the node's SASL mechanism.
 fn outbound_security(
     config: &NodeConfig,
-    (listener, mechanism): (String, &str),
+    listener: &str,
+    mechanism_config: &str,
     files: &StoreFiles,
 ) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
-    let protocol = config.security_protocol_for(&listener);
+    let protocol = config.security_protocol_for(listener);
     if protocol == SecurityProtocol::Plaintext {
         return Ok(None);
     }
-    let used = config
-        .listener_value(&listener, mechanism)
+
+    let mechanism = config
+        .listener_value(listener, mechanism_config)
         .unwrap_or_default();
     let value = |name: &str| {
-        let found = match name {
+        let value = match name {
             "security.protocol" => Some(protocol.name()),
-            "sasl.mechanism" => Some(used),
-            name => config.mechanism_value(&listener, used, name),
+            "sasl.mechanism" => Some(mechanism),
+            name => config.mechanism_value(listener, mechanism, name),
         };
-        found.map(str::to_owned)
+        value.map(str::to_owned)
     };
 
     let is_standalone = config.controller_listener().is_none();
@@ -612,13 +647,14 @@ fn outbound_security(
 
     security.map_err(|reason| {
         let has_login = value("sasl.jaas.config").is_some_and(|jaas| !jaas.trim().is_empty());
-        if protocol.has_sasl()
-            && !has_login
-            && !used.eq_ignore_ascii_case(Mechanism::OauthBearer.name())
-        {
-            return missing_login_error(config, &listener, mechanism);
+        let needs_login =
+            protocol.has_sasl() && !mechanism.eq_ignore_ascii_case(Mechanism::OauthBearer.name());
+        if needs_login && !has_login {
+            return missing_login_error(config, listener, mechanism_config);
         }
-        let reason = reason.replace("sasl.mechanism:", &format!("{mechanism}:"));
+
+        // Name the node's config instead of the client config that it was passed as.
+        let reason = reason.replace("sasl.mechanism:", &format!("{mechanism_config}:"));
         format!("invalid settings for connecting to other nodes on listener {listener}: {reason}")
             .into()
     })
@@ -629,13 +665,16 @@ fn outbound_security(
 fn missing_login_error(config: &NodeConfig, listener: &str, mechanism_config: &str) -> ConfigError {
     let value = |name| config.listener_value(listener, name).unwrap_or_default();
     let enabled: Vec<&str> = config::list_items(value("sasl.enabled.mechanisms")).collect();
-    let chosen = enabled
+
+    // Suggest the selected mechanism if the listener enables it, and otherwise the first one that it does enable.
+    let selected = enabled
         .iter()
         .find(|name| name.eq_ignore_ascii_case(value(mechanism_config)));
-    let mechanism = chosen
-        .or(enabled.first())
-        .copied()
-        .unwrap_or("SCRAM-SHA-512");
+    let mechanism = match selected {
+        Some(name) => name,
+        None => enabled.first().copied().unwrap_or("SCRAM-SHA-512"),
+    };
+
     let jaas_config =
         format!("listener.name.{listener}.{mechanism}.sasl.jaas.config").to_ascii_lowercase();
     let details = match Mechanism::parse(mechanism) {
@@ -646,6 +685,7 @@ fn missing_login_error(config: &NodeConfig, listener: &str, mechanism_config: &s
         }
         _ => " to the node's credentials",
     };
+
     let message = format!(
         "the node and its services have no credentials to log in to SASL listener {listener}. Set \
          {mechanism_config}={mechanism}, set {jaas_config}{details}. With ACLs, add the user to super.users. \
@@ -683,17 +723,14 @@ impl KnownUsers {
     /// Returns whether `password` matches one of the user's SCRAM credentials. Missing credentials are replaced by
     /// fake ones, so that an unknown user takes as long as a user with the default iteration count.
     fn is_scram_password(&self, user: &str, password: &Secret) -> bool {
+        let fake_salt_secret = self.authentication.fake_salt_secret();
+
         let matches = [ScramHash::Sha256, ScramHash::Sha512].map(|hash| {
-            let fake = || {
-                ScramCredential::for_unknown_user(
-                    hash,
-                    user,
-                    self.authentication.fake_salt_secret(),
-                )
-            };
-            let credential = scram_credential(&self.image, hash, user).unwrap_or_else(fake);
+            let credential = scram_credential(&self.image, hash, user)
+                .unwrap_or_else(|| ScramCredential::for_unknown_user(hash, user, fake_salt_secret));
             credential.matches_password(hash, password.expose_secret())
         });
+
         matches.contains(&true)
     }
 }
@@ -715,14 +752,18 @@ pub fn scram_credential(
 
 impl CredentialStore for KnownUsers {
     fn is_password(&self, user: &str, password: &Secret) -> bool {
-        let known = self.mechanism_config().passwords.get(user);
+        let stored_password = self.mechanism_config().passwords.get(user);
+
         // Compare the password even if the user does not exist, so that the response time does not reveal which users
         // exist (attack S26 in `docs/internals/attacks.md`).
         let dummy_secret = Secret::new(&*self.authentication.fake_salt_secret);
-        let is_same = known.unwrap_or(&dummy_secret) == password;
+        let is_equal = stored_password.unwrap_or(&dummy_secret) == password;
+        let is_plain_user = is_equal && stored_password.is_some();
+
         let is_scram_user =
             self.mechanism_config().accepts_scram_users && self.is_scram_password(user, password);
-        is_same && known.is_some() || is_scram_user
+
+        is_plain_user || is_scram_user
     }
 
     fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
@@ -735,15 +776,16 @@ impl CredentialStore for KnownUsers {
         token_id: &str,
     ) -> Option<(String, ScramCredential, i64)> {
         let token = self.image.delegation_token(token_id)?;
-        let ends_ms = token.expiration_timestamp.min(token.max_timestamp);
-        let key = self
-            .authentication
-            .token_key
-            .as_ref()
-            .filter(|_| ends_ms > self.now_ms)?;
+        let key = self.authentication.token_key.as_ref()?;
+
+        let expiry_ms = token.expiration_timestamp.min(token.max_timestamp);
+        if expiry_ms <= self.now_ms {
+            return None;
+        }
+
         // Tokens are issued only for principals of type User.
         let owner = token.owner.strip_prefix("User:")?;
-        Some((owner.to_owned(), key.credential(hash, token_id), ends_ms))
+        Some((owner.to_owned(), key.credential(hash, token_id), expiry_ms))
     }
 
     fn validate_bearer_token(&self, token: &str) -> Result<BearerToken, AuthError> {

@@ -15,13 +15,13 @@ impl Authentication {
 
     /// Returns why the node does not use its latest TLS files or dynamic security settings, if that is so.
     pub fn refusal(&self) -> Option<String> {
-        let of_files = self.tls.iter().find_map(|(listener, tls)| {
-            let reason = tls.reload_failure()?;
+        for (listener, tls) in &self.tls {
+            if let Some(reason) = tls.reload_failure() {
+                return Some(format!("listener {listener}: {reason}"));
+            }
+        }
 
-            Some(format!("listener {listener}: {reason}"))
-        });
-
-        of_files.or_else(|| self.dynamic_config.lock().failure.clone())
+        self.dynamic_config.lock().failure.clone()
     }
 
     /// Returns the listener name, store name and expiry time of each keystore and truststore that a listener uses.

@@ -17,25 +17,33 @@ impl GssapiConfig {
     /// Loads the Kerberos library, `krb5.conf` and the listener's keytab.
     pub(super) fn new(config: &NodeConfig, listener: &str) -> Result<GssapiConfig, ConfigError> {
         let value = |name: &str| config.mechanism_value(listener, Mechanism::Gssapi.name(), name);
-        let jaas = value("sasl.jaas.config").filter(|jaas| !jaas.is_empty());
-        let login = jaas.map_or(Ok(None), |jaas| {
-            KerberosLogin::parse(jaas, value("sasl.kerberos.service.name"))
-        })?;
-        let login = login.ok_or_else(|| {
-            format!(
-                "sasl.enabled.mechanisms: GSSAPI (Kerberos), which is the default, needs a Krb5LoginModule in \
-                 listener.name.{}.gssapi.sasl.jaas.config. Without Kerberos, set the mechanism to SCRAM-SHA-512, \
-                 OAUTHBEARER or PLAIN",
-                listener.to_ascii_lowercase()
-            )
-        })?;
-        let name = "sasl.kerberos.principal.to.local.rules";
-        let rules = config::list_items(value(name).unwrap_or_default());
-        let rules = KerberosNameRules::parse(rules, kerberos::default_realm()?);
-        let name_rules = Arc::new(rules.map_err(|reason| format!("{name}: {reason}"))?);
+
+        let login = match value("sasl.jaas.config") {
+            None | Some("") => None,
+            Some(jaas) => KerberosLogin::parse(jaas, value("sasl.kerberos.service.name"))?,
+        };
+        let Some(login) = login else {
+            return Err(missing_login_error(listener));
+        };
+
+        let rules_config = "sasl.kerberos.principal.to.local.rules";
+        let rules = config::list_items(value(rules_config).unwrap_or_default());
+        let name_rules = KerberosNameRules::parse(rules, kerberos::default_realm()?)
+            .map_err(|reason| format!("{rules_config}: {reason}"))?;
+
         Ok(GssapiConfig {
             acceptor: Acceptor::new(&login)?,
-            name_rules,
+            name_rules: Arc::new(name_rules),
         })
     }
+}
+
+fn missing_login_error(listener: &str) -> ConfigError {
+    let message = format!(
+        "sasl.enabled.mechanisms: GSSAPI (Kerberos), which is the default, needs a Krb5LoginModule in \
+         listener.name.{}.gssapi.sasl.jaas.config. Without Kerberos, set the mechanism to SCRAM-SHA-512, \
+         OAUTHBEARER or PLAIN",
+        listener.to_ascii_lowercase()
+    );
+    message.into()
 }

@@ -28,8 +28,23 @@ const QUEUED_MESSAGE_BYTES_MAX: usize = 16 << 10;
 
 static PASSWORD_CHECKS: BlockingCalls = BlockingCalls::new("password-check");
 
-/// The response to a SASL token and the session lifetime in ms, which is 0 if unlimited.
-type TokenResult = Result<(Vec<u8>, i64), AuthenticationFailure>;
+/// The response to a SASL token.
+struct TokenResponse {
+    message: Vec<u8>,
+    /// The session lifetime, which is 0 if it is unlimited or the exchange continues.
+    session_lifetime_ms: i64,
+}
+
+impl TokenResponse {
+    fn challenge(message: Vec<u8>) -> Self {
+        Self {
+            message,
+            session_lifetime_ms: 0,
+        }
+    }
+}
+
+type TokenResult = Result<TokenResponse, AuthenticationFailure>;
 
 /// How a client sends its SASL tokens.
 #[derive(Clone, Copy)]
@@ -54,18 +69,20 @@ pub(crate) fn handle_handshake(
             .map(|mechanism| Cow::Borrowed(mechanism.name()))
             .collect(),
     };
-    // As in Kafka, an authenticated connection can re-authenticate only if its session has an expiration time.
-    let login = cx
-        .session
-        .sasl()
-        .filter(|login| !login.is_authenticated() || login.reauth_deadline.is_some());
-    let Some(login) = login else {
+
+    let Some(sasl) = cx.session.sasl() else {
         return caller.reply_now(&response(ErrorCode::IllegalSaslState));
     };
-    let Some(mechanism) = mechanisms
+
+    // As in Kafka, an authenticated connection can re-authenticate only if its session has an expiration time.
+    if sasl.is_authenticated() && sasl.reauth_deadline.is_none() {
+        return caller.reply_now(&response(ErrorCode::IllegalSaslState));
+    }
+
+    let requested = mechanisms
         .iter()
-        .find(|mechanism| mechanism.name() == request.mechanism)
-    else {
+        .find(|mechanism| mechanism.name() == request.mechanism);
+    let Some(mechanism) = requested else {
         let error_response = caller.encode_delayed(&response(ErrorCode::UnsupportedSaslMechanism));
         let reason = format!(
             "the client requested SASL mechanism {}, which is not enabled on this listener",
@@ -73,8 +90,9 @@ pub(crate) fn handle_handshake(
         );
         return close_reply(error_response, reason);
     };
-    login.exchange.replace(Some(SaslServer::new(*mechanism)));
-    login.uses_raw_tokens = caller.version() == 0;
+
+    sasl.exchange.replace(Some(SaslServer::new(*mechanism)));
+    sasl.uses_raw_tokens = caller.version() == 0;
     caller.reply_now(&response(ErrorCode::None))
 }
 
@@ -85,11 +103,11 @@ pub(crate) fn handle_authenticate(
     cx: &mut ConnectionContext<Session>,
     request: &SaslAuthenticateRequest<'_>,
 ) -> Reply {
-    if cx
+    let is_exchange_in_progress = cx
         .session
         .sasl()
-        .is_none_or(|login| login.exchange.borrow().is_none())
-    {
+        .is_some_and(|sasl| sasl.exchange.borrow().is_some());
+    if !is_exchange_in_progress {
         let detail = "SaslAuthenticate request received after successful authentication";
         return caller.reply_now(&SaslAuthenticateResponse {
             error_code: ErrorCode::IllegalSaslState.code(),
@@ -97,6 +115,7 @@ pub(crate) fn handle_authenticate(
             ..SaslAuthenticateResponse::default()
         });
     }
+
     handle_token(
         broker,
         caller,
@@ -121,6 +140,7 @@ pub(crate) fn handle_raw_token(
     handle_token(broker, &caller, cx, message, Framing::Raw)
 }
 
+/// Passes a token to the connection's SASL exchange. Logs the client in if that completes the exchange.
 fn handle_token(
     broker: &Broker,
     caller: &Caller,
@@ -131,25 +151,32 @@ fn handle_token(
     if let Some(reply) = handle_kerberos_ticket(broker, caller, cx, message, framing) {
         return reply;
     }
-    let result = match LoginStep::take_from(broker, cx) {
-        Ok(step) if step.accounts.hashes_passwords() => {
-            return check_password_on_worker(caller, cx, step, message, framing);
+
+    let failure_delay = broker.authentication.failure_delay;
+    let step = match LoginStep::take_from(broker, cx) {
+        Ok(step) => step,
+        Err(failure) => return token_reply(failure_delay, caller, framing, Err(failure)),
+    };
+
+    if step.accounts.hashes_passwords() {
+        return check_password_on_worker(caller, cx, step, message, framing);
+    }
+
+    let result = match step.run(message) {
+        Ok(StepOutcome::Continue(challenge, exchange)) => {
+            if let Some(sasl) = cx.session.sasl() {
+                sasl.exchange.replace(Some(exchange));
+            }
+            Ok(TokenResponse::challenge(challenge))
         }
-        Ok(step) => step.run(message).map(|outcome| match outcome {
-            StepOutcome::Continue(challenge, exchange) => {
-                if let Some(sasl) = cx.session.sasl() {
-                    sasl.exchange.replace(Some(exchange));
-                }
-                (challenge, 0)
-            }
-            StepOutcome::Done(response, login) => {
-                cx.session.apply_login(login);
-                response
-            }
-        }),
+        Ok(StepOutcome::Done(response, login)) => {
+            cx.session.apply_login(login);
+            Ok(response)
+        }
         Err(failure) => Err(failure),
     };
-    token_reply(broker.authentication.failure_delay, caller, framing, result)
+
+    token_reply(failure_delay, caller, framing, result)
 }
 
 /// Checks a PLAIN password against SCRAM credentials on another thread. On the event loop, an unauthenticated client
@@ -161,44 +188,48 @@ fn check_password_on_worker(
     message: &[u8],
     framing: Framing,
 ) -> Reply {
-    let (caller, delay) = (caller.clone(), step.accounts.authentication.failure_delay);
-    let invalid = |detail: String| {
-        Err(AuthenticationFailure::invalid_credentials(
-            Mechanism::Plain,
-            Some(detail),
-        ))
-    };
+    let failure_delay = step.accounts.authentication.failure_delay;
     if message.len() > QUEUED_MESSAGE_BYTES_MAX {
         let detail =
             format!("the user name and password are longer than {QUEUED_MESSAGE_BYTES_MAX} bytes");
-        return token_reply(delay, &caller, framing, invalid(detail));
+        return token_reply(failure_delay, caller, framing, Err(plain_failure(detail)));
     }
-    let verified = cx
-        .session
-        .sasl()
-        .map(|sasl| Rc::clone(&sasl.verified))
-        .unwrap_or_default();
+
+    // The connection picks up the login from this slot once the check has succeeded.
+    let verified_login = match cx.session.sasl() {
+        Some(sasl) => Rc::clone(&sasl.verified),
+        None => Rc::default(),
+    };
+    let caller = caller.clone();
     let message = message.to_vec();
+
     Reply::Blocking(Box::pin(async move {
-        let result = match PASSWORD_CHECKS.run(move || step.run(&message)).await {
-            Ok(Ok(StepOutcome::Done(response, login))) => {
-                verified.replace(Some(login));
-                Ok(response)
-            }
-            Ok(Ok(StepOutcome::Continue(..))) => invalid("PLAIN has only one message".to_owned()),
-            Ok(Err(failure)) => Err(failure),
+        let outcome = match PASSWORD_CHECKS.run(move || step.run(&message)).await {
+            Ok(outcome) => outcome,
             // Clients give up after an error response, but reconnect after a disconnect.
             Err(error) => {
-                return close_after_delay(
-                    delay,
-                    &caller,
-                    None,
-                    format!("cannot check a password: {error}"),
-                );
+                let reason = format!("cannot check a password: {error}");
+                return close_after_delay(failure_delay, &caller, None, reason);
             }
         };
-        token_reply(delay, &caller, framing, result)
+
+        let result = match outcome {
+            Ok(StepOutcome::Done(response, login)) => {
+                verified_login.replace(Some(login));
+                Ok(response)
+            }
+            Ok(StepOutcome::Continue(..)) => {
+                Err(plain_failure("PLAIN has only one message".to_owned()))
+            }
+            Err(failure) => Err(failure),
+        };
+
+        token_reply(failure_delay, &caller, framing, result)
     }))
+}
+
+fn plain_failure(detail: String) -> AuthenticationFailure {
+    AuthenticationFailure::invalid_credentials(Mechanism::Plain, Some(detail))
 }
 
 /// Validates the first token of a GSSAPI exchange on another thread, because that reads the keytab and writes to the
@@ -214,85 +245,98 @@ fn handle_kerberos_ticket(
     if !exchange.borrow().as_ref()?.expects_kerberos_ticket() {
         return None;
     }
+
     let listeners = broker.authentication.listeners.load();
-    let gssapi = listeners
-        .get(&*cx.peer.listener)?
-        .mechanisms
-        .get(&Mechanism::Gssapi)?
-        .gssapi
-        .as_ref()?;
-    let (ticket, name_rules) = (
-        gssapi.acceptor.accept(token),
-        Arc::clone(&gssapi.name_rules),
-    );
-    let (exchange, caller, delay) = (
-        Rc::clone(exchange),
-        caller.clone(),
-        broker.authentication.failure_delay,
-    );
+    let mechanisms = &listeners.get(&*cx.peer.listener)?.mechanisms;
+    let gssapi = mechanisms.get(&Mechanism::Gssapi)?.gssapi.as_ref()?;
+    let validation = gssapi.acceptor.accept(token);
+
+    let name_rules = Arc::clone(&gssapi.name_rules);
+    let failure_delay = broker.authentication.failure_delay;
+    let caller = caller.clone();
+
+    // The connection has an exchange again only if the ticket is accepted.
+    let exchange = Rc::clone(exchange);
     exchange.replace(None);
+
     Some(Reply::Blocking(Box::pin(async move {
-        let continued = match ticket.await {
+        let accepted = match validation.await {
             Ok(ticket) => SaslServer::for_kerberos_ticket(ticket, &name_rules),
             // Clients give up after an error response, but reconnect after a disconnect.
             Err(error) if error.is_retriable => {
-                return close_after_delay(
-                    delay,
-                    &caller,
-                    None,
-                    format!("authentication failed: {error}"),
-                );
+                let reason = format!("authentication failed: {error}");
+                return close_after_delay(failure_delay, &caller, None, reason);
             }
             Err(error) => Err(AuthenticationFailure::invalid_credentials(
                 Mechanism::Gssapi,
                 Some(error.message),
             )),
         };
-        let result = continued.map(|(server, challenge)| {
-            exchange.replace(Some(server));
-            (challenge, 0)
-        });
-        token_reply(delay, &caller, framing, result)
+
+        let result = match accepted {
+            Ok((server, challenge)) => {
+                exchange.replace(Some(server));
+                Ok(TokenResponse::challenge(challenge))
+            }
+            Err(failure) => Err(failure),
+        };
+
+        token_reply(failure_delay, &caller, framing, result)
     })))
 }
 
+/// Returns the reply to a token in the client's framing. A failure closes the connection after `failure_delay`.
 fn token_reply(
     failure_delay: Duration,
     caller: &Caller,
     framing: Framing,
     result: TokenResult,
 ) -> Reply {
-    match (result, framing) {
-        (Ok((message, session_lifetime_ms)), Framing::SaslAuthenticate) => {
-            caller.reply_now(&SaslAuthenticateResponse {
-                auth_bytes: Cow::Owned(message),
-                session_lifetime_ms,
-                ..SaslAuthenticateResponse::default()
-            })
-        }
-        (Ok((challenge, _)), Framing::Raw) => {
+    let response = match result {
+        Ok(response) => response,
+        Err(failure) => return failure_reply(failure_delay, caller, framing, failure),
+    };
+
+    match framing {
+        Framing::SaslAuthenticate => caller.reply_now(&SaslAuthenticateResponse {
+            auth_bytes: Cow::Owned(response.message),
+            session_lifetime_ms: response.session_lifetime_ms,
+            ..SaslAuthenticateResponse::default()
+        }),
+        Framing::Raw => {
             // The conversion cannot fail, because a SASL challenge has at most a few hundred bytes.
-            let size = u32::try_from(challenge.len()).unwrap_or(0).to_be_bytes();
-            Reply::Ready(OutgoingResponse::from_bytes(
-                [&size[..], &challenge].concat(),
-            ))
-        }
-        (Err(AuthenticationFailure { message, detail }), framing) => {
-            let reason = format!(
-                "authentication failed: {}",
-                detail.as_ref().unwrap_or(&message)
-            );
-            let error_response = match framing {
-                Framing::Raw => None,
-                Framing::SaslAuthenticate => caller.encode_delayed(&SaslAuthenticateResponse {
-                    error_code: ErrorCode::SaslAuthenticationFailed.code(),
-                    error_message: Some(Cow::Owned(message)),
-                    ..SaslAuthenticateResponse::default()
-                }),
-            };
-            close_after_delay(failure_delay, caller, error_response, reason)
+            let size = u32::try_from(response.message.len())
+                .unwrap_or(0)
+                .to_be_bytes();
+            let frame = [&size[..], &response.message].concat();
+            Reply::Ready(OutgoingResponse::from_bytes(frame))
         }
     }
+}
+
+/// Closes the connection after `failure_delay`. Raw framing has no way to send the error to the client first.
+fn failure_reply(
+    failure_delay: Duration,
+    caller: &Caller,
+    framing: Framing,
+    failure: AuthenticationFailure,
+) -> Reply {
+    let AuthenticationFailure { message, detail } = failure;
+    let reason = format!(
+        "authentication failed: {}",
+        detail.as_ref().unwrap_or(&message)
+    );
+
+    let error_response = match framing {
+        Framing::Raw => None,
+        Framing::SaslAuthenticate => caller.encode_delayed(&SaslAuthenticateResponse {
+            error_code: ErrorCode::SaslAuthenticationFailed.code(),
+            error_message: Some(Cow::Owned(message)),
+            ..SaslAuthenticateResponse::default()
+        }),
+    };
+
+    close_after_delay(failure_delay, caller, error_response, reason)
 }
 
 /// Everything that processing one SASL token needs, detached from the connection so that another thread can do it.
@@ -307,8 +351,8 @@ struct LoginStep {
 enum StepOutcome {
     /// The challenge for the client, and the exchange that awaits its next token.
     Continue(Vec<u8>, SaslServer),
-    /// The last message for the client with the session lifetime in ms, and the login.
-    Done((Vec<u8>, i64), VerifiedLogin),
+    /// The last response for the client, and the login.
+    Done(TokenResponse, VerifiedLogin),
 }
 
 fn login_failure(message: impl Into<String>) -> AuthenticationFailure {
@@ -324,12 +368,11 @@ impl LoginStep {
         broker: &Broker,
         cx: &mut ConnectionContext<Session>,
     ) -> Result<LoginStep, AuthenticationFailure> {
-        let taken = cx
-            .session
-            .sasl()
-            .and_then(|sasl| Some((sasl.exchange.take()?, sasl.user.clone())));
-        let (exchange, previous_user) =
-            taken.ok_or_else(|| login_failure("no SASL mechanism was selected"))?;
+        let no_mechanism = || login_failure("no SASL mechanism was selected");
+        let sasl = cx.session.sasl().ok_or_else(no_mechanism)?;
+        let exchange = sasl.exchange.take().ok_or_else(no_mechanism)?;
+        let previous_user = sasl.user.clone();
+
         let accounts = broker.authentication.known_users(
             &broker.context,
             &cx.peer.listener,
@@ -337,6 +380,7 @@ impl LoginStep {
         );
         let accounts = accounts
             .ok_or_else(|| login_failure("the SASL mechanism is not enabled on this listener"))?;
+
         Ok(LoginStep {
             exchange,
             accounts,
@@ -345,65 +389,72 @@ impl LoginStep {
         })
     }
 
-    fn run(self, message: &[u8]) -> Result<StepOutcome, AuthenticationFailure> {
-        let LoginStep {
-            mut exchange,
-            accounts,
-            previous_user,
-            now,
-        } = self;
-        let (last_message, client) = match exchange.step(message, &accounts)? {
+    /// Processes the client's token. If that completes the exchange, checks that the user may log in.
+    fn run(mut self, message: &[u8]) -> Result<StepOutcome, AuthenticationFailure> {
+        let (last_message, client) = match self.exchange.step(message, &self.accounts)? {
             SaslStepResult::Continue(challenge) => {
-                return Ok(StepOutcome::Continue(challenge, exchange));
+                return Ok(StepOutcome::Continue(challenge, self.exchange));
             }
             SaslStepResult::Done(last_message, client) => (last_message, client),
         };
-        let AuthenticatedClient {
-            user,
-            credential_expiry_ms,
-            via_delegation_token,
-        } = client;
-        if config::is_certificate_only_user(
-            accounts
-                .authentication
-                .config
-                .value(config::CERTIFICATE_ONLY_USERS),
-            &user,
-        ) {
+
+        self.check_user(&client.user)?;
+
+        let lifetime_ms = self.session_lifetime_ms(&client);
+        let method = if client.via_delegation_token {
+            AuthenticationMethod::Token
+        } else {
+            AuthenticationMethod::UserCredentials
+        };
+
+        let response = TokenResponse {
+            message: last_message,
+            session_lifetime_ms: lifetime_ms.unwrap_or(0),
+        };
+        let login = VerifiedLogin {
+            user: client.user,
+            method,
+            reauth_deadline: lifetime_ms.map(|millis| self.now.plus_millis(millis)),
+        };
+        Ok(StepOutcome::Done(response, login))
+    }
+
+    /// Checks that a user with valid credentials may log in with SASL on this connection.
+    fn check_user(&self, user: &str) -> Result<(), AuthenticationFailure> {
+        let node_config = &self.accounts.authentication.config;
+        let certificate_only_users = node_config.value(config::CERTIFICATE_ONLY_USERS);
+        if config::is_certificate_only_user(certificate_only_users, user) {
             let reason = format!(
                 "{user} can log in only with a certificate ({})",
                 config::CERTIFICATE_ONLY_USERS
             );
             return Err(login_failure(format!("Authentication failed: {reason}")));
         }
+
         // Re-authentication must not change the user, because requests still pending on the connection were sent by the
         // previous user (attack S32 in `docs/internals/attacks.md`).
-        if let Some(before) = previous_user.filter(|before| *before != user) {
+        if let Some(previous) = &self.previous_user
+            && previous != user
+        {
             let message = format!(
-                "Cannot change principals during re-authentication from User.{before}: User.{user}"
+                "Cannot change principals during re-authentication from User.{previous}: User.{user}"
             );
             return Err(login_failure(message));
         }
-        let of_token =
-            credential_expiry_ms.map(|expiry_ms| expiry_ms.saturating_sub(accounts.now_ms).max(0));
-        let lifetime_ms = of_token
-            .into_iter()
-            .chain(accounts.mechanism_config().session_ms)
-            .min();
-        let method = if via_delegation_token {
-            AuthenticationMethod::Token
-        } else {
-            AuthenticationMethod::UserCredentials
+
+        Ok(())
+    }
+
+    /// Returns the time until the credential expires or `connections.max.reauth.ms` passes, whichever is first.
+    /// Returns `None` if neither applies.
+    fn session_lifetime_ms(&self, client: &AuthenticatedClient) -> Option<i64> {
+        let reauth_ms_max = self.accounts.mechanism_config().session_ms;
+        let Some(expiry_ms) = client.credential_expiry_ms else {
+            return reauth_ms_max;
         };
-        let login = VerifiedLogin {
-            user,
-            method,
-            reauth_deadline: lifetime_ms.map(|millis| now.plus_millis(millis)),
-        };
-        Ok(StepOutcome::Done(
-            (last_message, lifetime_ms.unwrap_or(0)),
-            login,
-        ))
+
+        let credential_lifetime_ms = expiry_ms.saturating_sub(self.accounts.now_ms).max(0);
+        Some(credential_lifetime_ms.min(reauth_ms_max.unwrap_or(i64::MAX)))
     }
 }
 
