@@ -15,22 +15,27 @@ pub const TOPIC_CONFIGS: i8 = 2;
 pub const BROKER_CONFIGS: i8 = 4;
 /// The resource type of client metrics subscriptions.
 const CLIENT_METRICS: i8 = 16;
+/// The config resource type for groups.
+const GROUP_CONFIGS: i8 = 32;
 
 /// Returns the effective value of a broker config. In order of precedence: per-broker, cluster-wide, properties file,
 /// default.
 pub fn broker_config(config: &NodeConfig, image: &MetadataImage, name: &str) -> Option<String> {
-    let set = |resource_name: &str| {
-        image
-            .configs(BROKER_CONFIGS, resource_name)
-            .find(|(key, _)| *key == name)
-            .map(|(_, value)| {
-                config::broker_row(name)
-                    .map_or_else(|| value.trim().to_owned(), |row| row.normalize_value(value))
-            })
-    };
-    set(&config.node_id.to_string())
-        .or_else(|| set(""))
+    broker_override(image, &config.node_id.to_string(), name)
+        .or_else(|| broker_override(image, "", name))
         .or_else(|| config.value(name).map(str::to_owned))
+}
+
+/// Returns the normalized value that the metadata sets for one broker, or for all of them if `broker` is empty.
+fn broker_override(image: &MetadataImage, broker: &str, name: &str) -> Option<String> {
+    let (_, value) = image
+        .configs(BROKER_CONFIGS, broker)
+        .find(|(key, _)| *key == name)?;
+
+    match config::broker_row(name) {
+        Some(row) => Some(row.normalize_value(value)),
+        None => Some(value.trim().to_owned()),
+    }
 }
 
 /// Returns the quota measurement window from the configs whose names start with `prefix`.
@@ -56,10 +61,9 @@ impl NodeContext {
         image: &MetadataImage,
         describe: impl FnOnce(ConfigOverrides<'_>) -> R,
     ) -> R {
-        let (broker, default_broker) = (
-            Self::resource_configs(image, 4, &self.node_id.to_string()),
-            Self::resource_configs(image, 4, ""),
-        );
+        let broker = Self::resource_configs(image, BROKER_CONFIGS, &self.node_id.to_string());
+        let default_broker = Self::resource_configs(image, BROKER_CONFIGS, "");
+
         describe(ConfigOverrides {
             broker: &broker,
             default_broker: &default_broker,
@@ -69,7 +73,7 @@ impl NodeContext {
 
     /// Returns all configs of a topic.
     pub fn topic_config_entries(&self, image: &MetadataImage, topic: &str) -> Vec<ConfigEntry> {
-        let overrides = Self::resource_configs(image, 2, topic);
+        let overrides = Self::resource_configs(image, TOPIC_CONFIGS, topic);
         self.with_config_overrides(image, |node| describe_topic(&overrides, node))
     }
 
@@ -80,7 +84,7 @@ impl NodeContext {
 
     /// Returns all configs of a group, whether or not the group exists.
     pub fn group_config_entries(&self, image: &MetadataImage, group: &str) -> Vec<ConfigEntry> {
-        let overrides = Self::resource_configs(image, 32, group);
+        let overrides = Self::resource_configs(image, GROUP_CONFIGS, group);
         self.with_config_overrides(image, |node| describe_group(&overrides, node))
     }
 
@@ -91,16 +95,17 @@ impl NodeContext {
 
     /// Returns the cluster-wide default broker configs that are set.
     pub fn default_broker_config_entries(&self, image: &MetadataImage) -> Vec<ConfigEntry> {
-        let none = BTreeMap::new();
-        let all = Self::resource_configs(image, 4, "");
+        let empty = BTreeMap::new();
+        let defaults = Self::resource_configs(image, BROKER_CONFIGS, "");
         let entries = describe_broker(ConfigOverrides {
-            broker: &none,
-            default_broker: &all,
-            file: &none,
+            broker: &empty,
+            default_broker: &defaults,
+            file: &empty,
         });
+
         entries
             .into_iter()
-            .filter(|entry| all.contains_key(&*entry.name))
+            .filter(|entry| defaults.contains_key(&*entry.name))
             .collect()
     }
 }

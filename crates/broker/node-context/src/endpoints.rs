@@ -41,22 +41,26 @@ impl NodeContext {
         listener: &str,
         fenced_too: bool,
     ) -> Vec<NodeEndpoint> {
-        let brokers = image
-            .brokers()
-            .filter(|broker| fenced_too || !broker.is_fenced());
-        brokers
-            .filter_map(|broker| {
-                let (host, port) = broker.endpoint(listener)?;
-                Some(NodeEndpoint {
-                    node: broker.node(),
-                    listener: listener.to_owned(),
-                    host: host.to_owned(),
-                    port: i32::from(port),
-                    rack: broker.record.rack.as_deref().map(str::to_owned),
-                    fenced: broker.is_fenced(),
-                })
-            })
-            .collect()
+        let mut endpoints = Vec::new();
+        for broker in image.brokers() {
+            if broker.is_fenced() && !fenced_too {
+                continue;
+            }
+            let Some((host, port)) = broker.endpoint(listener) else {
+                continue;
+            };
+
+            endpoints.push(NodeEndpoint {
+                node: broker.node(),
+                listener: listener.to_owned(),
+                host: host.to_owned(),
+                port: i32::from(port),
+                rack: broker.record.rack.as_deref().map(str::to_owned),
+                fenced: broker.is_fenced(),
+            });
+        }
+
+        endpoints
     }
 
     /// Returns the leader and leader epoch of a partition from the metadata. The topic is looked up by `id`, or by
@@ -73,9 +77,9 @@ impl NodeContext {
         } else {
             image.topics().by_id(id)
         };
-        topic?
-            .partition(index)
-            .map(|partition| (partition.leader, partition.leader_epoch))
+
+        let partition = topic?.partition(index)?;
+        Some((partition.leader, partition.leader_epoch))
     }
 
     /// Returns these brokers' endpoints on a listener, for responses that name other leaders (KIP-951).
@@ -83,6 +87,7 @@ impl NodeContext {
         if leaders.is_empty() {
             return Vec::new();
         }
+
         let all = self.endpoints(&self.quorum.borrow_image(), listener, false);
         all.into_iter()
             .filter(|endpoint| leaders.contains(&endpoint.node.0))
@@ -91,51 +96,34 @@ impl NodeContext {
 
     /// Returns the endpoints of all known controllers. These are the registered controllers plus the quorum voters.
     pub fn controller_endpoints(&self) -> Vec<NodeEndpoint> {
-        let named = self
+        let listener_names = self
             .config
             .value("controller.listener.names")
             .unwrap_or_default();
-        let Some(listener) = config::list_items(named).next().map(str::to_uppercase) else {
+        let Some(listener) = config::list_items(listener_names).next() else {
             // No controller listener is configured, as on a single node that uses only one port.
             return self.controllers.clone();
         };
-        let endpoint = |node: NodeId, host: String, port: u16| {
-            let (listener, port) = (listener.clone(), i32::from(port));
-            (
-                node,
-                NodeEndpoint {
-                    node,
-                    listener,
-                    host,
-                    port,
-                    rack: None,
-                    fenced: false,
-                },
-            )
-        };
-        let voters = self.quorum.status().voters.into_iter().filter_map(|voter| {
-            let PeerAddress { host, port } = voter.address?;
-            Some(endpoint(voter.node, host, port))
-        });
-        let mut all: BTreeMap<NodeId, NodeEndpoint> = voters.collect();
-        all.extend(self.image().controllers().filter_map(|controller| {
-            let endpoint_named = controller
-                .end_points
-                .iter()
-                .find(|endpoint| *endpoint.name == *listener);
-            let found = endpoint_named.or(controller.end_points.first())?;
-            Some(endpoint(
-                NodeId(controller.controller_id),
-                found.host.to_string(),
-                found.port,
-            ))
-        }));
-        all.extend(
-            self.controllers
-                .first()
-                .map(|local| (local.node, local.clone())),
-        );
-        all.into_values().collect()
+        let listener = listener.to_uppercase();
+
+        // A later source replaces the endpoint that an earlier one has for the same node.
+        let mut endpoints = BTreeMap::new();
+        for voter in self.quorum.status().voters {
+            if let Some(address) = voter.address {
+                endpoints.insert(
+                    voter.node,
+                    controller_endpoint(voter.node, &listener, address),
+                );
+            }
+        }
+        for endpoint in registered_controllers(&self.image(), &listener) {
+            endpoints.insert(endpoint.node, endpoint);
+        }
+        if let Some(local) = self.controllers.first() {
+            endpoints.insert(local.node, local.clone());
+        }
+
+        endpoints.into_values().collect()
     }
 
     /// Returns a live broker to report to clients as the controller. Clients send their controller requests to that
@@ -144,6 +132,7 @@ impl NodeContext {
         if image.is_alive(self.node_id) {
             return self.node_id;
         }
+
         image
             .brokers()
             .find(|broker| !broker.is_fenced())
@@ -153,5 +142,39 @@ impl NodeContext {
     /// Returns the leader of the metadata quorum.
     pub fn quorum_leader(&self) -> NodeId {
         self.quorum.status().leader
+    }
+}
+
+/// Returns each registered controller's endpoint on `listener`, or its first endpoint if it has no such listener.
+fn registered_controllers(image: &MetadataImage, listener: &str) -> Vec<NodeEndpoint> {
+    let mut endpoints = Vec::new();
+    for controller in image.controllers() {
+        let registered = &controller.end_points;
+        let on_listener = registered
+            .iter()
+            .find(|endpoint| *endpoint.name == *listener);
+        let Some(endpoint) = on_listener.or(registered.first()) else {
+            continue;
+        };
+
+        let node = NodeId(controller.controller_id);
+        let address = PeerAddress {
+            host: endpoint.host.to_string(),
+            port: endpoint.port,
+        };
+        endpoints.push(controller_endpoint(node, listener, address));
+    }
+
+    endpoints
+}
+
+fn controller_endpoint(node: NodeId, listener: &str, address: PeerAddress) -> NodeEndpoint {
+    NodeEndpoint {
+        node,
+        listener: listener.to_owned(),
+        host: address.host,
+        port: i32::from(address.port),
+        rack: None,
+        fenced: false,
     }
 }

@@ -100,10 +100,14 @@ impl NodeContext {
     /// Returns a partition's topic ID and index.
     pub fn topic_id_and_index(&self, tp: &TopicPartition) -> Result<(Uuid, i32), ApiError> {
         let image = self.quorum.borrow_image();
-        let topic = image.topics().by_name(&tp.topic);
-        let deleted_error =
-            || ApiError::new(ErrorCode::UnknownTopicOrPartition, "the topic was deleted");
-        Ok((topic.ok_or_else(deleted_error)?.id(), tp.partition.0))
+        let Some(topic) = image.topics().by_name(&tp.topic) else {
+            return Err(ApiError::new(
+                ErrorCode::UnknownTopicOrPartition,
+                "the topic was deleted",
+            ));
+        };
+
+        Ok((topic.id(), tp.partition.0))
     }
 
     /// Returns whether the topic is reported to clients as internal, so that pattern subscriptions exclude it.
