@@ -93,54 +93,92 @@ impl CommitBatchingPolicy {
         if self.delay.is_some() {
             return None;
         }
-        let round = now.since(std::mem::replace(&mut self.round_start, now));
+
+        let round_time = now.since(self.round_start);
+        self.round_start = now;
+
         if self.pipeline_depth == Some(waited) {
-            // As many requests are waiting as the producer was last known to keep in flight. If `grace_rounds_left` has
-            // reached zero, a single match may be a coincidence, so batching resumes only on the second match.
-            if self.grace_rounds_left > 0 {
-                (self.backoff_rounds_left, self.next_backoff_rounds) = (0, 1);
-            }
-            self.grace_rounds_left = DEEP_PIPELINE_GRACE_ROUNDS;
+            self.on_pipeline_refilled();
         }
+
         if self.backoff_rounds_left > 0 {
             self.backoff_rounds_left -= 1;
             self.grace_rounds_left = self.grace_rounds_left.saturating_sub(1);
-        } else if waited > 1 {
-            if waited >= left + DEEP_PIPELINE_RATIO * (left + 1) {
-                (self.pipeline_depth, self.grace_rounds_left) =
-                    (Some(waited), DEEP_PIPELINE_GRACE_ROUNDS);
-            }
-            let rounds = if self.grace_rounds_left > 0 {
-                DEEP_PIPELINE_DELAY_ROUNDS
-            } else {
-                MAX_DELAY_ROUNDS
-            };
-            self.delay = Some(ActiveBatchingDelay {
-                requests: waited,
-                deadline: now.plus((round * rounds).min(MAX_DELAY)),
-            });
+            return None;
         }
-        self.delay.map(|delay| delay.deadline)
+        if waited <= 1 {
+            return None;
+        }
+
+        Some(self.start_delay(now, round_time, waited, left))
+    }
+
+    /// Records that as many requests are waiting as the producer was last known to keep in flight.
+    fn on_pipeline_refilled(&mut self) {
+        // If `grace_rounds_left` has reached zero, a single match may be a coincidence, so batching resumes only on the
+        // second match.
+        if self.grace_rounds_left > 0 {
+            self.backoff_rounds_left = 0;
+            self.next_backoff_rounds = 1;
+        }
+
+        self.grace_rounds_left = DEEP_PIPELINE_GRACE_ROUNDS;
+    }
+
+    /// Starts a delay that lasts until `waited` requests are waiting again, and returns its deadline. `left` of them
+    /// are still waiting.
+    fn start_delay(
+        &mut self,
+        now: MonotonicTime,
+        round_time: Duration,
+        waited: usize,
+        left: usize,
+    ) -> MonotonicTime {
+        let is_deep_pipeline = waited >= left + DEEP_PIPELINE_RATIO * (left + 1);
+        if is_deep_pipeline {
+            self.pipeline_depth = Some(waited);
+            self.grace_rounds_left = DEEP_PIPELINE_GRACE_ROUNDS;
+        }
+
+        let rounds = if self.grace_rounds_left > 0 {
+            DEEP_PIPELINE_DELAY_ROUNDS
+        } else {
+            MAX_DELAY_ROUNDS
+        };
+        let deadline = now.plus((round_time * rounds).min(MAX_DELAY));
+
+        self.delay = Some(ActiveBatchingDelay {
+            requests: waited,
+            deadline,
+        });
+        deadline
     }
 
     /// Ends the delay if enough requests are `waiting` or its deadline has passed. Returns whether it ended.
     pub fn try_end_delay(&mut self, now: MonotonicTime, waiting: usize) -> bool {
-        let Some(delay) = self
-            .delay
-            .take_if(|delay| now >= delay.deadline || waiting >= delay.requests)
-        else {
+        let Some(delay) = self.delay else {
             return false;
         };
+
+        let has_expired = now >= delay.deadline;
+        if !has_expired && waiting < delay.requests {
+            return false;
+        }
+
+        self.delay = None;
         self.round_start = now;
-        if now < delay.deadline {
-            self.next_backoff_rounds = (self.next_backoff_rounds / 2).max(1);
-        } else {
+
+        if has_expired {
             self.backoff_rounds_left = self.next_backoff_rounds;
             // The batching delay expired, so batching is paused. Make the next pause longer only if the delay held back
             // a request. If no request arrived, the delay cost nothing.
-            self.next_backoff_rounds = MAX_BACKOFF_ROUNDS
-                .min(self.next_backoff_rounds * if waiting == 0 { 1 } else { BACKOFF_MULTIPLIER });
+            let multiplier = if waiting == 0 { 1 } else { BACKOFF_MULTIPLIER };
+            self.next_backoff_rounds =
+                MAX_BACKOFF_ROUNDS.min(self.next_backoff_rounds * multiplier);
+        } else {
+            self.next_backoff_rounds = (self.next_backoff_rounds / 2).max(1);
         }
+
         true
     }
 

@@ -68,7 +68,8 @@ impl<K: Clone + Ord> FetchRotation<K> {
 
     /// Puts `partitions`, which must be sorted by `key`, into the order of the next fetch.
     pub fn apply<T>(&self, partitions: &mut [T], key: impl Fn(&T) -> &K) {
-        let start = partitions.partition_point(|one| Some(key(one)) <= self.start_after());
+        let start =
+            partitions.partition_point(|partition| Some(key(partition)) <= self.start_after());
 
         partitions.rotate_left(start);
     }

@@ -19,6 +19,8 @@ use types::{ErrorCode, Uuid};
 pub use cache::{FetchClient, FetchSessionCache, SessionCounters};
 
 const MAX_TOPIC_NAME_BYTES: usize = 249;
+/// The cached value of an offset that the client may not have.
+const UNSENT_OFFSET: i64 = -1;
 
 /// A topic as identified in a request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -150,6 +152,31 @@ struct CachedPartition {
     tombstone_removal_offset: i64,
 }
 
+impl CachedPartition {
+    /// Makes the next response include the partition's offsets, even if they have not changed.
+    fn forget_sent_offsets(&mut self) {
+        self.high_watermark = UNSENT_OFFSET;
+        self.log_start = UNSENT_OFFSET;
+    }
+
+    /// Records the offsets of a response. Returns whether they differ from those that the client has.
+    fn record_offsets(&mut self, fetched: &PartitionResponseSummary) -> bool {
+        let has_changed = self.high_watermark != fetched.high_watermark
+            || self.log_start != fetched.log_start
+            || self.tombstone_removal_offset != fetched.tombstone_removal_offset;
+
+        self.tombstone_removal_offset = fetched.tombstone_removal_offset;
+        if fetched.failed {
+            self.forget_sent_offsets();
+        } else {
+            self.high_watermark = fetched.high_watermark;
+            self.log_start = fetched.log_start;
+        }
+
+        has_changed
+    }
+}
+
 /// The partitions of one client, and the offsets that were last sent for each.
 pub struct FetchSession {
     epoch: i32,
@@ -173,15 +200,14 @@ impl FetchSession {
     /// Creates a session without partitions. Call [`FetchSession::add_initial_partitions`] next.
     #[must_use]
     pub fn new(uses_topic_ids: bool, context: FetchContext) -> Self {
-        let (partitions, tokens, active) = Default::default();
         Self {
             epoch: 1,
             uses_topic_ids,
             context,
-            partitions,
-            tokens,
+            partitions: Vec::new(),
+            tokens: BTreeMap::new(),
             rotation: FetchRotation::default(),
-            active,
+            active: BTreeSet::new(),
             is_continuing: false,
             series: BTreeMap::new(),
         }
@@ -192,15 +218,16 @@ impl FetchSession {
         &mut self,
         requested: Vec<(PartitionKey, PartitionRequest)>,
     ) -> Vec<PartitionToRead> {
-        let add = |(key, request): (PartitionKey, PartitionRequest)| {
+        let mut partitions = Vec::with_capacity(requested.len());
+        for (key, request) in requested {
             let token = self.add_partition(key.clone(), request);
-            PartitionToRead {
+            partitions.push(PartitionToRead {
                 key,
                 request,
                 token,
-            }
-        };
-        let partitions = requested.into_iter().map(add).collect();
+            });
+        }
+
         self.partitions.shrink_to_fit();
         partitions
     }
@@ -228,6 +255,7 @@ impl FetchSession {
         if self.uses_topic_ids != request.uses_topic_ids {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
+
         // Epochs run from 1 to 2^31-1 and then wrap around.
         self.epoch = if self.epoch == i32::MAX {
             1
@@ -252,49 +280,53 @@ impl FetchSession {
         for (key, partition) in request.partitions {
             self.add_partition(key, partition);
         }
-        if std::mem::replace(&mut self.context, request.context) != request.context {
+
+        if self.context != request.context {
+            self.context = request.context;
             self.active = self.tokens.values().copied().collect();
         }
+
         Ok(removed)
     }
 
     /// Makes the next response repeat everything that the series has reported.
     fn end_series(&mut self) {
         for token in std::mem::take(&mut self.series).into_keys() {
-            let cached = self.partitions[token]
-                .as_mut()
-                .expect("a token should refer to a cached partition");
-
-            cached.high_watermark = -1;
-            cached.log_start = -1;
+            self.cached_mut(token).forget_sent_offsets();
             self.active.insert(token);
         }
     }
 
+    fn cached_mut(&mut self, token: usize) -> &mut CachedPartition {
+        self.partitions[token]
+            .as_mut()
+            .expect("a token should refer to a cached partition")
+    }
+
+    /// Adds a partition or replaces its request, and activates it. Returns its token.
     fn add_partition(&mut self, key: PartitionKey, request: PartitionRequest) -> usize {
-        let token = *self
-            .tokens
-            .entry(key.clone())
-            .or_insert(self.partitions.len());
-        if token == self.partitions.len() {
-            let cached = CachedPartition {
+        let next_token = self.partitions.len();
+        let token = *self.tokens.entry(key.clone()).or_insert(next_token);
+
+        let is_new = token == next_token;
+        if is_new {
+            self.partitions.push(Some(CachedPartition {
                 key,
                 request,
-                high_watermark: -1,
-                log_start: -1,
-                tombstone_removal_offset: -1,
-            };
-            self.partitions.push(Some(cached));
+                high_watermark: UNSENT_OFFSET,
+                log_start: UNSENT_OFFSET,
+                tombstone_removal_offset: UNSENT_OFFSET,
+            }));
         }
-        let cached = self.partitions[token]
-            .as_mut()
-            .expect("a token should refer to a cached partition");
+
+        let cached = self.cached_mut(token);
         // If the partition's leader epoch has changed, send its offsets again. A follower discards a response that
         // arrives after an epoch change, so it may have missed them.
         if cached.request.current_leader_epoch != request.current_leader_epoch {
-            (cached.high_watermark, cached.log_start) = (-1, -1);
+            cached.forget_sent_offsets();
         }
         cached.request = request;
+
         self.active.insert(token);
         token
     }
@@ -309,6 +341,7 @@ impl FetchSession {
             self.active.remove(&token);
             true
         });
+
         if self.partitions.len() > 2 * self.tokens.len() {
             self.compact();
         }
@@ -362,8 +395,19 @@ impl FetchSession {
     /// Activates the partitions that have reported a change, and returns those that were idle. Ignores the tokens of
     /// removed partitions.
     pub fn activate(&mut self, tokens: &[usize]) -> Vec<PartitionToRead> {
-        let was_idle = |token: &usize| self.to_read(*token).filter(|_| self.active.insert(*token));
-        tokens.iter().filter_map(was_idle).collect()
+        let mut activated = Vec::new();
+        for &token in tokens {
+            let Some(partition) = self.to_read(token) else {
+                continue;
+            };
+
+            let was_idle = self.active.insert(token);
+            if was_idle {
+                activated.push(partition);
+            }
+        }
+
+        activated
     }
 
     /// Records a partition's part of the response to the session's latest request. Returns whether an incremental
@@ -372,28 +416,17 @@ impl FetchSession {
     /// # Panics
     /// Panics if `token` was not returned since the latest [`FetchSession::update`].
     pub fn record_response(&mut self, token: usize, fetched: PartitionResponseSummary) -> bool {
-        let cached = self.partitions[token]
-            .as_mut()
-            .expect("a token should refer to a cached partition");
-        let changed = cached.high_watermark != fetched.high_watermark
-            || cached.log_start != fetched.log_start
-            || cached.tombstone_removal_offset != fetched.tombstone_removal_offset;
-        cached.tombstone_removal_offset = fetched.tombstone_removal_offset;
-        (cached.high_watermark, cached.log_start) = if fetched.failed {
-            (-1, -1)
-        } else {
-            (fetched.high_watermark, fetched.log_start)
-        };
-
+        let has_changed = self.cached_mut(token).record_offsets(&fetched);
         self.rotation.record(&token, fetched.turn());
 
         // A full fetch can list a partition twice. The last entry decides, because the session stores its request.
-        match fetched.is_idle {
-            true => self.active.remove(&token),
-            false => self.active.insert(token),
-        };
+        if fetched.is_idle {
+            self.active.remove(&token);
+        } else {
+            self.active.insert(token);
+        }
 
-        let is_included = changed || fetched.must_respond;
+        let is_included = has_changed || fetched.must_respond;
         if let Some(end) = fetched.end {
             self.series.insert(token, SentInSeries::RecordsUpTo(end));
         } else if is_included && self.is_continuing {

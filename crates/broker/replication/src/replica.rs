@@ -110,14 +110,73 @@ struct FollowerProgress {
     log_start: Offset,
     /// The most recent time at which the follower was caught up with the leader's log end offset.
     last_caught_up: MonotonicTime,
-    /// The leader's log end offset at the follower's last fetch, and the time of that fetch.
-    last_fetch_log_end_and_time: (Offset, MonotonicTime),
+    /// The leader's log end offset at the follower's last fetch.
+    last_fetch_log_end: Offset,
+    last_fetch_time: MonotonicTime,
     /// Whether the follower's last fetch said that it cannot store any records.
     is_paused: bool,
     /// Whether the high watermark waits for this slow follower while the leader is alone in the ISR.
     is_awaited: bool,
     /// How often the follower has been sent the records at `end`. After 255, it restarts at [`SUSPICIOUS_SEND_COUNT`].
     sends_without_progress: u8,
+}
+
+impl FollowerProgress {
+    /// Creates the progress of a follower that has not fetched from this leader yet.
+    fn new(node: NodeId, leader_log_end: Offset, now: MonotonicTime) -> Self {
+        Self {
+            node,
+            broker_epoch: BrokerEpoch::NONE,
+            end: Offset::ZERO,
+            log_start: Offset::ZERO,
+            // Treat the follower as caught up now, so that it has the full `replica.lag.time.max.ms` before it can be
+            // removed from the ISR.
+            last_caught_up: now,
+            last_fetch_log_end: leader_log_end,
+            last_fetch_time: now,
+            is_paused: false,
+            is_awaited: false,
+            sends_without_progress: 0,
+        }
+    }
+
+    fn identity(&self) -> FollowerIdentity {
+        FollowerIdentity {
+            node: self.node,
+            broker_epoch: self.broker_epoch,
+        }
+    }
+
+    /// Returns whether the follower has fetched in the current leader epoch.
+    fn has_fetched(&self) -> bool {
+        self.broker_epoch != BrokerEpoch::NONE
+    }
+
+    /// Records a fetch from `offset`. The follower is caught up now if it has reached the leader's log end offset. It
+    /// was caught up at its previous fetch if it has reached the log end offset of that time.
+    fn record_fetch(
+        &mut self,
+        now: MonotonicTime,
+        broker_epoch: BrokerEpoch,
+        offset: Offset,
+        leader_log_end: Offset,
+    ) {
+        if offset >= leader_log_end {
+            self.last_caught_up = now;
+        } else if offset >= self.last_fetch_log_end {
+            self.last_caught_up = self.last_caught_up.max(self.last_fetch_time);
+        }
+
+        if offset != self.end {
+            self.sends_without_progress = 0;
+        }
+
+        self.broker_epoch = broker_epoch;
+        self.end = offset;
+        self.last_fetch_log_end = leader_log_end;
+        self.last_fetch_time = now;
+        self.is_paused = false;
+    }
 }
 
 /// The other replicas of a partition.
@@ -144,12 +203,51 @@ struct PeerReplicas {
 impl PeerReplicas {
     /// Returns the ISR plus the pending additions, which the controller may already have accepted.
     fn maximal_isr(&self, disabled_checks: DisabledSafetyChecks) -> impl Iterator<Item = &NodeId> {
-        self.isr.iter().chain(
-            self.pending_isr
-                .iter()
-                .flatten()
-                .filter(move |_| !disabled_checks.skip_pending_isr_members.is_active()),
-        )
+        let counts_pending = !disabled_checks.skip_pending_isr_members.is_active();
+        let pending: &[NodeId] = match &self.pending_isr {
+            Some(pending) if counts_pending => pending,
+            Some(_) | None => &[],
+        };
+
+        self.isr.iter().chain(pending)
+    }
+
+    fn progress_of(&self, node: NodeId) -> Option<&FollowerProgress> {
+        self.progress.iter().find(|progress| progress.node == node)
+    }
+
+    /// Forgets what this replica has learned in the previous leader epoch.
+    fn start_leader_epoch(&mut self) {
+        self.progress.clear();
+        self.leader_high_watermark = Offset::ZERO;
+        self.compaction = None;
+    }
+
+    /// Adopts the controller's replicas and ISR, and tracks the progress of every replica other than `local_node`.
+    fn apply_decision(
+        &mut self,
+        now: MonotonicTime,
+        decision: &LeaderAndIsr,
+        local_node: NodeId,
+        log_end: Offset,
+    ) {
+        self.progress
+            .retain(|progress| decision.replicas.contains(&progress.node));
+        for &node in &decision.replicas {
+            if node != local_node && self.progress_of(node).is_none() {
+                self.progress
+                    .push(FollowerProgress::new(node, log_end, now));
+            }
+        }
+
+        for progress in &mut self.progress {
+            progress.is_awaited = false;
+        }
+
+        self.replicas.clone_from(&decision.replicas);
+        self.isr.clone_from(&decision.isr);
+        self.min_isr_cap = decision.min_isr_cap;
+        self.pending_isr = None;
     }
 }
 
@@ -215,61 +313,42 @@ impl Replica {
         if decision.partition_epoch <= self.partition_epoch {
             return false;
         }
-        let is_elected = decision.leader_epoch != self.leader_epoch;
-        if is_elected {
+
+        let is_new_leader_epoch = decision.leader_epoch != self.leader_epoch;
+        if is_new_leader_epoch {
             self.epoch_start = self.log_end;
         }
-        let is_only_self = |nodes: &[NodeId]| nodes.iter().all(|node| *node == self.node);
-        if is_only_self(&decision.replicas) && is_only_self(&decision.isr) {
-            self.peers = None;
+
+        let mut listed_nodes = decision.replicas.iter().chain(&decision.isr);
+        let has_peers = listed_nodes.any(|node| *node != self.node);
+        if has_peers {
+            let peers = self.peers.get_or_insert_default();
+            if is_new_leader_epoch {
+                peers.start_leader_epoch();
+            }
+            peers.apply_decision(now, decision, self.node, self.log_end);
         } else {
-            let log_end = self.log_end;
-            let others = self.peers.get_or_insert_default();
-            if is_elected {
-                others.progress.clear();
-                others.leader_high_watermark = Offset::ZERO;
-                others.compaction = None;
-            }
-            others
-                .progress
-                .retain(|progress| decision.replicas.contains(&progress.node));
-            for node in decision
-                .replicas
-                .iter()
-                .copied()
-                .filter(|node| *node != self.node)
-            {
-                if !others.progress.iter().any(|progress| progress.node == node) {
-                    // Treat each follower as caught up now, so that it has the full `replica.lag.time.max.ms` before it
-                    // can be removed from the ISR.
-                    let (end, last_fetch_log_end_and_time) = (Offset::ZERO, (log_end, now));
-                    let broker_epoch = BrokerEpoch::NONE;
-                    let log_start = Offset::ZERO;
-                    others.progress.push(FollowerProgress {
-                        node,
-                        broker_epoch,
-                        end,
-                        log_start,
-                        last_caught_up: now,
-                        last_fetch_log_end_and_time,
-                        is_paused: false,
-                        is_awaited: false,
-                        sends_without_progress: 0,
-                    });
-                }
-            }
-            others.replicas.clone_from(&decision.replicas);
-            others.isr.clone_from(&decision.isr);
-            for progress in &mut others.progress {
-                progress.is_awaited = false;
-            }
-            others.min_isr_cap = decision.min_isr_cap;
-            others.pending_isr = None;
+            self.peers = None;
         }
-        (self.leader, self.leader_epoch) = (decision.leader, decision.leader_epoch);
+
+        self.leader = decision.leader;
+        self.leader_epoch = decision.leader_epoch;
         self.partition_epoch = decision.partition_epoch;
+
         self.advance_high_watermark();
         true
+    }
+
+    /// Returns the leader, or [`NodeId::NONE`].
+    #[must_use]
+    pub fn leader(&self) -> NodeId {
+        self.leader
+    }
+
+    /// Returns the current leader epoch.
+    #[must_use]
+    pub fn leader_epoch(&self) -> LeaderEpoch {
+        self.leader_epoch
     }
 
     /// Returns the leader and its epoch.
@@ -305,7 +384,7 @@ impl Replica {
             && self
                 .peers
                 .as_ref()
-                .is_some_and(|others| others.replicas.contains(&node))
+                .is_some_and(|peers| peers.replicas.contains(&node))
     }
 
     /// Returns the log end offset at the time this epoch's leader was elected.
@@ -339,18 +418,27 @@ impl Replica {
     /// Returns the in-sync followers that have the record at `offset`. A consumer may read from them instead of this
     /// leader (KIP-392).
     pub fn read_replicas(&self, offset: Offset) -> impl Iterator<Item = NodeId> {
-        let others = self.peers.iter().filter(|_| self.is_leader());
-        others.flat_map(move |others| {
-            let has_record = move |progress: &&FollowerProgress| {
-                (progress.log_start..progress.end).contains(&offset)
-                    && others.isr.contains(&progress.node)
-            };
-            others
-                .progress
-                .iter()
-                .filter(has_record)
-                .map(|progress| progress.node)
-        })
+        self.followers()
+            .iter()
+            .filter(move |progress| {
+                let has_record = (progress.log_start..progress.end).contains(&offset);
+                has_record && self.isr_contains(progress.node)
+            })
+            .map(|progress| progress.node)
+    }
+
+    /// Returns the progress of each follower. The result is empty unless this node is the leader.
+    fn followers(&self) -> &[FollowerProgress] {
+        match &self.peers {
+            Some(peers) if self.is_leader() => &peers.progress,
+            Some(_) | None => &[],
+        }
+    }
+
+    fn isr_contains(&self, follower: NodeId) -> bool {
+        self.peers
+            .as_ref()
+            .is_some_and(|peers| peers.isr.contains(&follower))
     }
 
     /// Checks the epoch like [`Replica::check_leader_epoch`], without requiring this node to be the leader.
@@ -365,6 +453,7 @@ impl Replica {
             );
             return Err(ApiError::new(ErrorCode::FencedLeaderEpoch, reason));
         }
+
         if believed > self.leader_epoch {
             let reason = format!(
                 "leader epoch {believed} is newer than the latest known epoch {}",
@@ -372,6 +461,7 @@ impl Replica {
             );
             return Err(ApiError::new(ErrorCode::UnknownLeaderEpoch, reason));
         }
+
         Ok(())
     }
 
@@ -381,29 +471,29 @@ impl Replica {
     /// # Errors
     /// NOT_ENOUGH_REPLICAS.
     pub fn check_min_isr(&self) -> Result<(), ApiError> {
-        let (in_sync, least) = (self.isr_size(), self.effective_min_isr());
-        if in_sync >= least {
+        let in_sync = self.isr_size();
+        let required = self.effective_min_isr();
+        if in_sync >= required {
             return Ok(());
         }
-        let reason =
-            format!("{in_sync} replica(s) are in sync, but min.insync.replicas requires {least}");
+
+        let reason = format!(
+            "{in_sync} replica(s) are in sync, but min.insync.replicas requires {required}"
+        );
         Err(ApiError::new(ErrorCode::NotEnoughReplicas, reason))
     }
 
     /// Returns the lag in records of the slowest follower that has fetched, or 0 if this node is not the leader.
     #[must_use]
     pub fn max_follower_lag(&self) -> i64 {
-        let known = self
-            .peers
-            .iter()
-            .filter(|_| self.is_leader())
-            .flat_map(|others| &others.progress);
-        let has_fetched = known.filter(|progress| progress.broker_epoch != BrokerEpoch::NONE);
-        has_fetched
-            .map(|progress| self.log_end.0 - progress.end.0)
-            .max()
-            .unwrap_or(0)
-            .max(0)
+        let mut max_lag = 0;
+        for progress in self.followers() {
+            if progress.has_fetched() {
+                max_lag = max_lag.max(self.log_end.0 - progress.end.0);
+            }
+        }
+
+        max_lag
     }
 
     /// Returns whether this replica is in the ISR.
@@ -411,13 +501,13 @@ impl Replica {
     pub fn is_in_isr(&self) -> bool {
         self.peers
             .as_ref()
-            .is_none_or(|others| others.isr.contains(&self.node))
+            .is_none_or(|peers| peers.isr.contains(&self.node))
     }
 
     /// Returns the size of the ISR, including this replica.
     #[must_use]
     pub fn isr_size(&self) -> usize {
-        self.peers.as_ref().map_or(1, |others| others.isr.len())
+        self.peers.as_ref().map_or(1, |peers| peers.isr.len())
     }
 
     /// Returns the replicas that must have a record before the high watermark can pass it: the ISR plus pending
@@ -425,25 +515,30 @@ impl Replica {
     /// partition has only one replica.
     #[must_use]
     pub fn maximal_isr(&self) -> Vec<NodeId> {
-        let others = self
-            .peers
-            .iter()
-            .filter(|_| self.is_leader() && self.isr_size() >= self.effective_min_isr());
-        others
-            .flat_map(|others| others.maximal_isr(self.disabled_checks))
-            .copied()
-            .collect()
+        let Some(peers) = &self.peers else {
+            return Vec::new();
+        };
+        if !self.is_leader() || self.is_under_min_isr() {
+            return Vec::new();
+        }
+
+        peers.maximal_isr(self.disabled_checks).copied().collect()
+    }
+
+    fn is_under_min_isr(&self) -> bool {
+        self.isr_size() < self.effective_min_isr()
     }
 
     fn effective_min_isr(&self) -> usize {
-        let cap = self.peers.as_ref().map_or(1, |others| others.min_isr_cap);
+        let cap = self.peers.as_ref().map_or(1, |peers| peers.min_isr_cap);
         usize::try_from(self.isr_min).unwrap_or(usize::MAX).min(cap)
     }
 
     /// Applies new values of the durability setting and `min.insync.replicas`. Returns true if the high watermark
     /// advanced. The high watermark never decreases, so records that are already visible stay visible.
     pub fn reconfigure(&mut self, fsync: bool, isr_min: i32) -> bool {
-        (self.requires_fsync, self.isr_min) = (fsync, isr_min.unsigned_abs());
+        self.requires_fsync = fsync;
+        self.isr_min = isr_min.unsigned_abs();
         self.advance_high_watermark()
     }
 
@@ -488,38 +583,21 @@ impl Replica {
         follower: FollowerIdentity,
         offset: Offset,
     ) -> bool {
-        let (log_end, leads) = (self.log_end, self.is_leader());
-        let Some(others) = &mut self.peers else {
+        if !self.is_leader() {
+            return false;
+        }
+
+        let log_end = self.log_end;
+        let Some(progress) = self.progress_mut(follower.node) else {
             return false;
         };
-        let mut known = others
-            .progress
-            .iter_mut()
-            .filter(|progress| progress.node == follower.node);
+
         // Ignore a delayed fetch from before the follower's restart.
-        let known = known
-            .next()
-            .filter(|known| leads && known.broker_epoch <= follower.broker_epoch);
-        let Some(progress) = known else { return false };
-        if offset >= log_end {
-            progress.last_caught_up = now;
-        } else if offset >= progress.last_fetch_log_end_and_time.0 {
-            progress.last_caught_up = progress
-                .last_caught_up
-                .max(progress.last_fetch_log_end_and_time.1);
+        if follower.broker_epoch < progress.broker_epoch {
+            return false;
         }
-        *progress = FollowerProgress {
-            broker_epoch: follower.broker_epoch,
-            end: offset,
-            last_fetch_log_end_and_time: (log_end, now),
-            is_paused: false,
-            sends_without_progress: if offset == progress.end {
-                progress.sends_without_progress
-            } else {
-                0
-            },
-            ..*progress
-        };
+
+        progress.record_fetch(now, follower.broker_epoch, offset, log_end);
         self.advance_high_watermark()
     }
 
@@ -536,14 +614,16 @@ impl Replica {
         let Some(progress) = self.progress_mut(follower.node) else {
             return false;
         };
-        let (target, fetched_at) = progress.last_fetch_log_end_and_time;
+        let target = progress.last_fetch_log_end;
+        let fetched_at = progress.last_fetch_time;
 
         let has_advanced = self.on_follower_fetch(now, follower, offset);
 
         if offset < target
             && let Some(progress) = self.progress_mut(follower.node)
         {
-            progress.last_fetch_log_end_and_time = (target, fetched_at);
+            progress.last_fetch_log_end = target;
+            progress.last_fetch_time = fetched_at;
         }
 
         has_advanced
@@ -555,10 +635,10 @@ impl Replica {
         let Some(progress) = self.progress_mut(node) else {
             return;
         };
-        let (log_end, fetched_at) = progress.last_fetch_log_end_and_time;
-        if progress.end >= log_end {
+
+        if progress.end >= progress.last_fetch_log_end {
             progress.last_caught_up = progress.last_caught_up.max(time);
-            progress.last_fetch_log_end_and_time.1 = fetched_at.max(time);
+            progress.last_fetch_time = progress.last_fetch_time.max(time);
         }
     }
 
@@ -575,12 +655,7 @@ impl Replica {
     /// Returns the log start offset and the fetch offset of a follower's last recorded fetch.
     #[must_use]
     pub fn follower_offsets(&self, node: NodeId) -> Option<(Offset, Offset)> {
-        let progress = self
-            .peers
-            .as_ref()?
-            .progress
-            .iter()
-            .find(|progress| progress.node == node)?;
+        let progress = self.peers.as_ref()?.progress_of(node)?;
         Some((progress.log_start, progress.end))
     }
 
@@ -595,13 +670,10 @@ impl Replica {
     /// Records on the leader that a follower cannot store any records. Until its next fetch, the follower does not
     /// belong in the ISR, where it would block `acks=all` writes for the maximum lag time.
     pub fn on_follower_paused(&mut self, follower: FollowerIdentity) {
-        for progress in self
-            .peers
-            .iter_mut()
-            .flat_map(|others| &mut others.progress)
+        if let Some(progress) = self.progress_mut(follower.node)
+            && progress.broker_epoch == follower.broker_epoch
         {
-            progress.is_paused |=
-                (progress.node, progress.broker_epoch) == (follower.node, follower.broker_epoch);
+            progress.is_paused = true;
         }
     }
 
@@ -611,6 +683,7 @@ impl Replica {
         let Some(progress) = self.progress_mut(node) else {
             return false;
         };
+
         let sends = progress.sends_without_progress.checked_add(1);
         progress.sends_without_progress = sends.unwrap_or(SUSPICIOUS_SEND_COUNT);
         progress.sends_without_progress == SUSPICIOUS_SEND_COUNT
@@ -620,8 +693,7 @@ impl Replica {
     /// caught up. If those records are not committed, it thus stays in the ISR, from where it can take over.
     pub fn on_corrupt_records_sent(&mut self, node: NodeId) {
         if let Some(progress) = self.progress_mut(node) {
-            let (_, fetched_at) = progress.last_fetch_log_end_and_time;
-            progress.last_caught_up = progress.last_caught_up.max(fetched_at);
+            progress.last_caught_up = progress.last_caught_up.max(progress.last_fetch_time);
         }
     }
 
@@ -630,14 +702,17 @@ impl Replica {
         let Some(progress) = self.progress_mut(node) else {
             return false;
         };
-        std::mem::replace(&mut progress.log_start, log_start) != log_start
+
+        let has_changed = progress.log_start != log_start;
+        progress.log_start = log_start;
+        has_changed
     }
 
     /// Records this replica's log start offset. While this replica is the leader, a follower cannot join the ISR until
     /// the follower's log start offset has reached this value.
     pub fn on_log_start(&mut self, log_start: Offset) {
-        if let Some(others) = &mut self.peers {
-            others.log_start = log_start;
+        if let Some(peers) = &mut self.peers {
+            peers.log_start = log_start;
         }
     }
 
@@ -647,72 +722,79 @@ impl Replica {
     /// (KIP-966).
     #[must_use]
     pub fn low_watermark(&self, own_start: Offset) -> Option<Offset> {
-        let Some(others) = &self.peers else {
+        let Some(peers) = &self.peers else {
             return Some(own_start);
         };
-        let counts = |progress: &&FollowerProgress| {
-            others
+        if self.is_under_min_isr() {
+            return None;
+        }
+
+        let mut lowest = own_start;
+        for progress in &peers.progress {
+            let is_electable = peers
                 .maximal_isr(self.disabled_checks)
-                .any(|node| *node == progress.node)
-        };
-        let starts = others
-            .progress
-            .iter()
-            .filter(counts)
-            .map(|progress| progress.log_start);
-        (self.isr_size() >= self.effective_min_isr()).then(|| starts.fold(own_start, Offset::min))
+                .any(|node| *node == progress.node);
+            if is_electable {
+                lowest = lowest.min(progress.log_start);
+            }
+        }
+
+        Some(lowest)
     }
 
     /// Returns whether a follower has caught up and should be proposed for the ISR.
     #[must_use]
     pub fn can_join_isr(&self, node: NodeId) -> bool {
+        let Some(peers) = &self.peers else {
+            return false;
+        };
+        if !self.is_leader() || peers.pending_isr.is_some() || peers.isr.contains(&node) {
+            return false;
+        }
+
+        peers
+            .progress_of(node)
+            .is_some_and(|progress| self.has_caught_up(peers, progress))
+    }
+
+    /// Returns whether a follower has reached the high watermark, the start of the leader's epoch and the leader's log
+    /// start offset, as it must to join the ISR.
+    fn has_caught_up(&self, peers: &PeerReplicas, progress: &FollowerProgress) -> bool {
         let committed = self.high_watermark.max(self.epoch_start);
-        self.is_leader()
-            && self.peers.as_ref().is_some_and(|others| {
-                let has_all = |progress: &FollowerProgress| {
-                    progress.node == node
-                        && progress.end >= committed
-                        && progress.log_start >= others.log_start
-                };
-                others.pending_isr.is_none()
-                    && !others.isr.contains(&node)
-                    && others.progress.iter().any(has_all)
-            })
+        progress.end >= committed && progress.log_start >= peers.log_start
     }
 
     /// Returns whether a follower is in the ISR and has all records, and all records are committed. Further fetches
     /// from such a follower do not change the partition's state.
     #[must_use]
     pub fn is_fully_caught_up(&self, node: NodeId) -> bool {
-        let has_all =
-            |progress: &FollowerProgress| progress.node == node && progress.end == self.log_end;
-        let is_in_sync = |others: &PeerReplicas| {
-            others.isr.contains(&node) && others.progress.iter().any(has_all)
-        };
-        self.is_leader()
-            && self.high_watermark == self.log_end
-            && self.peers.as_deref().is_some_and(is_in_sync)
+        let is_all_committed = self.is_leader() && self.high_watermark == self.log_end;
+        if !is_all_committed || !self.isr_contains(node) {
+            return false;
+        }
+
+        self.followers()
+            .iter()
+            .any(|progress| progress.node == node && progress.end == self.log_end)
     }
 
     /// Returns whether this is a leader whose log is identical on every replica that can be elected: all its records
     /// are committed, and each of those replicas has fetched from the log end offset in the current epoch.
     #[must_use]
     pub fn is_fully_replicated(&self) -> bool {
-        let has_same_log = |node: &NodeId| {
-            let mut progress = self.peers.iter().flat_map(|others| &others.progress);
-            progress.any(|one| {
-                one.node == *node
-                    && one.broker_epoch != BrokerEpoch::NONE
-                    && one.end == self.log_end
-            })
-        };
-        self.is_leader()
-            && self.check_min_isr().is_ok()
-            && self.high_watermark == self.log_end
-            && self
-                .maximal_isr()
-                .iter()
-                .all(|node| *node == self.node || has_same_log(node))
+        if !self.is_leader() || self.is_under_min_isr() || self.high_watermark != self.log_end {
+            return false;
+        }
+
+        self.maximal_isr()
+            .into_iter()
+            .all(|node| node == self.node || self.has_fetched_from_log_end(node))
+    }
+
+    fn has_fetched_from_log_end(&self, follower: NodeId) -> bool {
+        self.followers().iter().any(|progress| {
+            progress.node == follower && progress.has_fetched() && progress.end == self.log_end
+        })
     }
 
     /// Returns the ISR change to propose, if one is needed. Followers that have not caught up for `lag_max_ms` are
@@ -728,67 +810,71 @@ impl Replica {
         lag_max_ms: i64,
         serves: impl Fn(FollowerIdentity) -> bool,
     ) -> Option<IsrProposal> {
-        let (committed, disabled_checks, node) = (
-            self.high_watermark.max(self.epoch_start),
-            self.disabled_checks,
-            self.node,
-        );
-        let leads = self.is_leader();
-        let others = self
-            .peers
-            .as_mut()
-            .filter(|others| leads && others.pending_isr.is_none())?;
-        let follower = |progress: &&FollowerProgress| FollowerIdentity {
-            node: progress.node,
-            broker_epoch: progress.broker_epoch,
-        };
-        let belongs_in_isr = |progress: &&FollowerProgress| {
-            if progress.is_paused {
-                return false;
-            }
-
-            let is_lagging = progress.last_caught_up.plus_millis(lag_max_ms) <= now;
-            if others.isr.contains(&progress.node) {
-                return !is_lagging;
-            }
-
-            // A follower that keeps requesting the same records may be the reason why the high watermark stays at its
-            // offset. It would rejoin at once, so the outage would be hidden for half of the time.
-            if is_lagging && progress.sends_without_progress > 1 {
-                return false;
-            }
-
-            let is_complete = progress.end >= committed && progress.log_start >= others.log_start;
-            let has_fetched = progress.broker_epoch.0 >= 0
-                && progress
-                    .last_fetch_log_end_and_time
-                    .1
-                    .plus_millis(lag_max_ms)
-                    > now;
-            has_fetched
-                && (is_complete || disabled_checks.skip_catch_up_before_join.is_active())
-                && serves(follower(progress))
-        };
-        let new_isr: Vec<&FollowerProgress> =
-            others.progress.iter().filter(belongs_in_isr).collect();
-        let mut isr: Vec<NodeId> = new_isr.iter().map(|progress| progress.node).collect();
-        isr.push(node);
-        if isr.len() == others.isr.len() && isr.iter().all(|node| others.isr.contains(node)) {
+        let peers = self.peers.as_deref()?;
+        if !self.is_leader() || peers.pending_isr.is_some() {
             return None;
         }
-        let followers = new_isr.iter().map(follower).collect();
+
+        let mut followers = Vec::new();
+        for progress in &peers.progress {
+            if self.belongs_in_isr(peers, progress, now, lag_max_ms, &serves) {
+                followers.push(progress.identity());
+            }
+        }
+
+        let mut isr: Vec<NodeId> = followers.iter().map(|follower| follower.node).collect();
+        isr.push(self.node);
+
+        let is_unchanged =
+            isr.len() == peers.isr.len() && isr.iter().all(|node| peers.isr.contains(node));
+        if is_unchanged {
+            return None;
+        }
+
         assert!(
             isr.iter()
-                .all(|member| *member == node || others.replicas.contains(member)),
+                .all(|member| *member == self.node || peers.replicas.contains(member)),
             "the proposed ISR {isr:?} is not a subset of the replicas {:?}",
-            others.replicas
+            peers.replicas
         );
-        others.pending_isr = Some(isr);
+        self.peers.as_mut()?.pending_isr = Some(isr);
+
         Some(IsrProposal {
             followers,
             leader_epoch: self.leader_epoch,
             partition_epoch: self.partition_epoch,
         })
+    }
+
+    /// Returns whether a follower should stay in the ISR or join it. See [`Replica::propose_isr`].
+    fn belongs_in_isr(
+        &self,
+        peers: &PeerReplicas,
+        progress: &FollowerProgress,
+        now: MonotonicTime,
+        lag_max_ms: i64,
+        serves: impl Fn(FollowerIdentity) -> bool,
+    ) -> bool {
+        if progress.is_paused {
+            return false;
+        }
+
+        let is_lagging = progress.last_caught_up.plus_millis(lag_max_ms) <= now;
+        if peers.isr.contains(&progress.node) {
+            return !is_lagging;
+        }
+
+        // A follower that keeps requesting the same records may be the reason why the high watermark stays at its
+        // offset. It would rejoin at once, so the outage would be hidden for half of the time.
+        if is_lagging && progress.sends_without_progress > 1 {
+            return false;
+        }
+
+        let has_fetched_recently =
+            progress.broker_epoch.0 >= 0 && progress.last_fetch_time.plus_millis(lag_max_ms) > now;
+        let is_caught_up = self.has_caught_up(peers, progress)
+            || self.disabled_checks.skip_catch_up_before_join.is_active();
+        has_fetched_recently && is_caught_up && serves(progress.identity())
     }
 
     /// Clears the pending ISR proposal after the controller has rejected it. Returns true if the high watermark
@@ -797,13 +883,12 @@ impl Replica {
     /// Do not call this if the request got no response, or if it was rejected because the controller has a newer
     /// partition epoch. In those cases the change may have been applied, so the proposal must stay pending.
     pub fn on_proposal_rejected(&mut self, partition_epoch: i32) -> bool {
-        if let Some(others) = self
-            .peers
-            .as_mut()
-            .filter(|_| partition_epoch == self.partition_epoch)
+        if partition_epoch == self.partition_epoch
+            && let Some(peers) = &mut self.peers
         {
-            others.pending_isr = None;
+            peers.pending_isr = None;
         }
+
         self.advance_high_watermark()
     }
 
@@ -827,33 +912,37 @@ impl Replica {
             && self
                 .peers
                 .as_ref()
-                .is_some_and(|others| self.log_end < others.leader_high_watermark)
+                .is_some_and(|peers| self.log_end < peers.leader_high_watermark)
     }
 
     /// Applies the high watermark from the leader's fetch response. Returns true if this replica's high watermark
     /// advanced.
     pub fn on_fetch_response(&mut self, high_watermark: Offset) -> bool {
-        let before = self.high_watermark;
-        if !self.is_leader() {
-            self.high_watermark = before.max(high_watermark.min(self.log_end));
-            self.peers
-                .iter_mut()
-                .for_each(|others| others.leader_high_watermark = high_watermark);
+        if self.is_leader() {
+            return false;
         }
+
+        if let Some(peers) = &mut self.peers {
+            peers.leader_high_watermark = high_watermark;
+        }
+
+        let before = self.high_watermark;
+        self.high_watermark = before.max(high_watermark.min(self.log_end));
         self.high_watermark > before
     }
 
     /// Records that the log was truncated fully and restarts at `start`, because the leader no longer has the earlier
     /// records either.
     pub fn on_truncated_fully(&mut self, start: Offset) {
-        (self.log_end, self.durable_end_offset, self.high_watermark) = (start, start, start);
+        self.log_end = start;
+        self.durable_end_offset = start;
+        self.high_watermark = start;
+
         // The log may restart with producer state from tiered storage, so the next response may not find it empty.
-        if let Some(known) = self
-            .peers
-            .as_mut()
-            .and_then(|others| others.compaction.as_mut())
+        if let Some(peers) = &mut self.peers
+            && let Some(compaction) = &mut peers.compaction
         {
-            known.was_empty = true;
+            compaction.was_empty = true;
         }
     }
 
@@ -887,38 +976,49 @@ impl Replica {
         }
     }
 
+    /// Raises a leader's high watermark to what all required replicas have reached. Returns whether it advanced.
     fn advance_high_watermark(&mut self) -> bool {
-        if !self.is_leader() || self.isr_size() < self.effective_min_isr() {
+        if !self.is_leader() || self.is_under_min_isr() {
             return false;
         }
-        let mut end = self.committable_end_offset();
-        if let Some(others) = &self.peers {
-            for node in others
-                .maximal_isr(self.disabled_checks)
-                .filter(|node| **node != self.node)
-            {
-                let known = others
-                    .progress
-                    .iter()
-                    .find(|progress| progress.node == *node);
-                end = end.min(known.map_or(Offset::ZERO, |progress| progress.end));
-            }
-            if others.isr.len() == 1 {
-                for progress in others.progress.iter().filter(|one| one.is_awaited) {
-                    end = end.min(progress.end);
-                }
-            }
-        }
+
+        let end = self.replicated_end_offset();
         assert!(
             end <= self.log_end,
             "high watermark {end} passes the log end offset {}",
             self.log_end
         );
 
-        let moves = end > self.high_watermark;
+        let has_advanced = end > self.high_watermark;
         // The high watermark never decreases: visible records stay visible.
         self.high_watermark = self.high_watermark.max(end);
-        moves
+        has_advanced
+    }
+
+    /// Returns the lowest end offset among this leader, its maximal ISR, and the slow followers that it waits for.
+    fn replicated_end_offset(&self) -> Offset {
+        let mut end = self.committable_end_offset();
+        let Some(peers) = &self.peers else {
+            return end;
+        };
+
+        for &node in peers.maximal_isr(self.disabled_checks) {
+            if node != self.node {
+                let follower_end = peers
+                    .progress_of(node)
+                    .map_or(Offset::ZERO, |progress| progress.end);
+                end = end.min(follower_end);
+            }
+        }
+
+        let is_alone_in_isr = peers.isr.len() == 1;
+        if is_alone_in_isr {
+            for progress in peers.progress.iter().filter(|progress| progress.is_awaited) {
+                end = end.min(progress.end);
+            }
+        }
+
+        end
     }
 }
 

@@ -47,16 +47,20 @@ impl ResponseLimit {
     /// Adjusts the limit after a response with `bytes` of records. The response took `elapsed`, of which the leader may
     /// have spent up to `max_wait` waiting for records.
     pub fn on_response(&mut self, bytes: usize, elapsed: Duration, max_wait: Duration) {
-        let next = if elapsed > max_wait + TARGET_TRANSFER_TIME {
-            usize::try_from(bytes as u128 * TARGET_TRANSFER_TIME.as_millis() / elapsed.as_millis())
-                .unwrap_or(bytes)
-        } else if bytes <= self.bytes / 2 {
-            self.bytes
-                .saturating_mul(2)
-                .min(self.bytes_initial)
-                .max(self.bytes)
-        } else if elapsed <= TARGET_TRANSFER_TIME / 2 {
-            self.bytes.saturating_mul(2)
+        let is_slow = elapsed > max_wait + TARGET_TRANSFER_TIME;
+        let is_fast = elapsed <= TARGET_TRANSFER_TIME / 2;
+        let is_small = bytes <= self.bytes / 2;
+        let doubled = self.bytes.saturating_mul(2);
+
+        let next = if is_slow {
+            let bytes_in_target_time =
+                bytes as u128 * TARGET_TRANSFER_TIME.as_millis() / elapsed.as_millis();
+            usize::try_from(bytes_in_target_time).unwrap_or(bytes)
+        } else if is_small {
+            // A small response says nothing about the link, so the limit only recovers to its initial value.
+            doubled.min(self.bytes_initial).max(self.bytes)
+        } else if is_fast {
+            doubled
         } else {
             self.bytes
         };

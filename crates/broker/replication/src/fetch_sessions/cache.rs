@@ -136,46 +136,78 @@ impl<S> FetchSessionCache<S> {
         partitions: usize,
         session: S,
     ) -> Option<i32> {
-        let is_follower = client != FetchClient::Consumer;
         if self.max_sessions == 0 {
             return None;
         }
+
+        let is_follower = client != FetchClient::Consumer;
         self.update_follower_limit(client);
+
         // Check the partitions first, so that no active consumer loses its slot to a session that is then denied.
-        while partitions > self.budget(is_follower).remaining() {
-            let can_fit = partitions <= self.budget(is_follower).max;
-            if !(can_fit
-                && self
-                    .evict_oldest(|other| other.is_follower == is_follower && other.is_stale(now)))
-            {
-                self.counters.partition_denials += 1;
-                return None;
-            }
+        let can_ever_fit = partitions <= self.budget(is_follower).max;
+        if !can_ever_fit {
+            self.counters.partition_denials += 1;
+            return None;
         }
-        if self.sessions.len() >= self.max_sessions
-            && !self
-                .evict_oldest(|other| other.is_stale(now) || (is_follower && !other.is_follower))
-        {
+
+        let has_room = self.make_room_for_partitions(now, is_follower, partitions);
+        if !has_room {
+            self.counters.partition_denials += 1;
+            return None;
+        }
+
+        let has_slot = self.make_room_for_session(now, is_follower);
+        if !has_slot {
             self.counters.slot_denials += 1;
             return None;
         }
-        let id = loop {
+
+        let id = self.unused_session_id();
+        let entry = CacheEntry {
+            session,
+            last_used: now,
+            is_follower,
+            partitions,
+        };
+        self.insert_entry(id, entry);
+        Some(id)
+    }
+
+    /// Evicts stale sessions of the same kind of client until `partitions` more fit. Returns whether they do.
+    fn make_room_for_partitions(
+        &mut self,
+        now: MonotonicTime,
+        is_follower: bool,
+        partitions: usize,
+    ) -> bool {
+        while partitions > self.budget(is_follower).remaining() {
+            let has_evicted =
+                self.evict_oldest(|other| other.is_follower == is_follower && other.is_stale(now));
+            if !has_evicted {
+                return false;
+            }
+        }
+
+        true
+    }
+
+    /// Evicts a session if all slots are in use. Returns whether a slot is free.
+    fn make_room_for_session(&mut self, now: MonotonicTime, is_follower: bool) -> bool {
+        if self.sessions.len() < self.max_sessions {
+            return true;
+        }
+
+        self.evict_oldest(|other| other.is_stale(now) || (is_follower && !other.is_follower))
+    }
+
+    /// Returns a random positive ID that no session has.
+    fn unused_session_id(&mut self) -> i32 {
+        loop {
             let id = self.rng.below(i32::MAX as u64) as i32 + 1;
             if !self.sessions.contains_key(&id) {
-                break id;
+                return id;
             }
-        };
-        self.budget(is_follower).used += partitions;
-        self.sessions.insert(
-            id,
-            CacheEntry {
-                session,
-                last_used: now,
-                is_follower,
-                partitions,
-            },
-        );
-        Some(id)
+        }
     }
 
     /// Records that a session now has `partitions` partitions. If the added ones do not fit even without the stale
@@ -191,22 +223,28 @@ impl<S> FetchSessionCache<S> {
         let Some(mut entry) = self.remove_entry(id) else {
             return false;
         };
-        let is_follower = entry.is_follower;
-        while partitions > entry.partitions && partitions > self.budget(is_follower).remaining() {
-            if !self.evict_oldest(|other| other.is_follower == is_follower && other.is_stale(now)) {
+
+        if partitions > entry.partitions {
+            let has_room = self.make_room_for_partitions(now, entry.is_follower, partitions);
+            if !has_room {
                 self.counters.evictions += 1;
                 return false;
             }
         }
+
         entry.partitions = partitions;
-        self.budget(is_follower).used += partitions;
-        self.sessions.insert(id, entry);
+        self.insert_entry(id, entry);
         true
     }
 
     /// Removes a session, and returns it if it existed.
     pub fn remove(&mut self, id: i32) -> Option<S> {
         self.remove_entry(id).map(|entry| entry.session)
+    }
+
+    fn insert_entry(&mut self, id: i32, entry: CacheEntry<S>) {
+        self.budget(entry.is_follower).used += entry.partitions;
+        self.sessions.insert(id, entry);
     }
 
     fn remove_entry(&mut self, id: i32) -> Option<CacheEntry<S>> {
@@ -232,16 +270,15 @@ impl<S> FetchSessionCache<S> {
 
     /// Evicts the least recently used session for which `is_evictable` holds. Returns false if there is none.
     fn evict_oldest(&mut self, is_evictable: impl Fn(&CacheEntry<S>) -> bool) -> bool {
-        let evictable = self
+        let oldest = self
             .sessions
             .iter()
-            .filter(|(_, session)| is_evictable(session));
-        let Some(id) = evictable
-            .min_by_key(|(_, session)| session.last_used)
-            .map(|(id, _)| *id)
-        else {
+            .filter(|(_, entry)| is_evictable(entry))
+            .min_by_key(|(_, entry)| entry.last_used);
+        let Some((&id, _)) = oldest else {
             return false;
         };
+
         self.remove(id);
         self.counters.evictions += 1;
         true

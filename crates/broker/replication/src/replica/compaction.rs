@@ -61,23 +61,31 @@ impl Replica {
         if self.is_only_replica() {
             return self.high_watermark;
         }
-        let Some(others) = &self.peers else {
+        let Some(peers) = &self.peers else {
             // The other replicas are unknown.
             return Offset::ZERO;
         };
 
         if self.is_leader() {
-            return self
-                .slowest_follower()
-                .map_or(self.high_watermark, |(_, end)| end.min(self.high_watermark));
+            return match self.slowest_follower() {
+                Some((_, end)) => end.min(self.high_watermark),
+                None => self.high_watermark,
+            };
         }
-        match others.compaction.as_ref().map(|known| known.report) {
-            Some(Some((report, _))) => report.removal_offset.min(self.high_watermark),
-            // Without reports, the ISR is the only evidence that the other replicas have the committed records.
-            Some(None) if others.replicas.iter().all(|node| others.isr.contains(node)) => {
-                self.high_watermark
-            }
-            Some(None) | None => Offset::ZERO,
+
+        let Some(compaction) = &peers.compaction else {
+            return Offset::ZERO;
+        };
+        if let Some((report, _)) = compaction.report {
+            return report.removal_offset.min(self.high_watermark);
+        }
+
+        // Without reports, the ISR is the only evidence that the other replicas have the committed records.
+        let are_all_in_sync = peers.replicas.iter().all(|node| peers.isr.contains(node));
+        if are_all_in_sync {
+            self.high_watermark
+        } else {
+            Offset::ZERO
         }
     }
 
@@ -85,12 +93,8 @@ impl Replica {
     /// has not fetched in this epoch. Returns `None` if this replica is not the leader or has no followers.
     #[must_use]
     pub fn slowest_follower(&self) -> Option<(NodeId, Offset)> {
-        let known = self
-            .peers
+        self.followers()
             .iter()
-            .filter(|_| self.is_leader())
-            .flat_map(|others| &others.progress);
-        known
             .map(|progress| (progress.node, progress.end))
             .min_by_key(|(_, end)| *end)
     }
@@ -99,17 +103,18 @@ impl Replica {
     /// leader does not report its own. Returns `None` on a follower that has not heard from its leader yet.
     #[must_use]
     pub fn leader_wall_time(&self, now: MonotonicTime, wall: Timestamp) -> Option<Timestamp> {
-        let Some(others) = self.peers.as_ref().filter(|_| !self.is_leader()) else {
+        if self.is_leader() {
+            return Some(wall);
+        }
+        let Some(peers) = &self.peers else {
             return Some(wall);
         };
-        let Some((report, received_at)) = others.compaction.as_ref()?.report else {
+        let Some((report, received_at)) = peers.compaction.as_ref()?.report else {
             return Some(wall);
         };
-        Some(
-            report
-                .wall_time
-                .plus_millis(i64::try_from(now.since(received_at).as_millis()).unwrap_or(0)),
-        )
+
+        let elapsed_ms = i64::try_from(now.since(received_at).as_millis()).unwrap_or(0);
+        Some(report.wall_time.plus_millis(elapsed_ms))
     }
 
     /// Applies the compaction state and the high watermark of a fetch response, before its records are appended.
@@ -125,14 +130,21 @@ impl Replica {
         high_watermark: Offset,
         is_log_empty: bool,
     ) -> bool {
-        let Some(others) = &mut self.peers else {
+        let Some(peers) = &mut self.peers else {
             return true;
         };
-        let known = others.compaction.get_or_insert_default();
-        known.report = report.map(|report| (report, now));
-        known.was_empty |= is_log_empty;
-        known.was_empty
-            || report.is_none_or(|report| self.log_end >= report.removal_offset.min(high_watermark))
+
+        let compaction = peers.compaction.get_or_insert_default();
+        compaction.report = report.map(|report| (report, now));
+        compaction.was_empty |= is_log_empty;
+        if compaction.was_empty {
+            return true;
+        }
+
+        match report {
+            Some(report) => self.log_end >= report.removal_offset.min(high_watermark),
+            None => true,
+        }
     }
 }
 

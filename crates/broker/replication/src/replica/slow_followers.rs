@@ -4,7 +4,7 @@
 //! reach the high watermark. The leader therefore waits for it as if it were in the ISR already.
 
 use super::{FollowerIdentity, Replica};
-use types::{BrokerEpoch, MonotonicTime};
+use types::MonotonicTime;
 
 impl Replica {
     /// Chooses the followers for which the high watermark waits while this leader is alone in the ISR: those for which
@@ -17,17 +17,14 @@ impl Replica {
         is_slow: impl Fn(FollowerIdentity) -> bool,
     ) {
         let is_alone = self.is_leader() && self.isr_size() == 1;
-        let Some(others) = &mut self.peers else {
+        let Some(peers) = &mut self.peers else {
             return;
         };
 
-        for progress in &mut others.progress {
-            let follower = FollowerIdentity {
-                node: progress.node,
-                broker_epoch: progress.broker_epoch,
-            };
+        for progress in &mut peers.progress {
+            let follower = progress.identity();
             // A new leader treats every follower as caught up, so the time alone proves nothing.
-            let is_close = progress.broker_epoch != BrokerEpoch::NONE
+            let is_close = progress.has_fetched()
                 && progress.end >= self.epoch_start
                 && progress.last_caught_up.plus_millis(lag_max_ms) > now;
 
