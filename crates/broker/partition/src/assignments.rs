@@ -2,19 +2,24 @@
 //! resent until it is recorded, because a replica cannot become leader while the metadata lists the wrong log directory
 //! for it.
 
+use crate::keys::partition_key;
 use parking_lot::Mutex;
 use protocol::messages::assign_replicas_to_dirs_request::{
     AssignReplicasToDirsRequest, DirectoryData, PartitionData, TopicData,
 };
 use std::collections::BTreeMap;
-use types::{NodeId, Uuid};
+use types::{NodeId, TopicIdPartition, Uuid};
 
 /// The maximum number of replicas per AssignReplicasToDirs request. The limit is needed because the controller writes
 /// all of a request's metadata records in one batch.
 const MAX_REPLICAS_PER_REQUEST: usize = 4_096;
 
-/// A directory ID, with the topic ID and partition index of a replica in it.
-type ReplicaDirAssignment = (Uuid, Uuid, i32);
+/// A replica and its log directory. Ordered by directory, topic and partition, which is how a request groups them.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ReplicaDirAssignment {
+    directory: Uuid,
+    replica: TopicIdPartition,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct PendingAssignment {
@@ -27,12 +32,12 @@ struct PendingAssignment {
 
 /// The latest log directory of each pending replica, by topic ID and partition index.
 #[derive(Default)]
-pub struct PendingDirAssignments(Mutex<BTreeMap<(Uuid, i32), PendingAssignment>>);
+pub struct PendingDirAssignments(Mutex<BTreeMap<TopicIdPartition, PendingAssignment>>);
 
 impl PendingDirAssignments {
     /// Queues the assignment of `replica` to `directory`. Pass [`Uuid::LOST_DIR`] if the replica was in a missing log
     /// directory whose ID is unknown.
-    pub(super) fn add(&self, replica: (Uuid, i32), directory: Uuid) {
+    pub(super) fn add(&self, replica: TopicIdPartition, directory: Uuid) {
         let assignment = PendingAssignment {
             directory,
             is_sent: false,
@@ -46,25 +51,28 @@ impl PendingDirAssignments {
         node: NodeId,
         broker_epoch: i64,
     ) -> Vec<AssignReplicasToDirsRequest> {
-        let mut all: Vec<ReplicaDirAssignment> = Vec::new();
-        for ((topic_id, index), assignment) in self.0.lock().iter_mut() {
-            assignment.is_sent = true;
-            all.push((assignment.directory, *topic_id, *index));
+        let mut assignments = Vec::new();
+        for (replica, pending) in self.0.lock().iter_mut() {
+            pending.is_sent = true;
+            assignments.push(ReplicaDirAssignment {
+                directory: pending.directory,
+                replica: *replica,
+            });
         }
-        all.sort_unstable();
+        assignments.sort_unstable();
 
-        let requests =
-            all.chunks(MAX_REPLICAS_PER_REQUEST)
-                .map(|some| AssignReplicasToDirsRequest {
-                    broker_id: node.0,
-                    broker_epoch,
-                    directories: some
-                        .chunk_by(|one, next| one.0 == next.0)
-                        .map(to_directory_data)
-                        .collect(),
-                    ..AssignReplicasToDirsRequest::default()
-                });
-        requests.collect()
+        let mut requests = Vec::new();
+        for batch in assignments.chunks(MAX_REPLICAS_PER_REQUEST) {
+            let by_directory = batch.chunk_by(|a, b| a.directory == b.directory);
+            requests.push(AssignReplicasToDirsRequest {
+                broker_id: node.0,
+                broker_epoch,
+                directories: by_directory.map(to_directory_data).collect(),
+                ..AssignReplicasToDirsRequest::default()
+            });
+        }
+
+        requests
     }
 
     /// Removes the assignments of a request that the controller has processed. Those that were queued again in the
@@ -80,7 +88,7 @@ impl PendingDirAssignments {
 
             for topic in &directory.topics {
                 for partition in &topic.partitions {
-                    let replica = (topic.topic_id, partition.partition_index);
+                    let replica = partition_key(topic.topic_id, partition.partition_index);
                     if pending.get(&replica) == Some(&settled) {
                         pending.remove(&replica);
                     }
@@ -90,22 +98,28 @@ impl PendingDirAssignments {
     }
 }
 
-fn to_directory_data(some: &[ReplicaDirAssignment]) -> DirectoryData {
-    let partition = |(_, _, index): &ReplicaDirAssignment| PartitionData {
-        partition_index: *index,
-        ..PartitionData::default()
-    };
-    let topics = some
-        .chunk_by(|one, next| one.1 == next.1)
-        .map(|of_topic| TopicData {
-            topic_id: of_topic[0].1,
-            partitions: of_topic.iter().map(partition).collect(),
-            ..TopicData::default()
-        });
+/// Converts the sorted assignments of one directory. There must be at least one.
+fn to_directory_data(assignments: &[ReplicaDirAssignment]) -> DirectoryData {
+    let by_topic = assignments.chunk_by(|a, b| a.replica.topic_id == b.replica.topic_id);
+
     DirectoryData {
-        id: some[0].0,
-        topics: topics.collect(),
+        id: assignments[0].directory,
+        topics: by_topic.map(to_topic_data).collect(),
         ..DirectoryData::default()
+    }
+}
+
+/// Converts the assignments of one topic in one directory. There must be at least one.
+fn to_topic_data(assignments: &[ReplicaDirAssignment]) -> TopicData {
+    let partitions = assignments.iter().map(|assignment| PartitionData {
+        partition_index: assignment.replica.partition.0,
+        ..PartitionData::default()
+    });
+
+    TopicData {
+        topic_id: assignments[0].replica.topic_id,
+        partitions: partitions.collect(),
+        ..TopicData::default()
     }
 }
 
@@ -113,21 +127,21 @@ fn to_directory_data(some: &[ReplicaDirAssignment]) -> DirectoryData {
 mod tests {
     use super::NodeId;
     use super::PendingDirAssignments;
-    use super::Uuid;
+    use super::{Uuid, partition_key};
 
     #[test]
     fn log_dir_assignment_is_resent_until_controller_processes_it() {
         let (assignments, topic) = (PendingDirAssignments::default(), Uuid(7));
         let requests = || assignments.build_requests(NodeId(1), 5);
-        assignments.add((topic, 0), Uuid(1_000));
-        assignments.add((topic, 1), Uuid::LOST_DIR);
+        assignments.add(partition_key(topic, 0), Uuid(1_000));
+        assignments.add(partition_key(topic, 1), Uuid::LOST_DIR);
         let first = requests();
         assert_eq!(
             requests(),
             first,
             "an unacknowledged assignment should be resent"
         );
-        assignments.add((topic, 1), Uuid(2_000));
+        assignments.add(partition_key(topic, 1), Uuid(2_000));
         assignments.mark_processed(&first[0]);
         let second = requests();
         assert_eq!(
@@ -145,7 +159,7 @@ mod tests {
     #[test]
     fn assignment_that_is_queued_again_is_not_settled_by_the_request_in_flight() {
         let assignments = PendingDirAssignments::default();
-        let replica = (Uuid(7), 0);
+        let replica = partition_key(Uuid(7), 0);
         assignments.add(replica, Uuid::LOST_DIR);
         let in_flight = assignments.build_requests(NodeId(1), 5);
 

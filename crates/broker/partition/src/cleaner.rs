@@ -7,7 +7,7 @@ mod throttle;
 
 use crate::ReplicaManager;
 use crate::flush::write_offset_checkpoint;
-use crate::partition::Partition;
+use crate::partition::{Partition, VerificationExtent};
 use disk_space::{CleanerDiskSpace, NextSegment};
 use log_dirs::WorkerPool;
 use node_context::DynamicConfig;
@@ -19,6 +19,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 use throttle::CleanerThrottle;
+use types::Offset;
 
 pub(crate) use disk_space::PausedCompactions;
 pub(crate) use queue::CleanerQueues;
@@ -34,8 +35,8 @@ pub struct CleanerThreadControl<'a> {
 
 /// Returns the cleaner threads of a log directory. Their job is [`clean_dirtiest_log`]. Once woken, they continue until
 /// no log needs compaction.
-pub fn workers(manager: &ReplicaManager, at: usize) -> &WorkerPool {
-    manager.partitions.cleaner_queues.workers(at)
+pub fn workers(manager: &ReplicaManager, dir: usize) -> &WorkerPool {
+    manager.partitions.cleaner_queues.workers(dir)
 }
 
 /// Returns each log directory's share of `log.cleaner.threads`, rounded up.
@@ -49,23 +50,26 @@ pub fn threads_per_dir(manager: &ReplicaManager) -> usize {
 /// Compacts one log in a log directory, stopping early on shutdown. Returns false if no log needs compaction.
 pub fn clean_dirtiest_log(
     manager: &ReplicaManager,
-    at: usize,
+    dir: usize,
     thread: CleanerThreadControl<'_>,
 ) -> bool {
-    if manager.log_dirs[at].is_offline()
-        || manager.context.config.value("log.cleaner.enable") == Some("false")
-    {
+    let is_disabled = manager.context.config.value("log.cleaner.enable") == Some("false");
+    if is_disabled || manager.log_dirs[dir].is_offline() {
         return false;
     }
-    let Some(claimed) = queue::claim_next_log(manager, at) else {
+
+    let Some(claimed) = queue::claim_next_log(manager, dir) else {
         return false;
     };
+
     // Let another thread take the next log.
-    workers(manager, at).wake();
-    let should_continue = clean_and_report(manager, at, &claimed.partition, thread);
+    workers(manager, dir).wake();
+
+    let should_continue = clean_and_report(manager, dir, &claimed.partition, thread);
     drop(claimed);
+
     if should_continue {
-        workers(manager, at).wake();
+        workers(manager, dir).wake();
     }
     should_continue
 }
@@ -73,17 +77,17 @@ pub fn clean_dirtiest_log(
 /// Compacts a log and records the outcome. Returns false if the disk has failed.
 fn clean_and_report(
     manager: &ReplicaManager,
-    at: usize,
+    dir: usize,
     partition: &Arc<Partition>,
     thread: CleanerThreadControl<'_>,
 ) -> bool {
-    let handle = &manager.log_dirs[at];
-    match clean_log(manager, at, partition, thread) {
-        Ok(tally) => {
-            let metrics = &manager.context.metrics.cleaner;
+    let metrics = &manager.context.metrics.cleaner;
+
+    match clean_log(manager, dir, partition, thread) {
+        Ok(stats) => {
             metrics.compactions.add(1);
-            metrics.read_bytes.add(tally.read_bytes);
-            metrics.written_bytes.add(tally.written_bytes);
+            metrics.read_bytes.add(stats.read_bytes);
+            metrics.written_bytes.add(stats.written_bytes);
             true
         }
         Err(ReadError::Disk(error)) if error.is_not_found() && !partition.is_log_offline() => {
@@ -91,39 +95,35 @@ fn clean_and_report(
             true
         }
         Err(ReadError::Disk(error)) => {
-            handle.report_failure(&error);
+            manager.log_dirs[dir].report_failure(&error);
             false
         }
         Err(error) => {
             tracing::error!(partition = %partition.tp, %error, "failed to compact the log; skipping it until it is repaired or the node restarts. Run `thalweg storage verify` for details");
             partition.set_uncleanable();
-            partition.request_verification(crate::partition::VerificationExtent::From(
-                types::Offset::ZERO,
-            ));
-            manager
-                .context
-                .metrics
-                .cleaner
-                .uncleanable_partitions
-                .add(1);
+            partition.request_verification(VerificationExtent::From(Offset::ZERO));
+            metrics.uncleanable_partitions.add(1);
             true
         }
     }
 }
 
+/// Plans and runs one compaction of a log. Ignores a failure that the deletion of the plan's files can explain.
 fn clean_log(
     manager: &ReplicaManager,
-    at: usize,
+    dir: usize,
     partition: &Arc<Partition>,
     thread: CleanerThreadControl<'_>,
 ) -> Result<CleaningStats, ReadError> {
     if !manager.partitions.is_moving(&partition.tp) {
         partition.forget_future_log();
     }
+
     let Some(plan) = partition.plan_cleaning(manager.context.clock.wall_time())? else {
         return Ok(CleaningStats::default());
     };
-    match execute_plan(manager, at, partition, &plan, thread) {
+
+    match execute_plan(manager, dir, partition, &plan, thread) {
         Err(error) if partition.is_plan_stale(&plan) && may_be_deleted_file_error(&error) => {
             tracing::debug!(partition = %partition.tp, %error, "log cleaning aborted");
             Ok(CleaningStats::default())
@@ -143,14 +143,17 @@ fn may_be_deleted_file_error(error: &ReadError) -> bool {
     }
 }
 
+/// Compacts the segments of `plan` one by one, and then checkpoints the new cleaner offset. If the compaction stops
+/// early, the segments that were swapped in stay compacted, and the cleaner offset is unchanged.
 fn execute_plan(
     manager: &ReplicaManager,
-    at: usize,
+    dir: usize,
     partition: &Arc<Partition>,
     plan: &CleaningPlan,
     thread: CleanerThreadControl<'_>,
 ) -> Result<CleaningStats, ReadError> {
-    let (started, handle) = (manager.context.clock.monotonic(), &manager.log_dirs[at]);
+    let started = manager.context.clock.monotonic();
+    let handle = &manager.log_dirs[dir];
 
     if !plan.release_from_wal(&handle.wal, thread.sleep)? {
         return Ok(CleaningStats::default());
@@ -164,47 +167,67 @@ fn execute_plan(
     let space = CleanerDiskSpace::new(manager, handle, &partition.tp, &throttle);
     let mut cleaning =
         CompactionRun::start(Arc::clone(handle.dir.disk()), plan.clone(), limits, &space)?;
+
     loop {
         let segment = match space.write_next_segment(&mut cleaning)? {
             NextSegment::Written(segment) => segment,
             NextSegment::Paused => return Ok(cleaning.stats()),
             NextSegment::Finished => break,
         };
+
         match partition.swap_cleaned_segment(plan, segment)? {
             Some(old) => handle.deletions.add(old),
             // The log has changed since compaction was planned, because of retention or truncation, or the
             // partition has a new replica. Stop here; a later run makes a new plan.
             None => return Ok(cleaning.stats()),
         }
-        if !(thread.sleep)(Duration::ZERO) {
+
+        let is_running = (thread.sleep)(Duration::ZERO);
+        if !is_running {
             return Ok(cleaning.stats());
         }
     }
+
     throttle.before_disk_io();
     partition.set_cleaner_offset(plan, cleaning.cleaned_end_offset());
     handle.mark_partitions_compacted(std::iter::once(&partition.tp));
-    write_offset_checkpoint(manager, at, checkpoint_name::CLEANER_CHECKPOINT_FILE)?;
-    let tally = cleaning.stats();
-    let elapsed_ms = manager.context.clock.monotonic().since(started).as_millis();
-    let (before, after) = (plan.input_bytes(), tally.written_bytes);
+    write_offset_checkpoint(manager, dir, checkpoint_name::CLEANER_CHECKPOINT_FILE)?;
+
+    let elapsed = manager.context.clock.monotonic().since(started);
+    log_compaction(partition, plan, &cleaning, elapsed);
+    Ok(cleaning.stats())
+}
+
+/// Logs a finished compaction, and the follower that has kept it from removing tombstones, if any.
+fn log_compaction(
+    partition: &Partition,
+    plan: &CleaningPlan,
+    cleaning: &CompactionRun<'_>,
+    elapsed: Duration,
+) {
+    let stats = cleaning.stats();
+    let before = plan.input_bytes();
+    let after = stats.written_bytes;
+    let elapsed_ms = elapsed.as_millis();
     tracing::info!(partition = %partition.tp, before, after, to = %cleaning.cleaned_end_offset(), elapsed_ms, "compacted the log");
-    if tally.blocked_batches > 0
+
+    if stats.blocked_batches > 0
         && let Some((replica, replica_offset)) = partition.follower_blocking_tombstone_removal()
     {
         tracing::warn!(
-            partition = %partition.tp, %replica, %replica_offset, batches = tally.blocked_batches,
+            partition = %partition.tp, %replica, %replica_offset, batches = stats.blocked_batches,
             "retained expired tombstones and transaction markers because a replica has not fetched them. Start the \
              replica's broker or reassign the partition"
         );
     }
-    Ok(tally)
 }
 
 /// Returns the memory limit for one thread's offset map. All threads share the configured amount.
 fn map_bytes_max(manager: &ReplicaManager) -> usize {
-    let all = DynamicConfig::new(&manager.context.config, &manager.context.image())
+    let total_bytes = DynamicConfig::new(&manager.context.config, &manager.context.image())
         .cleaner_buffer_bytes();
-    all / (threads_per_dir(manager) * manager.context.config.log_dirs.len()).max(1)
+    let threads = threads_per_dir(manager) * manager.context.config.log_dirs.len();
+    total_bytes / threads.max(1)
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //! replaces those that cannot be patched.
 
 use crate::PartitionRegistry;
+use crate::keys::{id_and_index, partition_key};
 use crate::lifecycle::{Rebuild, ReplicaEvent, ReplicaState};
 use crate::partition::{Partition, ReplicaDamage};
 use controller::{LogCondition, LogReport};
@@ -11,26 +12,23 @@ use partition_log::Corruption;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::Notify;
-use types::{NodeId, Offset, TopicPartition, Uuid};
-
-/// A partition, identified by topic ID and index.
-pub(crate) type PartitionKey = (Uuid, i32);
+use types::{NodeId, Offset, TopicIdPartition, TopicPartition, Uuid};
 
 /// The open partitions that may have corrupt batches or missing segments. The partitions themselves hold the details.
 #[derive(Default)]
 pub(crate) struct RepairQueue {
-    partitions: Mutex<BTreeSet<PartitionKey>>,
+    partitions: Mutex<BTreeSet<TopicIdPartition>>,
     damage_found: Notify,
 }
 
 impl PartitionRegistry {
     /// Returns the replicas that are damaged or being repaired, including those whose log failed to open.
     pub fn damaged_replicas(&self) -> Vec<(TopicPartition, ReplicaDamage)> {
-        let mut open = self.repair_queue.partitions.lock().clone();
+        let mut open_keys = self.repair_queue.partitions.lock().clone();
         let mut unopenable = Vec::new();
         for (tp, state) in self.lifecycle.lock().unsettled() {
             if let ReplicaState::CatchingUp(rebuild) = state {
-                open.insert((rebuild.topic_id, tp.partition.0));
+                open_keys.insert(partition_key(rebuild.topic_id, tp.partition.0));
             }
             if let ReplicaState::Unopenable(log) = state {
                 unopenable.push((tp.clone(), ReplicaDamage::Unreadable(log.error.to_string())));
@@ -38,21 +36,17 @@ impl PartitionRegistry {
         }
 
         let mut partitions = self.suspended_partitions();
-        partitions.extend(
-            open.into_iter()
-                .filter_map(|(id, index)| self.get(id, index)),
-        );
+        partitions.extend(open_keys.into_iter().filter_map(|key| self.get_by_key(key)));
 
-        let mut all = Vec::new();
+        let mut damaged = Vec::new();
         for partition in partitions {
-            all.extend(
-                partition
-                    .damage()
-                    .map(|damage| (partition.tp.clone(), damage)),
-            );
+            if let Some(damage) = partition.damage() {
+                damaged.push((partition.tp.clone(), damage));
+            }
         }
-        all.extend(unopenable);
-        all
+
+        damaged.extend(unopenable);
+        damaged
     }
 
     /// Returns the partitions whose log in log directory `dir` failed to open.
@@ -65,20 +59,21 @@ impl PartitionRegistry {
     }
 
     /// Returns the partitions that have corrupt batches or missing segments.
-    pub fn corrupt_partitions(&self) -> Vec<(PartitionKey, Arc<Partition>)> {
-        let mut all = Vec::new();
+    pub fn corrupt_partitions(&self) -> Vec<(TopicIdPartition, Arc<Partition>)> {
+        let mut corrupt = Vec::new();
         self.repair_queue.partitions.lock().retain(|key| {
-            let Some(partition) = self.get(key.0, key.1) else {
+            let Some(partition) = self.get_by_key(*key) else {
                 return false;
             };
             if partition.corruptions().is_empty() {
                 return false;
             }
 
-            all.push((*key, partition));
+            corrupt.push((*key, partition));
             true
         });
-        all
+
+        corrupt
     }
 
     /// Waits until a corrupt batch is found. Returns immediately if one was found since the previous call.
@@ -89,7 +84,7 @@ impl PartitionRegistry {
     /// Records a corrupt batch or a missing segment, and starts its repair.
     pub(crate) fn on_corruption_found(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         partition: &Partition,
         corruption: &Corruption,
     ) {
@@ -112,7 +107,7 @@ impl PartitionRegistry {
     }
 
     /// Starts the repair of the missing segments of a log that has just been opened.
-    pub(crate) fn report_missing_segments(&self, key: PartitionKey, partition: &Partition) {
+    pub(crate) fn report_missing_segments(&self, key: TopicIdPartition, partition: &Partition) {
         for corruption in partition.missing_segment_damage() {
             self.on_corruption_found(key, partition, &corruption);
         }
@@ -138,18 +133,18 @@ impl PartitionRegistry {
     /// checkpointed high watermark of a log that existed.
     pub(crate) fn on_log_opened(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         partition: &Partition,
         registration: &PartitionRegistration,
         checkpointed: Option<Offset>,
     ) {
-        let loss = self.find_loss(key.0, partition, checkpointed);
+        let loss = self.find_loss(key.topic_id, partition, checkpointed);
         let is_replicated = registration.replicas.len() > 1;
         if let Some(Rebuild { reason, .. }) = &loss {
             tracing::warn!(partition = %partition.tp, reason, is_replicated, "the replica has lost records");
         }
 
-        let loss = loss.filter(|_| is_replicated);
+        let loss = if is_replicated { loss } else { None };
         self.on_replica_event(&partition.tp, ReplicaEvent::Opened { loss });
         self.inherited_losses.lock().remove(&partition.tp);
 
@@ -161,7 +156,7 @@ impl PartitionRegistry {
         partition.set_rebuilding(Some(reason));
         self.log_reports.send_once(LogReport {
             condition: LogCondition::Incomplete,
-            ..partition.log_report(key.0)
+            ..partition.log_report(key.topic_id)
         });
     }
 
@@ -219,7 +214,7 @@ impl PartitionRegistry {
             let end = match state {
                 ReplicaState::DirectoryMissing { end } => Some(*end),
                 ReplicaState::CatchingUp(rebuild) => {
-                    let key = (rebuild.topic_id, tp.partition.0);
+                    let key = partition_key(rebuild.topic_id, tp.partition.0);
                     let is_known =
                         rebuild.has_left_isr && !self.log_reports.has_unsent_loss(Some(key));
                     if is_known {
@@ -230,7 +225,10 @@ impl PartitionRegistry {
                 }
                 _ => None,
             };
-            losses.extend(end.map(|end| (tp.clone(), end)));
+
+            if let Some(end) = end {
+                losses.insert(tp.clone(), end);
+            }
         }
         losses
     }
@@ -270,12 +268,14 @@ impl PartitionRegistry {
     /// Call this after `registration` has been applied to the partition.
     pub(crate) fn report_and_finish_rebuild(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         partition: &Partition,
         registration: &PartitionRegistration,
     ) {
         if registration.leader == NodeId::NONE && registration.replicas.len() > 1 {
-            return self.log_reports.set_leaderless(partition.log_report(key.0));
+            return self
+                .log_reports
+                .set_leaderless(partition.log_report(key.topic_id));
         }
 
         self.log_reports.clear_leaderless(key);
@@ -286,14 +286,18 @@ impl PartitionRegistry {
     /// partition here. While a log directory is offline, the log may still be in it.
     pub(crate) fn report_absent_log(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         registration: &PartitionRegistration,
     ) {
         if registration.leader != NodeId::NONE || self.has_offline_dir() {
             return self.log_reports.clear_leaderless(key);
         }
 
-        let report = LogReport::without_log(key, registration.leader_epoch, LogCondition::Absent);
+        let report = LogReport::without_log(
+            id_and_index(key),
+            registration.leader_epoch,
+            LogCondition::Absent,
+        );
         self.log_reports.set_leaderless(report);
     }
 }

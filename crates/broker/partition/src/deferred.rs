@@ -11,20 +11,40 @@
 //! broker, and a directory that no partition has opened by then counts as a stray.
 
 use crate::PartitionRegistry;
+use crate::keys::partition_key;
 use crate::placement::UnopenedPartition;
 use crate::removal::UnsyncedRenames;
 use config::NodeConfig;
 use metadata::{MetadataChanges, MetadataImage};
 use std::collections::{BTreeSet, VecDeque};
-use types::Uuid;
+use types::{TopicIdPartition, Uuid};
 
 /// The replicas that wait to be created, by topic ID and index. Each is listed once.
 #[derive(Default)]
 pub(crate) struct DeferredReplicas {
     /// The order of creation. It is the same on all brokers, so followers are ready at about the same time as leaders.
-    queue: VecDeque<(Uuid, i32)>,
+    queue: VecDeque<TopicIdPartition>,
     /// The replicas in `queue`, and those that the current step is creating.
-    keys: BTreeSet<(Uuid, i32)>,
+    keys: BTreeSet<TopicIdPartition>,
+}
+
+impl DeferredReplicas {
+    /// Removes up to `count` replicas from the queue. They count as deferred until [`Self::finish_batch`] is called.
+    fn start_batch(&mut self, count: usize) -> Vec<TopicIdPartition> {
+        let count = self.queue.len().min(count);
+        self.queue.drain(..count).collect()
+    }
+
+    fn finish_batch(&mut self, batch: &[TopicIdPartition]) {
+        for key in batch {
+            self.keys.remove(key);
+        }
+
+        if self.queue.is_empty() {
+            // Release the memory of the queue.
+            *self = Self::default();
+        }
+    }
 }
 
 impl PartitionRegistry {
@@ -36,29 +56,35 @@ impl PartitionRegistry {
         allowance: &mut usize,
         dirs_per_step: usize,
     ) -> Vec<UnopenedPartition<'i>> {
-        let key = |one: &UnopenedPartition<'_>| (one.id, one.tp.partition.0);
         let mut deferred = self.deferred.lock();
-        missing.retain(|one| !deferred.keys.contains(&key(one)));
+        missing.retain(|partition| !deferred.keys.contains(&partition.key()));
+
         if missing.len() <= *allowance {
             *allowance -= missing.len();
             return missing;
         }
+
+        let keys = missing.iter().map(UnopenedPartition::key);
+        deferred.keys.extend(keys.clone());
+
         // A topic that takes only one step does not wait for the large ones.
         if missing.len() <= dirs_per_step {
-            missing
-                .iter()
-                .rev()
-                .for_each(|one| deferred.queue.push_front(key(one)));
+            for key in keys.rev() {
+                deferred.queue.push_front(key);
+            }
         } else {
-            deferred.queue.extend(missing.iter().map(key));
+            deferred.queue.extend(keys);
         }
-        deferred.keys.extend(missing.iter().map(key));
+
         Vec::new()
     }
 
     /// Returns whether a replica waits to be created. It stops waiting only after it is online, or has failed.
     pub(crate) fn is_deferred(&self, id: Uuid, index: i32) -> bool {
-        self.deferred.lock().keys.contains(&(id, index))
+        self.deferred
+            .lock()
+            .keys
+            .contains(&partition_key(id, index))
     }
 
     /// Returns whether [`PartitionRegistry::run_deferred_step`] has work to do.
@@ -78,39 +104,31 @@ impl PartitionRegistry {
         dirs_per_step: usize,
     ) -> MetadataChanges {
         let _applying = self.strays.metadata_lock.lock();
-        let (mut changes, mut renamed) = (MetadataChanges::default(), UnsyncedRenames::default());
+        let mut changes = MetadataChanges::default();
+        let mut renamed = UnsyncedRenames::default();
+
         // Finish the renames first, because a deferred replica may need the name of a deleted one.
         if self.has_deleted_dirs() {
             self.rename_next_deleted_dirs(dirs_per_step, &mut renamed);
             self.finish_removals(&renamed);
             return changes;
         }
-        let batch: Vec<(Uuid, i32)> = {
-            let mut deferred = self.deferred.lock();
-            let count = deferred.queue.len().min(dirs_per_step);
-            deferred.queue.drain(..count).collect()
-        };
-        batch
-            .iter()
-            .for_each(|(id, index)| changes.mark_partition(*id, *index));
+
+        let batch = self.deferred.lock().start_batch(dirs_per_step);
+        for key in &batch {
+            changes.mark_partition(key.topic_id, key.partition.0);
+        }
+
         let mut missing = Vec::new();
-        for topic in changes
-            .topics
-            .iter()
-            .filter_map(|id| image.topics().by_id(*id))
-        {
-            missing.extend(self.apply_leadership(config, image, topic, &changes, &mut renamed));
+        for id in &changes.topics {
+            if let Some(topic) = image.topics().by_id(*id) {
+                missing.extend(self.apply_leadership(config, image, topic, &changes, &mut renamed));
+            }
         }
         self.finish_removals(&renamed);
         self.open_all(missing);
-        let mut deferred = self.deferred.lock();
-        for key in &batch {
-            deferred.keys.remove(key);
-        }
-        if deferred.queue.is_empty() {
-            // Release the memory of the queue.
-            *deferred = DeferredReplicas::default();
-        }
+
+        self.deferred.lock().finish_batch(&batch);
         changes
     }
 }

@@ -43,15 +43,18 @@ pub fn sync_group_commit(
         &handle.wal,
         tickets,
     );
+
     if !matches!(synced, Ok(SyncMethod::Declined)) {
         metrics.disk_sync_batches.add(1);
         metrics
             .commit_seconds
             .observe(clock.monotonic().since(started));
     }
+
     metrics
         .limits
         .record(HardLimit::WriteAheadLog, handle.wal.take_overflows());
+
     let has_used_wal = matches!(
         synced,
         Ok(SyncMethod::WalSynced | SyncMethod::WalSyncedExceptDirs)
@@ -59,32 +62,33 @@ pub fn sync_group_commit(
     if has_used_wal && handle.wal.is_retirement_urgent() {
         handle.flusher.request_wal_reclaim();
     }
+
     synced
 }
 
-/// Performs the requested flush work for log directory `at` and returns whether it succeeded. Any failure takes the
+/// Performs the requested flush work for log directory `dir` and returns whether it succeeded. Any failure takes the
 /// directory offline.
-pub fn run_flush(manager: &ReplicaManager, at: usize, tasks: FlushTasks) -> bool {
-    let handle = &manager.log_dirs[at];
+pub fn run_flush(manager: &ReplicaManager, dir: usize, tasks: FlushTasks) -> bool {
+    let handle = &manager.log_dirs[dir];
     if handle.is_offline() {
         return false;
     }
     // Never retry a failed sync. The unsynced data is already lost, but a second attempt would report success.
-    try_flush(manager, at, handle, tasks)
+    try_flush(manager, dir, handle, tasks)
         .inspect_err(|error| handle.report_failure(error))
         .is_ok()
 }
 
 fn try_flush(
     manager: &ReplicaManager,
-    at: usize,
+    dir: usize,
     handle: &LogDirHandle,
     tasks: FlushTasks,
 ) -> Result<(), DiskError> {
     let clock = &manager.context.clock;
 
     if tasks.checkpoint_log_start_offsets {
-        write_offset_checkpoint(manager, at, checkpoint_name::LOG_START)?;
+        write_offset_checkpoint(manager, dir, checkpoint_name::LOG_START)?;
     }
     // Free the write-ahead file before any slow work, because commits need many more syncs while it is full.
     if tasks.reclaim_wal {
@@ -97,66 +101,95 @@ fn try_flush(
         handle.probe_sync_latency();
     }
     if tasks.checkpoint_removals && !handle.space_budget.is_full() {
-        write_offset_checkpoint(manager, at, checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE)?;
-        write_offset_checkpoint(manager, at, checkpoint_name::HIGH_WATERMARK)?;
+        write_offset_checkpoint(
+            manager,
+            dir,
+            checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE,
+        )?;
+        write_offset_checkpoint(manager, dir, checkpoint_name::HIGH_WATERMARK)?;
     }
+
     if tasks.checkpoint {
-        // Leave half of the interval free, so that a pass that falls behind still ends before the next is due.
-        let interval_ms = manager
-            .context
-            .config
-            .get_i64("log.flush.offset.checkpoint.interval.ms");
-        let duration = Duration::from_millis(interval_ms.unsigned_abs() / 2);
-        let logs = handle.wal.changes().unflushed.to_vec();
-        handle.flusher.start_pass(logs, clock.monotonic(), duration);
+        start_checkpoint_pass(manager, handle);
     }
     if tasks.checkpoint || tasks.continue_pass {
-        advance_recovery_points(manager, at, handle)?;
+        advance_recovery_points(manager, dir, handle)?;
     }
+
     if tasks.flush_closed_segments {
-        let mut waiting = find_partitions(manager, &handle.wal.changes().unflushed.to_vec());
-        waiting.retain(|partition| partition.has_segment_awaiting_flush());
-        for group in waiting.chunks(FLUSH_BATCH_LOGS) {
-            handle.wal.advance_retirement(clock.monotonic())?;
-            flush_group(manager, at, group, FlushReason::ClosedSegment)?;
-        }
+        flush_closed_segments(manager, dir, handle)?;
     }
+
+    Ok(())
+}
+
+/// Starts a pass that flushes the changed logs in batches, spread over half of the checkpoint interval.
+fn start_checkpoint_pass(manager: &ReplicaManager, handle: &LogDirHandle) {
+    // Leave half of the interval free, so that a pass that falls behind still ends before the next is due.
+    let interval_ms = manager
+        .context
+        .config
+        .get_i64("log.flush.offset.checkpoint.interval.ms");
+    let duration = Duration::from_millis(interval_ms.unsigned_abs() / 2);
+
+    let logs = handle.wal.changes().unflushed.to_vec();
+    handle
+        .flusher
+        .start_pass(logs, manager.context.clock.monotonic(), duration);
+}
+
+/// Flushes the logs in which compaction or tiered storage waits for a closed segment.
+fn flush_closed_segments(
+    manager: &ReplicaManager,
+    dir: usize,
+    handle: &LogDirHandle,
+) -> Result<(), DiskError> {
+    let mut waiting = find_partitions(manager, &handle.wal.changes().unflushed.to_vec());
+    waiting.retain(|partition| partition.has_segment_awaiting_flush());
+
+    for group in waiting.chunks(FLUSH_BATCH_LOGS) {
+        handle
+            .wal
+            .advance_retirement(manager.context.clock.monotonic())?;
+        flush_group(manager, dir, group, FlushReason::ClosedSegment)?;
+    }
+
     Ok(())
 }
 
 /// Flushes the next batch of the pass in progress, if it is due. After the last batch, writes the checkpoints.
 fn advance_recovery_points(
     manager: &ReplicaManager,
-    at: usize,
+    dir: usize,
     handle: &LogDirHandle,
 ) -> Result<(), DiskError> {
-    let Some(batch) = handle
-        .flusher
-        .take_due_batch(manager.context.clock.monotonic())
-    else {
+    let now = manager.context.clock.monotonic();
+    let Some(batch) = handle.flusher.take_due_batch(now) else {
         return Ok(());
     };
+
     let partitions = find_partitions(manager, &batch.logs);
-    flush_group(manager, at, &partitions, FlushReason::CheckpointInterval)?;
+    flush_group(manager, dir, &partitions, FlushReason::CheckpointInterval)?;
     if !batch.is_last {
         return Ok(());
     }
+
     if handle.dir.path() == manager.context.config.metadata_log_dir {
         manager.context.quorum.flush()?;
     }
-    let idle_period = manager
-        .partitions
-        .replica_count()
-        .div_ceil(REPLICAS_PER_IDLE_INTERVAL)
-        .max(1);
-    if batch.idle_passes.is_multiple_of(idle_period) {
-        for name in [
+
+    // The more replicas a node has, the less often it rewrites the checkpoint files while it is idle.
+    let replicas = manager.partitions.replica_count();
+    let passes_per_checkpoint = replicas.div_ceil(REPLICAS_PER_IDLE_INTERVAL).max(1);
+    if batch.idle_passes.is_multiple_of(passes_per_checkpoint) {
+        write_offset_checkpoint(
+            manager,
+            dir,
             checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE,
-            checkpoint_name::LOG_START,
-        ] {
-            write_offset_checkpoint(manager, at, name)?;
-        }
+        )?;
+        write_offset_checkpoint(manager, dir, checkpoint_name::LOG_START)?;
     }
+
     Ok(())
 }
 
@@ -169,78 +202,88 @@ fn find_partitions(manager: &ReplicaManager, logs: &[WriteAheadKey]) -> Vec<Arc<
 
 /// Flushes all logs of one log directory and prepares them for a clean restart. Syncs the whole file system, so call
 /// this only after the node has stopped serving.
-pub fn flush_logs_for_shutdown(manager: &ReplicaManager, at: usize) -> Result<(), DiskError> {
+pub fn flush_logs_for_shutdown(manager: &ReplicaManager, dir: usize) -> Result<(), DiskError> {
     manager
         .partitions
-        .in_dir(at)
+        .in_dir(dir)
         .chunks(CLOSE_BATCH_LOGS)
-        .try_for_each(|group| flush_group(manager, at, group, FlushReason::Shutdown))
+        .try_for_each(|group| flush_group(manager, dir, group, FlushReason::Shutdown))
 }
 
+/// Flushes the logs of `group` with shared syncs: first their files, and then the new names of those files.
 fn flush_group(
     manager: &ReplicaManager,
-    at: usize,
+    dir: usize,
     group: &[Arc<Partition>],
     reason: FlushReason,
 ) -> Result<(), DiskError> {
-    let handle = &manager.log_dirs[at];
+    let handle = &manager.log_dirs[dir];
     let disk = handle.dir.disk().as_ref();
     let method = if reason == FlushReason::Shutdown {
         BulkSync::FileSystem(handle.dir.path())
     } else {
         handle.wal.bulk_sync()
     };
-    let (mut partitions, mut tickets): (Vec<Arc<Partition>>, Vec<_>) = (Vec::new(), Vec::new());
+
+    let mut partitions = Vec::new();
+    let mut tickets = Vec::new();
     for partition in group {
-        if let Some(ticket) = partition.prepare_flush(at, reason)? {
-            partitions.push(Arc::clone(partition));
+        if let Some(ticket) = partition.prepare_flush(dir, reason)? {
+            partitions.push(partition);
             tickets.push(ticket);
         }
     }
+
     // These syncs can consume a write error, so the write-ahead file must not be freed until their result is known.
     handle
         .wal
         .run_commit(|| partition_log::flush_files(disk, method, &tickets))?;
-    let flushed = partitions.iter().zip(&tickets);
-    flushed
-        .clone()
-        .try_for_each(|(partition, ticket)| partition.rename_flushed_files(ticket))?;
+
+    for (partition, ticket) in partitions.iter().zip(&tickets) {
+        partition.rename_flushed_files(ticket)?;
+    }
     partition_log::flush_names(disk, method, &tickets)?;
+
     // Check whether a concurrent sync by one of the disk sync threads has failed. The OS reports an I/O error
     // to only one sync call, so the syncs above may have succeeded although data was lost.
     handle.wal.await_commit_and_check_failure()?;
-    flushed
-        .clone()
-        .try_for_each(|(partition, ticket)| partition.on_flushed(ticket))
+
+    for (partition, ticket) in partitions.iter().zip(&tickets) {
+        partition.on_flushed(ticket)?;
+    }
+    Ok(())
 }
 
-/// Makes the high watermarks of log directory `at` durable. Call this once per
+/// Makes the high watermarks of log directory `dir` durable. Call this once per
 /// `replica.high.watermark.checkpoint.interval.ms`. Does no I/O if none has changed.
-pub fn checkpoint_high_watermarks(manager: &ReplicaManager, at: usize) -> Result<(), DiskError> {
-    let handle = &manager.log_dirs[at];
+pub fn checkpoint_high_watermarks(manager: &ReplicaManager, dir: usize) -> Result<(), DiskError> {
+    let handle = &manager.log_dirs[dir];
     let is_stored = handle.store_high_watermark_delta(|| {
         let advanced = find_partitions(manager, &handle.wal.changes().advanced.to_vec());
-        advanced
-            .iter()
-            .filter_map(|partition| {
-                Some((partition.tp.clone(), partition.take_high_watermark(at)?))
-            })
-            .collect()
+
+        let mut high_watermarks = Vec::new();
+        for partition in advanced {
+            if let Some(high_watermark) = partition.take_high_watermark(dir) {
+                high_watermarks.push((partition.tp.clone(), high_watermark));
+            }
+        }
+        high_watermarks.into_iter().collect()
     })?;
+
     if is_stored {
         Ok(())
     } else {
-        write_offset_checkpoint(manager, at, checkpoint_name::HIGH_WATERMARK)
+        write_offset_checkpoint(manager, dir, checkpoint_name::HIGH_WATERMARK)
     }
 }
 
 /// Writes one of the offset checkpoints of a log dir, with the offsets of all its replicas.
 pub fn write_offset_checkpoint(
     manager: &ReplicaManager,
-    at: usize,
+    dir: usize,
     name: &str,
 ) -> Result<(), DiskError> {
-    let handle = &manager.log_dirs[at];
+    let handle = &manager.log_dirs[dir];
     let quorum = &manager.context.quorum;
 
     // This needs the quorum's lock, whose holder may be waiting for the checkpoint lock, so it must come first.
@@ -253,9 +296,9 @@ pub fn write_offset_checkpoint(
     let mut partitions = Vec::new();
     let checkpoint = handle.store_checkpoint(name, || {
         // A log that is opened or closed meanwhile is in at least one of the three lists.
-        let mut unopened = manager.partitions.unopened_partitions_in(at);
-        partitions = manager.partitions.in_dir(at);
-        unopened.extend(manager.partitions.unopened_partitions_in(at));
+        let mut unopened = manager.partitions.unopened_partitions_in(dir);
+        partitions = manager.partitions.in_dir(dir);
+        unopened.extend(manager.partitions.unopened_partitions_in(dir));
 
         let mut checkpoint = partitions_checkpoint(name, &partitions, unopened);
 
@@ -268,14 +311,17 @@ pub fn write_offset_checkpoint(
         }
         checkpoint
     })?;
+
     if name == checkpoint_name::LOG_START {
         // Notify the same partition objects that were checkpointed. A lookup by name could find a topic that was
         // re-created in the meantime, which must not inherit the old topic's log start offset.
-        let dropped = partitions
-            .iter()
-            .filter_map(|partition| partition.on_log_start_checkpointed(at, &checkpoint));
-        dropped.for_each(|deletion| handle.deletions.add(deletion));
+        for partition in &partitions {
+            if let Some(deletion) = partition.on_log_start_checkpointed(dir, &checkpoint) {
+                handle.deletions.add(deletion);
+            }
+        }
     }
+
     Ok(())
 }
 
@@ -289,14 +335,14 @@ pub fn checkpoint_losses_found_at_startup(registry: &PartitionRegistry) {
     }
 
     let name = checkpoint_name::HIGH_WATERMARK;
-    for (at, handle) in registry.dirs.iter().enumerate() {
-        if handle.is_offline() || !registry.is_data_dir[at] {
+    for (dir, handle) in registry.dirs.iter().enumerate() {
+        if handle.is_offline() || !registry.is_data_dir[dir] {
             continue;
         }
 
         let stored = handle.store_checkpoint(name, || {
             let mut checkpoint =
-                partitions_checkpoint(name, &[], registry.unopened_partitions_in(at));
+                partitions_checkpoint(name, &[], registry.unopened_partitions_in(dir));
             add_unreported_losses(&mut checkpoint, handle, registry);
             checkpoint
         });

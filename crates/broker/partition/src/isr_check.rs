@@ -6,55 +6,46 @@
 //! change, it includes all partitions, because a follower usually stops fetching all of them at once.
 
 use crate::ReplicaManager;
+use crate::keys::{BEFORE_FIRST, id_and_index, partition_key};
 use crate::partition::Partition;
 use std::ops::Bound;
 use std::sync::{Arc, Weak};
-use types::Uuid;
+use types::{TopicIdPartition, Uuid};
 
 /// The maximum number of checks in one rotation through all partitions.
 const CHECKS_PER_ROTATION: usize = 16;
 /// The minimum number of partitions by which a check advances the rotation. A small node checks all of them each time.
 const MIN_PARTITIONS_PER_CHECK: usize = 512;
 
-/// A partition, identified by topic ID and index.
-type PartitionKey = (Uuid, i32);
-
 /// The state of a node's periodic ISR check.
 #[derive(Default)]
 pub struct IsrChecker {
     /// The partition that the rotation visited last.
-    last_visited: PartitionKey,
+    last_visited: Option<TopicIdPartition>,
 }
 
 impl IsrChecker {
-    /// Runs one check. `propose` proposes a partition's ISR change if one is due, and returns whether it did.
+    /// Runs one check. `propose` is given a partition with its topic ID and index. It proposes the partition's ISR
+    /// change if one is due, and returns whether it did.
     pub fn run(
         &mut self,
         manager: &ReplicaManager,
-        propose: impl Fn(PartitionKey, &Arc<Partition>) -> bool,
+        propose: impl Fn((Uuid, i32), &Arc<Partition>) -> bool,
     ) {
-        // Track each use of a partition's lock, because a write that hangs on the disk holds that lock.
-        let tracker =
-            |partition: &Partition| &manager.log_dirs[partition.log_dir_index()].maintenance;
-        let check = |key: PartitionKey, partition: &Arc<Partition>| {
-            tracker(partition).track(|| propose(key, partition))
+        let check = |key: TopicIdPartition, partition: &Arc<Partition>| {
+            track_lock_use(manager, partition, || propose(id_and_index(key), partition))
         };
-        let mut has_proposed = false;
-        for dir in &manager.partitions.dir_contexts {
-            let requests = std::mem::take(&mut *dir.isr_check_requests.lock());
-            for partition in requests.iter().filter_map(Weak::upgrade) {
-                tracker(&partition).track(|| partition.renew_isr_check_request());
-                if let Some(key) = registered_key(manager, &partition) {
-                    has_proposed |= check(key, &partition);
-                }
-            }
-        }
+
+        let mut has_proposed = check_requested_partitions(manager, check);
         for (key, partition) in self.advance_rotation(manager) {
-            has_proposed |= check(key, &partition);
+            let is_changing = check(key, &partition);
+            has_proposed |= is_changing;
         }
+
+        // A follower usually stops fetching all of its partitions at once.
         if has_proposed {
-            for (key, partition) in manager.partitions.all_with_keys() {
-                check(key, &partition);
+            for ((topic_id, index), partition) in manager.partitions.all_with_keys() {
+                check(partition_key(topic_id, index), &partition);
             }
         }
     }
@@ -63,27 +54,68 @@ impl IsrChecker {
     fn advance_rotation(
         &mut self,
         manager: &ReplicaManager,
-    ) -> Vec<(PartitionKey, Arc<Partition>)> {
+    ) -> Vec<(TopicIdPartition, Arc<Partition>)> {
         let by_id = manager.partitions.by_id.read();
         let count = by_id
             .len()
             .div_ceil(CHECKS_PER_ROTATION)
             .max(MIN_PARTITIONS_PER_CHECK);
-        let later = by_id.range((Bound::Excluded(self.last_visited), Bound::Unbounded));
-        let rotation = later.chain(by_id.range(..=self.last_visited));
-        let next: Vec<_> = rotation
-            .take(count)
-            .map(|(key, partition)| (*key, Arc::clone(partition)))
-            .collect();
-        if let Some((key, _)) = next.last() {
-            self.last_visited = *key;
+
+        let last_visited = self.last_visited.unwrap_or(BEFORE_FIRST);
+        let later = by_id.range((Bound::Excluded(last_visited), Bound::Unbounded));
+        let earlier = by_id.range(..=last_visited);
+
+        let mut next = Vec::new();
+        for (key, partition) in later.chain(earlier).take(count) {
+            next.push((*key, Arc::clone(partition)));
+            self.last_visited = Some(*key);
         }
+
         next
     }
 }
 
+/// Calls `check` for each partition that has requested it. Returns whether any call has proposed an ISR change.
+fn check_requested_partitions(
+    manager: &ReplicaManager,
+    check: impl Fn(TopicIdPartition, &Arc<Partition>) -> bool,
+) -> bool {
+    let mut has_proposed = false;
+
+    for dir in &manager.partitions.dir_contexts {
+        let requests = std::mem::take(&mut *dir.isr_check_requests.lock());
+        for partition in requests.iter().filter_map(Weak::upgrade) {
+            track_lock_use(manager, &partition, || partition.renew_isr_check_request());
+
+            if let Some(key) = registered_key(manager, &partition) {
+                let is_changing = check(key, &partition);
+                has_proposed |= is_changing;
+            }
+        }
+    }
+
+    has_proposed
+}
+
+/// Runs `operation`, which takes the partition's lock. It is tracked because a write that hangs on the disk holds that
+/// lock.
+fn track_lock_use<T>(
+    manager: &ReplicaManager,
+    partition: &Partition,
+    operation: impl FnOnce() -> T,
+) -> T {
+    manager.log_dirs[partition.log_dir_index()]
+        .maintenance
+        .track(operation)
+}
+
 /// Returns a partition's topic ID and index. Returns `None` if it has been removed, or is not published yet.
-fn registered_key(manager: &ReplicaManager, partition: &Arc<Partition>) -> Option<PartitionKey> {
+fn registered_key(
+    manager: &ReplicaManager,
+    partition: &Arc<Partition>,
+) -> Option<TopicIdPartition> {
     let (id, index) = manager.context.topic_id_and_index(&partition.tp).ok()?;
-    Arc::ptr_eq(&manager.partitions.get(id, index)?, partition).then_some((id, index))
+    let registered = manager.partitions.get(id, index)?;
+
+    Arc::ptr_eq(&registered, partition).then_some(partition_key(id, index))
 }

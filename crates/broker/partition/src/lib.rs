@@ -7,6 +7,7 @@ mod damage_reports;
 mod deferred;
 pub mod flush;
 mod isr_check;
+pub mod keys;
 mod lifecycle;
 mod log_dir_moves;
 mod log_reports;
@@ -29,12 +30,13 @@ use crate::partition::{CheckpointOffsets, LogDirContext, Partition, log_config};
 use assignments::PendingDirAssignments;
 use config::{Durability, NodeConfig, TopicConfig};
 use damage_reports::RepairQueue;
+use keys::{id_and_index, partition_key, topic_range};
 use lifecycle::{Released, ReplicaEvent, ReplicaLifecycle, ReplicaState};
 use log_dir_moves::LogDirMoves;
 use log_dirs::LogDirHandle;
 use log_reports::PendingLogReports;
 use metadata::{MetadataChanges, MetadataImage, PartitionRegistration, TopicImage};
-use node_context::ShardedRwLock;
+use node_context::{BROKER_CONFIGS, ShardedRwLock, TOPIC_CONFIGS};
 use parking_lot::Mutex;
 use partition_log::LogConfig;
 use placement::UnopenedPartition;
@@ -45,7 +47,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicIsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use telemetry::TopicTraffic;
-use types::{Clock, NodeId, Offset, SeededRng, TopicPartition, Uuid};
+use types::{Clock, NodeId, Offset, SeededRng, TopicIdPartition, TopicPartition, Uuid};
 
 pub use isr_check::IsrChecker;
 pub use log_dir_moves::{IDLE_SLEEP, LeftoverFutureLog, future_dir_name_fits};
@@ -103,7 +105,11 @@ pub struct FoundPartitionDir {
 }
 
 /// A topic's effective config and the log config derived from it.
-type TopicAndLogConfig = (Arc<TopicConfig>, Arc<LogConfig>);
+#[derive(Clone)]
+struct TopicAndLogConfig {
+    topic: Arc<TopicConfig>,
+    log: Arc<LogConfig>,
+}
 
 /// All partitions of this node.
 pub struct PartitionRegistry {
@@ -125,7 +131,7 @@ pub struct PartitionRegistry {
     /// The number of partitions in each log directory. Signed, because a partition's removal can be counted before its
     /// move into the directory.
     counts_by_dir: Vec<AtomicIsize>,
-    by_id: ShardedRwLock<BTreeMap<(Uuid, i32), Arc<Partition>>>,
+    by_id: ShardedRwLock<BTreeMap<TopicIdPartition, Arc<Partition>>>,
     /// Per-topic produce and fetch counters. They keep the traffic of partitions that have since left this node,
     /// because a counter that decreased would look like a restart to monitoring tools.
     traffic_stats_by_topic: Mutex<BTreeMap<Uuid, Arc<TopicTraffic>>>,
@@ -186,6 +192,13 @@ impl PartitionRegistry {
             }
         }
 
+        let mut is_data_dir = Vec::new();
+        let mut dir_contexts = Vec::new();
+        for (dir, handle) in dirs.iter().enumerate() {
+            is_data_dir.push(config.log_dirs.iter().any(|path| path == handle.dir.path()));
+            dir_contexts.push(Arc::new(LogDirContext::new(dir, handle)));
+        }
+
         let log_dir_moves = LogDirMoves::new(found.future_logs);
         let cleaner_queues = cleaner::CleanerQueues::new(dirs.len());
         Self {
@@ -193,18 +206,11 @@ impl PartitionRegistry {
             clock,
             incarnation: OnceLock::new(),
             is_broker_registered: AtomicBool::new(false),
-            is_data_dir: dirs
-                .iter()
-                .map(|dir| config.log_dirs.iter().any(|path| path == dir.dir.path()))
-                .collect(),
+            is_data_dir,
             disabled_checks,
             is_tiering_enabled: config.tiered_storage.is_some(),
             tiered_topics: Mutex::default(),
-            dir_contexts: dirs
-                .iter()
-                .enumerate()
-                .map(|(dir, handle)| Arc::new(LogDirContext::new(dir, handle)))
-                .collect(),
+            dir_contexts,
             counts_by_dir: dirs.iter().map(|_| AtomicIsize::new(0)).collect(),
             dirs,
             by_id: ShardedRwLock::new(BTreeMap::new()),
@@ -232,7 +238,11 @@ impl PartitionRegistry {
 
     /// Returns a partition by topic ID and index.
     pub fn get(&self, topic: Uuid, index: i32) -> Option<Arc<Partition>> {
-        self.by_id.read().get(&(topic, index)).cloned()
+        self.get_by_key(partition_key(topic, index))
+    }
+
+    fn get_by_key(&self, key: TopicIdPartition) -> Option<Arc<Partition>> {
+        self.by_id.read().get(&key).cloned()
     }
 
     /// Returns whether any topic may require schema validation.
@@ -265,7 +275,7 @@ impl PartitionRegistry {
         self.by_id
             .read()
             .iter()
-            .map(|(key, partition)| (*key, Arc::clone(partition)))
+            .map(|(key, partition)| (id_and_index(*key), Arc::clone(partition)))
             .collect()
     }
 
@@ -273,8 +283,8 @@ impl PartitionRegistry {
     pub fn in_topic(&self, id: Uuid) -> Vec<((Uuid, i32), Arc<Partition>)> {
         let by_id = self.by_id.read();
         by_id
-            .range((id, 0)..=(id, i32::MAX))
-            .map(|(key, partition)| (*key, Arc::clone(partition)))
+            .range(topic_range(id))
+            .map(|(key, partition)| (id_and_index(*key), Arc::clone(partition)))
             .collect()
     }
 
@@ -311,16 +321,14 @@ impl PartitionRegistry {
         let by_id = self.by_id.read();
         by_id
             .iter()
-            .map(|((topic, _), partition)| partition.view(*topic))
+            .map(|(key, partition)| partition.view(key.topic_id))
             .collect()
     }
 
     /// Returns the index of the log directory at `path`, if `log.dirs` lists it.
     pub fn dir_index_by_path(&self, path: &str) -> Option<usize> {
-        let is_named = |at: &usize| {
-            self.is_data_dir[*at] && self.dirs[*at].dir.path() == std::path::Path::new(path)
-        };
-        (0..self.dirs.len()).find(is_named)
+        let path = std::path::Path::new(path);
+        (0..self.dirs.len()).find(|&dir| self.is_data_dir[dir] && self.dirs[dir].dir.path() == path)
     }
 
     /// Returns the partitions in a log directory whose logs are not open, with their checkpointed offsets. New
@@ -332,16 +340,19 @@ impl PartitionRegistry {
         &self,
         dir: usize,
     ) -> Vec<(TopicPartition, CheckpointOffsets)> {
-        let mut all = Vec::new();
+        let mut unopened = Vec::new();
 
-        for (tp, (to, known)) in self.log_dir_moves.incoming_partitions.lock().iter() {
-            if *to == dir {
-                all.push((tp.clone(), *known));
+        for (tp, (target_dir, checkpoints)) in self.log_dir_moves.incoming_partitions.lock().iter()
+        {
+            if *target_dir == dir {
+                unopened.push((tp.clone(), *checkpoints));
             }
         }
 
         for (tp, state) in self.lifecycle.lock().unsettled() {
-            if let Some(found) = state.unopened_log().filter(|found| found.dir == dir) {
+            if let Some(found) = state.unopened_log()
+                && found.dir == dir
+            {
                 let checkpoints = CheckpointOffsets {
                     recovery_point: found.recovery_point,
                     synced_offset: found.synced_offset,
@@ -349,11 +360,11 @@ impl PartitionRegistry {
                     log_start: found.log_start,
                     cleaner_offset: found.cleaner_offset,
                 };
-                all.push((tp.clone(), checkpoints));
+                unopened.push((tp.clone(), checkpoints));
             }
         }
 
-        all
+        unopened
     }
 
     /// Applies an event to a replica. If that abandons a rebuild, its quarantined files are kept as strays.
@@ -362,9 +373,11 @@ impl PartitionRegistry {
 
         match released {
             Released::Nothing => {}
-            Released::Quarantines(all) => all
-                .into_iter()
-                .for_each(|one| self.keep_damaged_dir(tp, one.path, one.dir)),
+            Released::Quarantines(quarantines) => {
+                for quarantine in quarantines {
+                    self.keep_damaged_dir(tp, quarantine.path, quarantine.dir);
+                }
+            }
             Released::DeletedDir(_) => {
                 unreachable!("only the deferred rename releases the directory of {tp}")
             }
@@ -381,7 +394,7 @@ impl PartitionRegistry {
     ) -> bool {
         let lifecycle = self.lifecycle.lock();
         let state = lifecycle.state(tp);
-        let belongs_to_earlier_topic = state.topic_id().is_some_and(|known| known != id);
+        let belongs_to_earlier_topic = state.topic_id().is_some_and(|owner| owner != id);
         let is_damaged = matches!(state, ReplicaState::Unopenable(_));
         let missing_log_dir = match state {
             ReplicaState::LogDirMissing { assigned, .. } => Some(*assigned),
@@ -456,10 +469,12 @@ impl PartitionRegistry {
         let _applying = self.strays.metadata_lock.lock();
         self.record_stray_evidence(image, changes);
         self.preload_logs(config, image);
+
         if let Some(local) = image.broker(self.node) {
             *self.cordoned.lock() = local.record.cordoned_log_dirs.clone().unwrap_or_default();
         }
-        let (mut missing, mut renamed) = (Vec::new(), UnsyncedRenames::default());
+
+        let mut renamed = UnsyncedRenames::default();
         let mut allowance = if self.strays.is_startup_complete() {
             dirs_per_step
         } else {
@@ -468,63 +483,55 @@ impl PartitionRegistry {
 
         self.remove_topics(config, image, changes, &mut allowance, &mut renamed);
 
-        let changed = changes.topics.iter().copied();
-        for topic in changed.filter_map(|id| image.topics().by_id(id)) {
-            let unopened = self.apply_leadership(config, image, topic, changes, &mut renamed);
-            missing.extend(self.admit_or_defer(unopened, &mut allowance, dirs_per_step));
+        let mut to_open = Vec::new();
+        for id in &changes.topics {
+            if let Some(topic) = image.topics().by_id(*id) {
+                let unopened = self.apply_leadership(config, image, topic, changes, &mut renamed);
+                to_open.extend(self.admit_or_defer(unopened, &mut allowance, dirs_per_step));
+            }
         }
 
-        missing
-            .iter()
-            .for_each(|one| self.rename_deleted_dir(&one.tp, &mut renamed));
+        for partition in &to_open {
+            self.rename_deleted_dir(&partition.tp, &mut renamed);
+        }
         // Sync the renames of deleted partition directories before a re-created topic creates directories with the same
         // names.
         self.finish_removals(&renamed);
-        let count = missing.len();
-        self.open_all(missing);
+
+        let open_count = to_open.len();
+        self.open_all(to_open);
+
         // The second pass replaces the logs whose remaining segments turn out to be damaged too.
         for _ in 0..2 {
             self.open_all(self.review_unopened_logs(config, image, changes));
         }
         self.report_missing_dirs(Vec::new());
+
         if !changes.configs.is_empty() {
             self.reconfigure(config, image, changes);
         }
-        count
+
+        open_count
     }
 
+    /// Applies the current configs to the partitions that the changed configs affect.
     fn reconfigure(&self, config: &NodeConfig, image: &MetadataImage, changes: &MetadataChanges) {
-        let local = config.node_id.to_string();
-        let affects_all = changes
-            .configs
-            .iter()
-            .any(|(kind, name)| *kind == 4 && (name.is_empty() || *name == local));
-        let named = changes.configs.iter().filter(|(kind, _)| *kind == 2);
-        let links = changes
-            .configs
-            .iter()
-            .filter(|(kind, _)| *kind == metadata::MIRROR_LINK_RESOURCE_TYPE);
-        let linked = links.filter_map(|(_, id)| image.topics().by_id(id.parse().ok()?));
-        let mirrors = changes
-            .configs
-            .iter()
-            .filter(|(kind, _)| *kind == metadata::MIRROR_RESOURCE_TYPE);
-        let mirrored = mirrors.flat_map(|(_, name)| image.mirrored_topics(name));
-        let topics = named
-            .filter_map(|(_, name)| image.topics().by_name(name))
-            .chain(linked)
-            .chain(mirrored.map(|(topic, _)| topic));
-        let partitions = if affects_all {
+        let partitions = if has_broker_config_change(config, changes) {
             self.all_with_keys()
         } else {
-            topics.flat_map(|topic| self.in_topic(topic.id())).collect()
+            reconfigured_topics(image, changes)
+                .into_iter()
+                .flat_map(|id| self.in_topic(id))
+                .collect()
         };
-        let mut settings: BTreeMap<Uuid, TopicAndLogConfig> = BTreeMap::new();
+
+        let mut settings_by_topic = BTreeMap::new();
         for ((id, _), partition) in partitions {
-            let of_topic = settings
+            let settings = settings_by_topic
                 .entry(id)
                 .or_insert_with(|| self.resolve_config(config, image, &partition.tp.topic));
-            partition.reconfigure(Arc::clone(&of_topic.0), Arc::clone(&of_topic.1));
+
+            partition.reconfigure(Arc::clone(&settings.topic), Arc::clone(&settings.log));
             self.index_if_tiered(id, &partition);
         }
     }
@@ -538,43 +545,68 @@ impl PartitionRegistry {
         changes: &MetadataChanges,
         renamed: &mut UnsyncedRenames,
     ) -> Vec<UnopenedPartition<'i>> {
-        let (mut missing, mut settings) = (Vec::new(), None);
+        let mut to_open = Vec::new();
+        let mut topic_settings = None;
+
         for (index, registration) in changes.partitions_of(topic) {
-            let open = self.get(topic.id(), index);
-            if !registration.replicas.contains(&self.node) {
-                // The replica was reassigned to another node.
-                if open.is_some() {
-                    self.remove_partition(topic.id(), index, renamed);
-                } else {
-                    let tp = TopicPartition::new(Arc::clone(topic.name()), index);
-                    self.remove_unopened_replica(topic.id(), &tp, registration, renamed);
-                }
+            let needs_opening = self.apply_registration(topic, index, registration, renamed);
+            if !needs_opening {
                 continue;
             }
-            let key = (topic.id(), index);
-            if let Some(partition) =
-                open.filter(|open| !self.close_if_rebuild_is_approved(key, open, registration))
-            {
-                self.apply_partition_state(&partition, registration);
-                self.report_and_finish_rebuild(key, &partition, registration);
-                self.correct_lost_assignment(key, &partition, registration);
-                continue;
-            }
+
             let tp = TopicPartition::new(Arc::clone(topic.name()), index);
-            if !self.prepare_to_open(topic.id(), &tp, registration) {
+            let may_open = self.prepare_to_open(topic.id(), &tp, registration);
+            if !may_open {
                 continue;
             }
-            let settings = settings
-                .get_or_insert_with(|| self.resolve_config(config, image, topic.name()))
-                .clone();
-            missing.push(UnopenedPartition {
+
+            let settings = topic_settings
+                .get_or_insert_with(|| self.resolve_config(config, image, topic.name()));
+            to_open.push(UnopenedPartition {
                 tp,
                 id: topic.id(),
                 registration,
-                settings,
+                settings: settings.clone(),
             });
         }
-        missing
+
+        to_open
+    }
+
+    /// Applies a partition's registration to its replica on this node, or removes a replica that was reassigned to
+    /// another node. Returns true if the replica is assigned to this node and is not open.
+    fn apply_registration(
+        &self,
+        topic: &TopicImage,
+        index: i32,
+        registration: &PartitionRegistration,
+        renamed: &mut UnsyncedRenames,
+    ) -> bool {
+        let key = partition_key(topic.id(), index);
+        let open_partition = self.get_by_key(key);
+
+        if !registration.replicas.contains(&self.node) {
+            if open_partition.is_some() {
+                self.remove_partition(key, renamed);
+            } else {
+                let tp = TopicPartition::new(Arc::clone(topic.name()), index);
+                self.remove_unopened_replica(topic.id(), &tp, registration, renamed);
+            }
+            return false;
+        }
+
+        let Some(partition) = open_partition else {
+            return true;
+        };
+        let is_closed = self.close_if_rebuild_is_approved(key, &partition, registration);
+        if is_closed {
+            return true;
+        }
+
+        self.apply_partition_state(&partition, registration);
+        self.report_and_finish_rebuild(key, &partition, registration);
+        self.correct_lost_assignment(key, &partition, registration);
+        false
     }
 
     /// Marks this node as a cluster member with the given incarnation ID.
@@ -593,10 +625,16 @@ impl PartitionRegistry {
         let Some(incarnation) = self.incarnation.get() else {
             return false;
         };
-        let is_known = image
+
+        let is_registered = image
             .broker(self.node)
             .is_some_and(|broker| broker.record.incarnation_id == *incarnation);
-        is_known && !self.is_broker_registered.swap(true, Ordering::AcqRel)
+        if !is_registered {
+            return false;
+        }
+
+        let was_registered = self.is_broker_registered.swap(true, Ordering::AcqRel);
+        !was_registered
     }
 
     /// Applies the controller's leader and ISR state to a partition.
@@ -620,19 +658,12 @@ impl PartitionRegistry {
             partition.mark_confirmed();
         }
 
-        let PartitionRegistration {
-            leader,
-            leader_epoch,
-            partition_epoch,
-            ..
-        } = *registration;
-        let (replicas, isr) = (registration.replicas.clone(), registration.isr.clone());
         let decision = LeaderAndIsr {
-            leader,
-            leader_epoch,
-            partition_epoch,
-            replicas,
-            isr,
+            leader: registration.leader,
+            leader_epoch: registration.leader_epoch,
+            partition_epoch: registration.partition_epoch,
+            replicas: registration.replicas.clone(),
+            isr: registration.isr.clone(),
             min_isr_cap: registration.min_isr_cap(),
         };
         partition.apply_leader_and_isr(
@@ -649,25 +680,66 @@ impl PartitionRegistry {
         image: &MetadataImage,
         topic: &str,
     ) -> TopicAndLogConfig {
-        let (of_topic, log) = resolve_config(config, image, topic);
-        if of_topic.key_schema_validation || of_topic.value_schema_validation {
+        let (topic_config, mut log_config) = resolve_config(config, image, topic);
+        log_config.disabled_checks = self.disabled_checks.logs;
+
+        if topic_config.key_schema_validation || topic_config.value_schema_validation {
             self.may_need_schema_validation
                 .store(true, Ordering::Relaxed);
         }
-        if of_topic.is_compacted {
-            self.cleaner_queues
-                .topics
-                .lock()
-                .extend(image.topics().by_name(topic).map(TopicImage::id));
+
+        if topic_config.is_compacted
+            && let Some(topic) = image.topics().by_name(topic)
+        {
+            self.cleaner_queues.topics.lock().insert(topic.id());
         }
-        (
-            Arc::new(of_topic),
-            Arc::new(LogConfig {
-                disabled_checks: self.disabled_checks.logs,
-                ..log
-            }),
-        )
+
+        TopicAndLogConfig {
+            topic: Arc::new(topic_config),
+            log: Arc::new(log_config),
+        }
     }
+}
+
+/// Returns whether a config of this broker or a cluster-wide default has changed. Either can affect every topic.
+fn has_broker_config_change(config: &NodeConfig, changes: &MetadataChanges) -> bool {
+    let local_broker = config.node_id.to_string();
+    changes
+        .configs
+        .iter()
+        .any(|(kind, name)| *kind == BROKER_CONFIGS && (name.is_empty() || *name == local_broker))
+}
+
+/// Returns the IDs of the topics whose own configs, mirror link or mirror have changed.
+fn reconfigured_topics(image: &MetadataImage, changes: &MetadataChanges) -> Vec<Uuid> {
+    let mut topics = Vec::new();
+
+    for name in changed_resources(changes, TOPIC_CONFIGS) {
+        topics.extend(image.topics().by_name(name).map(TopicImage::id));
+    }
+
+    for link in changed_resources(changes, metadata::MIRROR_LINK_RESOURCE_TYPE) {
+        if let Ok(id) = link.parse() {
+            topics.extend(image.topics().by_id(id).map(TopicImage::id));
+        }
+    }
+
+    for mirror in changed_resources(changes, metadata::MIRROR_RESOURCE_TYPE) {
+        for (topic, _) in image.mirrored_topics(mirror) {
+            topics.push(topic.id());
+        }
+    }
+
+    topics
+}
+
+/// Returns the names of the resources of one type whose configs have changed.
+fn changed_resources(changes: &MetadataChanges, resource_type: i8) -> impl Iterator<Item = &str> {
+    changes
+        .configs
+        .iter()
+        .filter(move |(kind, _)| *kind == resource_type)
+        .map(|(_, name)| &**name)
 }
 
 fn uses_tiering(partition: &Partition) -> bool {
@@ -680,43 +752,53 @@ fn resolve_config(
     image: &MetadataImage,
     topic: &str,
 ) -> (TopicConfig, LogConfig) {
-    let set = |kind: i8, name: &str| -> BTreeMap<String, String> {
-        image
-            .configs(kind, name)
-            .map(|(key, value)| (key.to_owned(), value.to_owned()))
-            .collect()
-    };
-    let (topic_overrides, manager, all) = (
-        set(2, topic),
-        set(4, &config.node_id.to_string()),
-        set(4, ""),
-    );
-    let node = |name: &str| {
-        manager
+    let mut resolved = parse_topic_config(config, image, topic);
+    resolved.mirror = image.mirror_of_topic(topic);
+    apply_mirror_retention(image, topic, &mut resolved);
+
+    if metadata::is_internal_topic(topic) || topic == remote_log::METADATA_TOPIC {
+        // Always use fsync durability for internal topics and the remote log metadata topic. Clients rely on committed
+        // offsets, so a crash must not roll them back. The remote log metadata must not be rolled back either, because
+        // local segments are deleted once it says that they are uploaded.
+        resolved.durability = Durability::Fsync;
+        resolved.flush = None;
+        resolved.remote_log = None;
+    }
+
+    let expiration_ms = node_context::DynamicConfig::new(config, image).producer_id_expiration_ms();
+    let log = log_config(&resolved, expiration_ms);
+    (resolved, log)
+}
+
+/// Combines a topic's own configs with this broker's. In order of precedence, the latter are the per-broker configs,
+/// the cluster-wide defaults and the properties file.
+fn parse_topic_config(config: &NodeConfig, image: &MetadataImage, topic: &str) -> TopicConfig {
+    let topic_overrides = resource_configs(image, TOPIC_CONFIGS, topic);
+    let broker_overrides = resource_configs(image, BROKER_CONFIGS, &config.node_id.to_string());
+    let cluster_defaults = resource_configs(image, BROKER_CONFIGS, "");
+
+    let broker_value = |name: &str| {
+        broker_overrides
             .get(name)
-            .or_else(|| all.get(name))
+            .or_else(|| cluster_defaults.get(name))
             .or_else(|| config.set.get(name))
             .cloned()
     };
-    let mut resolved = TopicConfig::resolve(&node, &topic_overrides).unwrap_or_else(|reason| {
+
+    TopicConfig::resolve(&broker_value, &topic_overrides).unwrap_or_else(|reason| {
         // Fall back to the defaults. Config values are validated when they are set, so an invalid value can only have
         // been written by another Kafka version.
         tracing::error!(topic, %reason, "failed to parse the topic configs; using the defaults");
         TopicConfig::resolve(&|_| None, &BTreeMap::new())
             .expect("the default configs should be valid")
-    });
-    resolved.mirror = image.mirror_of_topic(topic);
-    apply_mirror_retention(image, topic, &mut resolved);
-    if metadata::is_internal_topic(topic) || topic == remote_log::METADATA_TOPIC {
-        // Always use fsync durability for internal topics and the remote log metadata topic. Clients rely on committed
-        // offsets, so a crash must not roll them back. The remote log metadata must not be rolled back either, because
-        // local segments are deleted once it says that they are uploaded.
-        (resolved.durability, resolved.flush, resolved.remote_log) =
-            (Durability::Fsync, None, None);
-    }
-    let expiration_ms = node_context::DynamicConfig::new(config, image).producer_id_expiration_ms();
-    let log = log_config(&resolved, expiration_ms);
-    (resolved, log)
+    })
+}
+
+fn resource_configs(image: &MetadataImage, kind: i8, name: &str) -> BTreeMap<String, String> {
+    image
+        .configs(kind, name)
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect()
 }
 
 /// Overrides the retention that a mirror has copied. With that, the topic would lose records that the source keeps,

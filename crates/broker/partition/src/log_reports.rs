@@ -4,10 +4,11 @@
 //! not. A report of damage is delivered once. The report of a leaderless partition is delivered to each new controller,
 //! because controllers keep reports only in memory.
 
+use crate::keys::id_and_index;
 use controller::{LogCondition, LogReport, MAX_REPORTS_PER_REQUEST};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use types::{BrokerEpoch, LeaderEpoch, Uuid};
+use types::{BrokerEpoch, LeaderEpoch, TopicIdPartition, Uuid};
 
 /// The reports of this broker's replicas.
 #[derive(Default)]
@@ -46,19 +47,16 @@ impl PendingLogReports {
     /// Sets the report of a leaderless partition.
     pub(crate) fn set_leaderless(&self, report: LogReport) {
         let mut reports = self.0.lock();
-        if reports
-            .leaderless
-            .insert(report.partition, report.clone())
-            .as_ref()
-            != Some(&report)
-        {
+
+        let previous = reports.leaderless.insert(report.partition, report.clone());
+        if previous.as_ref() != Some(&report) {
             reports.queue(report);
         }
     }
 
     /// Stops reporting a partition to new controllers, because it has a leader or has left this node.
-    pub(crate) fn clear_leaderless(&self, partition: (Uuid, i32)) {
-        self.0.lock().leaderless.remove(&partition);
+    pub(crate) fn clear_leaderless(&self, partition: TopicIdPartition) {
+        self.0.lock().leaderless.remove(&id_and_index(partition));
     }
 
     /// Forgets the partitions of a deleted topic.
@@ -76,10 +74,10 @@ impl PendingLogReports {
     }
 
     /// Returns whether the controller has yet to learn that `partition`, or any partition if `None`, lost records.
-    pub(crate) fn has_unsent_loss(&self, partition: Option<(Uuid, i32)>) -> bool {
+    pub(crate) fn has_unsent_loss(&self, partition: Option<TopicIdPartition>) -> bool {
         let unsent = &self.0.lock().unsent;
         match partition {
-            Some(partition) => unsent.get(&partition).is_some_and(is_loss),
+            Some(partition) => unsent.get(&id_and_index(partition)).is_some_and(is_loss),
             None => unsent.values().any(is_loss),
         }
     }
@@ -91,9 +89,11 @@ impl PendingLogReports {
         broker_epoch: BrokerEpoch,
     ) -> Vec<LogReport> {
         let reports = &mut *self.0.lock();
-        if reports.sent_in.replace((controller_epoch, broker_epoch))
-            != Some((controller_epoch, broker_epoch))
-        {
+
+        // Controllers keep reports only in memory, so a new one needs those of the leaderless partitions again.
+        let epochs = (controller_epoch, broker_epoch);
+        if reports.sent_in != Some(epochs) {
+            reports.sent_in = Some(epochs);
             for (partition, report) in &reports.leaderless {
                 reports
                     .unsent
@@ -101,6 +101,7 @@ impl PendingLogReports {
                     .or_insert_with(|| report.clone());
             }
         }
+
         reports
             .unsent
             .values()
@@ -123,6 +124,7 @@ impl PendingLogReports {
 #[cfg(test)]
 mod tests {
     use super::{BrokerEpoch, LeaderEpoch, LogCondition, LogReport, PendingLogReports, Uuid};
+    use crate::keys::partition_key;
     use types::Offset;
 
     fn report(condition: LogCondition, leader_epoch: i32) -> LogReport {
@@ -154,7 +156,7 @@ mod tests {
         reports.set_leaderless(report(LogCondition::Intact, 2));
         assert_eq!(deliver(1), []);
         assert_eq!(deliver(2), [report(LogCondition::Intact, 2)]);
-        reports.clear_leaderless((Uuid(7), 0));
+        reports.clear_leaderless(partition_key(Uuid(7), 0));
         assert_eq!(deliver(3), []);
     }
 }

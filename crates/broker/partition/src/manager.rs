@@ -2,7 +2,6 @@
 
 use crate::ReplicaManager;
 use crate::partition::{Partition, WakeupSignal};
-use log_dirs::LogDirHandle;
 use network::TimerPool;
 use node_context::broker_config;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
@@ -14,18 +13,15 @@ impl ReplicaManager {
     /// Looks up a partition that this node should host, by topic name.
     pub fn partition_by_name(&self, topic: &str, index: i32) -> Result<Arc<Partition>, ApiError> {
         let image = self.context.quorum.borrow_image();
-        let found = image.topics().by_name(topic);
-        let id = found
-            .filter(|topic| topic.partition(index).is_some())
-            .map(metadata::TopicImage::id);
-        let id = id.ok_or_else(|| {
-            let display_name = telemetry::truncate_and_escape(topic);
-            ApiError::new(
-                ErrorCode::UnknownTopicOrPartition,
-                format!("partition {display_name}-{index} does not exist"),
-            )
-        })?;
-        self.hosted_partition(id, index)
+        if let Some(topic) = image.topics().by_name(topic)
+            && topic.partition(index).is_some()
+        {
+            return self.hosted_partition(topic.id(), index);
+        }
+
+        let display_name = telemetry::truncate_and_escape(topic);
+        let reason = format!("partition {display_name}-{index} does not exist");
+        Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, reason))
     }
 
     /// Looks up a partition that this node should host, by topic ID.
@@ -33,6 +29,7 @@ impl ReplicaManager {
         if let Some(partition) = self.partitions.get(id, index) {
             return Ok(partition);
         }
+
         match self.context.quorum.borrow_image().topics().by_id(id) {
             None => Err(ApiError::new(
                 ErrorCode::UnknownTopicId,
@@ -46,17 +43,19 @@ impl ReplicaManager {
         }
     }
 
+    /// Returns this node's replica of an existing partition, or the reason why it has none that is online.
     fn hosted_partition(&self, id: Uuid, index: i32) -> Result<Arc<Partition>, ApiError> {
         if let Some(partition) = self.partitions.get(id, index) {
             return Ok(partition);
         }
+
         let image = self.context.quorum.borrow_image();
         let registration = image
             .topics()
             .by_id(id)
             .and_then(|topic| topic.partition(index));
-        if registration
-            .is_some_and(|registration| !registration.replicas.contains(&self.context.node_id))
+        if let Some(registration) = registration
+            && !registration.replicas.contains(&self.context.node_id)
         {
             let reason = format!(
                 "node {} has no replica of this partition",
@@ -64,12 +63,14 @@ impl ReplicaManager {
             );
             return Err(ApiError::new(ErrorCode::NotLeaderOrFollower, reason));
         }
+
         if self.partitions.is_deferred(id, index) {
             return Err(ApiError::new(
                 ErrorCode::NotLeaderOrFollower,
                 "the partition's log is still being created",
             ));
         }
+
         // The replica may have been created since the first lookup.
         let reason = "failed to open the partition's log; see the node's log";
         self.partitions
@@ -106,23 +107,26 @@ impl ReplicaManager {
 
     /// Returns the IDs of the log directories listed in `cordoned.log.dirs`, in order. They get no new replicas.
     pub fn cordoned_dirs(&self) -> Vec<Uuid> {
-        let named = broker_config(
+        let setting = broker_config(
             &self.context.config,
             &self.context.quorum.borrow_image(),
             "cordoned.log.dirs",
         )
         .unwrap_or_default();
-        let named: Vec<&str> = config::list_items(&named).collect();
-        let is_named = |dir: &&LogDirHandle| {
-            named.contains(&"*")
-                || named
-                    .iter()
-                    .any(|path| std::path::Path::new(path) == dir.dir.path())
-        };
-        let cordoned = self.log_dirs.iter().filter(is_named);
+        let paths: Vec<&str> = config::list_items(&setting).collect();
+        let cordons_all = paths.contains(&"*");
+
+        let mut cordoned = Vec::new();
+        for handle in self.log_dirs.iter() {
+            let is_listed = paths
+                .iter()
+                .any(|path| std::path::Path::new(path) == handle.dir.path());
+            if cordons_all || is_listed {
+                cordoned.extend(handle.dir.meta().directory_id);
+            }
+        }
+
         cordoned
-            .filter_map(|dir| dir.dir.meta().directory_id)
-            .collect()
     }
 
     /// Returns the IDs of the offline log directories, where known.
@@ -147,6 +151,10 @@ impl ReplicaManager {
             .filter(|dir| dir.is_offline())
             .map(|dir| dir.dir.path().display().to_string())
             .collect();
-        (!offline.is_empty()).then(|| format!("offline log dirs: {}", offline.join(", ")))
+        if offline.is_empty() {
+            return None;
+        }
+
+        Some(format!("offline log dirs: {}", offline.join(", ")))
     }
 }

@@ -9,7 +9,7 @@ use crate::FoundPartitionDir;
 use crate::lifecycle::{KnownEnd, ReplicaEvent, ReplicaState, UnopenableLog};
 use crate::placement::UnopenedPartition;
 use log_dirs::{GroupCommitMember, LogDirHandle};
-use partition_log::{Log, LogConfig, LogError, LogOptions, PendingLogSync};
+use partition_log::{DiskError, Log, LogConfig, LogError, LogOptions, PendingLogSync};
 use replication::Replica;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -31,6 +31,15 @@ struct OpenedLog {
     is_new: bool,
     /// The checkpointed offsets of a log that existed.
     found: Option<FoundPartitionDir>,
+}
+
+impl OpenedLog {
+    /// Returns the high watermark in the checkpoint file, or zero for a log that was created.
+    fn checkpointed_high_watermark(&self) -> Offset {
+        self.found
+            .as_ref()
+            .map_or(Offset::ZERO, |found| found.high_watermark)
+    }
 }
 
 /// The newly created partitions in one log directory that are synced together.
@@ -75,21 +84,27 @@ impl PartitionRegistry {
         }
     }
 
+    /// Opens or creates a group of logs, syncs the new ones together, and brings their partitions online. `counts` has
+    /// the number of partitions in each log directory.
     fn open_batch<'i>(
         &self,
-        missing: impl Iterator<Item = UnopenedPartition<'i>>,
+        batch: impl Iterator<Item = UnopenedPartition<'i>>,
         counts: &mut [usize],
     ) {
-        let (mut opened, mut offline) = (Vec::new(), Vec::new());
         let mut dirs: Vec<NewPartitionsInDir> = self
             .dirs
             .iter()
             .map(NewPartitionsInDir::check_dir)
             .collect();
-        for missing in missing {
-            if self.postpone_if_out_of_space(&missing, counts) {
+
+        let mut opened = Vec::new();
+        let mut offline = Vec::new();
+        for missing in batch {
+            let is_postponed = self.postpone_if_out_of_space(&missing, counts);
+            if is_postponed {
                 continue;
             }
+
             match self.open_or_create_log(&missing, counts, &mut dirs) {
                 Ok(Ok(log)) => opened.push((missing, log)),
                 Ok(Err(dir)) => {
@@ -100,10 +115,11 @@ impl PartitionRegistry {
             }
         }
         self.report_missing_dirs(offline);
+
         self.sync_new_partitions(&mut opened, &mut dirs);
-        opened
-            .into_iter()
-            .for_each(|(missing, log)| self.bring_online(missing, log));
+        for (missing, log) in opened {
+            self.bring_online(missing, log);
+        }
     }
 
     /// Makes the new partitions durable with two syncs per log directory: first the topic IDs, then all directory
@@ -113,35 +129,26 @@ impl PartitionRegistry {
         opened: &mut Vec<(UnopenedPartition<'_>, OpenedLog)>,
         dirs: &mut [NewPartitionsInDir],
     ) {
-        let written = self.sync_each_dir(dirs, |handle, new| {
+        let are_ids_synced = self.sync_each_dir(dirs, |handle, new| {
             partition_log::sync_files(
                 handle.dir.disk().as_ref(),
                 handle.dir.path(),
                 &new.temp_id_files,
             )
         });
-        self.run_creation_step(
-            opened,
-            |missing,
-             OpenedLog {
-                 dir, log, is_new, ..
-             }| {
-                let named = match is_new {
-                    false => return true,
-                    true if written[*dir] => self.dirs[*dir].mark_offline_on_disk_error(
-                        log.name_topic_id().and_then(|()| log.prepare_sync()),
-                    ),
-                    // Do not log the failure for this partition, because it was already logged for the whole log
-                    // directory.
-                    true => return false,
-                };
-                named
-                    .map(|ticket| dirs[*dir].names.extend(ticket))
-                    .inspect_err(|error| log_open_failure(&missing.tp, error))
-                    .is_ok()
-            },
-        );
-        let named = self.sync_each_dir(dirs, |handle, new| {
+
+        self.run_creation_step(opened, |missing, log| {
+            if !log.is_new {
+                return true;
+            }
+            // Do not log the failure for this partition, because it was already logged for the whole log directory.
+            if !are_ids_synced[log.dir] {
+                return false;
+            }
+            self.name_topic_id(&missing.tp, log, &mut dirs[log.dir].names)
+        });
+
+        let are_names_synced = self.sync_each_dir(dirs, |handle, new| {
             // Sync on this thread instead of on the log directory's disk sync thread, so that writes to other
             // partitions do not wait for this sync.
             partition_log::sync_new_logs(
@@ -151,7 +158,31 @@ impl PartitionRegistry {
             )?;
             handle.wal.await_commit_and_check_failure()
         });
-        self.run_creation_step(opened, |_, log| !log.is_new || named[log.dir]);
+
+        self.run_creation_step(opened, |_, log| !log.is_new || are_names_synced[log.dir]);
+    }
+
+    /// Gives a new log's topic ID file its final name, and adds the sync of that name to `pending_syncs`. Returns false
+    /// if that fails.
+    fn name_topic_id(
+        &self,
+        tp: &TopicPartition,
+        opened: &mut OpenedLog,
+        pending_syncs: &mut Vec<PendingLogSync>,
+    ) -> bool {
+        let log = &mut opened.log;
+        let named = log.name_topic_id().and_then(|()| log.prepare_sync());
+
+        match self.dirs[opened.dir].mark_offline_on_disk_error(named) {
+            Ok(ticket) => {
+                pending_syncs.extend(ticket);
+                true
+            }
+            Err(error) => {
+                log_open_failure(tp, &error);
+                false
+            }
+        }
     }
 
     /// Calls `step` for each partition in `opened`, and removes the partitions for which it returns false.
@@ -170,65 +201,92 @@ impl PartitionRegistry {
     fn sync_each_dir(
         &self,
         dirs: &[NewPartitionsInDir],
-        sync: impl Fn(&LogDirHandle, &NewPartitionsInDir) -> Result<(), partition_log::DiskError>,
+        sync: impl Fn(&LogDirHandle, &NewPartitionsInDir) -> Result<(), DiskError>,
     ) -> Vec<bool> {
-        let done = self.dirs.iter().zip(dirs).map(|(handle, new)| {
-            let synced = if new.temp_id_files.is_empty() { Ok(()) } else { sync(handle, new) };
-            let result = synced.inspect_err(|error| {
+        let mut has_succeeded = vec![true; dirs.len()];
+
+        for (dir, new) in dirs.iter().enumerate() {
+            if new.temp_id_files.is_empty() {
+                continue;
+            }
+
+            let handle = &self.dirs[dir];
+            if let Err(error) = sync(handle, new) {
                 tracing::error!(dir = %handle.dir.path().display(), %error, "failed to create new partitions");
-                handle.report_failure(error);
-            });
-            result.is_ok()
-        });
-        done.collect()
+                handle.report_failure(&error);
+                has_succeeded[dir] = false;
+            }
+        }
+
+        has_succeeded
     }
 
+    /// Opens a partition's log, or creates it if there is none. Adds the topic ID file of a new log to `dirs`, to be
+    /// synced with the others. The inner error means that the log belongs in a log directory that is not available.
     fn open_or_create_log(
         &self,
         missing: &UnopenedPartition<'_>,
         counts: &mut [usize],
         dirs: &mut [NewPartitionsInDir],
     ) -> Result<Result<OpenedLog, OfflineLogDirId>, LogError> {
-        let (tp, id, config) = (&missing.tp, missing.id, &missing.settings.1);
-        let (at, mut log, is_new, found) = match self.open_existing_log(missing)? {
-            Some((log, has_id, found)) => (found.dir, log, !has_id, Some(found)),
-            None => {
-                let at = match self.choose_dir(missing, counts) {
-                    Ok(at) => at,
-                    Err(offline_dir) => return Ok(Err(offline_dir)),
-                };
-                dirs[at].missing_dir_error.clone().map_or(Ok(()), Err)?;
-
-                let created = self.create_log(tp, at, Arc::clone(config));
-                let created = self.dirs[at].mark_offline_on_disk_error(created);
-                let log = created.inspect_err(|_| self.pin_to_attempted_dir(missing, at))?;
-                (at, log, true, None)
-            }
+        let mut opened = match self.open_existing_log(missing)? {
+            Some(opened) => opened,
+            None => match self.choose_dir(missing, counts) {
+                Ok(dir) => self.create_in_dir(missing, dir, &dirs[dir])?,
+                Err(offline_dir) => return Ok(Err(offline_dir)),
+            },
         };
 
-        counts[at] += 1;
-        if is_new {
-            let temp_path =
-                self.dirs[at].mark_offline_on_disk_error(log.write_topic_id_temp_file(id));
-            dirs[at]
-                .temp_id_files
-                .push(temp_path.inspect_err(|_| self.pin_to_attempted_dir(missing, at))?);
+        let dir = opened.dir;
+        counts[dir] += 1;
+
+        if opened.is_new {
+            let written = opened.log.write_topic_id_temp_file(missing.id);
+            match self.dirs[dir].mark_offline_on_disk_error(written) {
+                Ok(temp_path) => dirs[dir].temp_id_files.push(temp_path),
+                Err(error) => {
+                    self.pin_to_attempted_dir(missing, dir);
+                    return Err(error);
+                }
+            }
         }
-        log.release_files();
-        Ok(Ok(OpenedLog {
-            dir: at,
-            log,
-            is_new,
-            found,
-        }))
+
+        opened.log.release_files();
+        Ok(Ok(opened))
     }
 
-    /// Opens the log that is on disk for a partition. Returns the log, whether its directory records the topic ID, and
-    /// its checkpointed offsets. Returns `None` if there is none, or if it belongs to an earlier topic of that name.
+    /// Creates a partition's log in log directory `dir`. A failed attempt assigns the partition to that directory.
+    fn create_in_dir(
+        &self,
+        missing: &UnopenedPartition<'_>,
+        dir: usize,
+        group: &NewPartitionsInDir,
+    ) -> Result<OpenedLog, LogError> {
+        if let Some(error) = &group.missing_dir_error {
+            return Err(error.clone());
+        }
+
+        let created = self.create_log(&missing.tp, dir, Arc::clone(&missing.settings.log));
+        match self.dirs[dir].mark_offline_on_disk_error(created) {
+            Ok(log) => Ok(OpenedLog {
+                dir,
+                log,
+                is_new: true,
+                found: None,
+            }),
+            Err(error) => {
+                self.pin_to_attempted_dir(missing, dir);
+                Err(error)
+            }
+        }
+    }
+
+    /// Opens the log that is on disk for a partition. Returns `None` if there is none, or if it belongs to an earlier
+    /// topic of that name.
     fn open_existing_log(
         &self,
         missing: &UnopenedPartition<'_>,
-    ) -> Result<Option<(Log, bool, FoundPartitionDir)>, LogError> {
+    ) -> Result<Option<OpenedLog>, LogError> {
         let tp = &missing.tp;
         let lifecycle = self.lifecycle.lock();
         let is_shortened = matches!(lifecycle.state(tp), ReplicaState::Replacing { .. });
@@ -241,8 +299,13 @@ impl PartitionRegistry {
             self.lower_checkpoints(tp, &found)?;
         }
 
-        match self.take_or_open_log(tp, missing.id, &found, &missing.settings.1) {
-            Ok(Some((log, has_id))) => Ok(Some((log, has_id, found))),
+        match self.take_or_open_log(tp, missing.id, &found, &missing.settings.log) {
+            Ok(Some(existing)) => Ok(Some(OpenedLog {
+                dir: found.dir,
+                log: existing.log,
+                is_new: !existing.has_topic_id,
+                found: Some(found),
+            })),
             Ok(None) => {
                 let event = if is_shortened {
                     ReplicaEvent::Removed
@@ -298,15 +361,14 @@ impl PartitionRegistry {
             self.retire_namesake(tp, dir)?;
         }
         handle.purge_stale_checkpoints(tp)?;
-        let partition_dir = handle.dir.partition_dir(tp);
-        let [recovery_point, log_start, first_dirty_offset] = [Offset::ZERO; 3];
+
         let options = LogOptions {
-            partition_dir,
+            partition_dir: handle.dir.partition_dir(tp),
             config,
-            recovery_point,
+            recovery_point: Offset::ZERO,
             synced_offset: Offset::ZERO,
-            log_start,
-            first_dirty_offset,
+            log_start: Offset::ZERO,
+            first_dirty_offset: Offset::ZERO,
             had_clean_shutdown: false,
         };
         Log::create(Arc::clone(handle.dir.disk()), options)
@@ -314,48 +376,73 @@ impl PartitionRegistry {
 
     /// Brings a partition online after its log has been opened.
     fn bring_online(&self, missing: UnopenedPartition<'_>, opened: OpenedLog) {
-        let OpenedLog {
-            dir: at,
-            mut log,
-            is_new,
-            found,
-        } = opened;
-        let high_watermark = found
-            .as_ref()
-            .map_or(Offset::ZERO, |found| found.high_watermark);
-        // A log that had to be created may replace one that vanished in a crash, before any checkpoint listed it.
-        let has_crashed = found.is_none_or(|found| !found.is_clean_shutdown);
-        self.report_dir_assignment(&missing, at);
+        let key = missing.key();
+        let registration = missing.registration;
+        let handle = &self.dirs[opened.dir];
+        let is_new = opened.is_new;
+        let checkpointed = if is_new {
+            None
+        } else {
+            Some(opened.checkpointed_high_watermark())
+        };
+
+        self.report_dir_assignment(&missing, opened.dir);
+        self.add_to_dir_count(opened.dir, 1);
+
+        let partition = self.new_partition(missing, opened);
+        self.by_id.write().insert(key, Arc::clone(&partition));
+
+        // A checkpoint that was written since the log was attached lacks the partition.
+        handle.wal.changes().invalidate_high_watermarks();
+
+        if !is_new && partition.log_end() > Offset::ZERO {
+            // Request a sync, because records that were written before a crash may not be on disk yet.
+            handle
+                .committer
+                .enqueue(Arc::clone(&partition) as Arc<dyn GroupCommitMember>);
+        }
+
+        self.apply_partition_state(&partition, registration);
+        self.report_missing_segments(key, &partition);
+        self.on_log_opened(key, &partition, registration, checkpointed);
+        self.report_and_finish_rebuild(key, &partition, registration);
+    }
+
+    /// Attaches an opened log to its log directory, and creates its partition. The caller adds that to the registry.
+    fn new_partition(&self, missing: UnopenedPartition<'_>, opened: OpenedLog) -> Arc<Partition> {
         let UnopenedPartition {
             tp,
             id,
             registration,
-            settings: (topic, _),
+            settings,
         } = missing;
-        self.add_to_dir_count(at, 1);
-        let handle = &self.dirs[at];
-        log.attach_wal(Arc::clone(&handle.wal), id);
-        let checkpointed = (!is_new).then_some(high_watermark);
+        let checkpointed = opened.checkpointed_high_watermark();
+        let OpenedLog {
+            dir,
+            mut log,
+            found,
+            ..
+        } = opened;
+        log.attach_wal(Arc::clone(&self.dirs[dir].wal), id);
+
         // Only committed records are deleted or left to tiered storage, so the high watermark is at least the local log
         // start offset, even if the checkpointed high watermark is lower.
-        let high_watermark = high_watermark.max(log.local_start());
-        let replica = Replica::new(self.node, true, log.log_end(), high_watermark)
+        let high_watermark = checkpointed.max(log.local_start());
+        let requires_fsync = true;
+        let replica = Replica::new(self.node, requires_fsync, log.log_end(), high_watermark)
             .with_disabled_checks(self.disabled_checks.replicas);
-        let dir_context = Arc::clone(&self.dir_contexts[at]);
-        let index = tp.partition.0;
+
+        let dir_context = Arc::clone(&self.dir_contexts[dir]);
         let traffic = Arc::clone(self.traffic_stats_by_topic.lock().entry(id).or_default());
-        let partition = Arc::new(Partition::new(
-            tp,
-            dir_context,
-            log,
-            replica,
-            topic,
-            traffic,
-        ));
+        let partition = Partition::new(tp, dir_context, log, replica, settings.topic, traffic);
         self.index_if_tiered(id, &partition);
+
+        // A log that had to be created may replace one that vanished in a crash, before any checkpoint listed it.
+        let has_crashed = found.is_none_or(|found| !found.is_clean_shutdown);
         if has_crashed {
             partition.mark_unconfirmed();
         }
+
         // Block the partition until its remote segments are known. This is needed even for a log created before this
         // startup, because the node may have crashed before it learned which segments are in tiered storage.
         // Before this process is registered, epoch 0 may be the one in which its predecessor wrote the partition.
@@ -363,21 +450,8 @@ impl PartitionRegistry {
         if self.is_tiering_enabled && partition.is_tiered() && may_have_had_records {
             partition.block_until_remote_known();
         }
-        self.by_id
-            .write()
-            .insert((id, index), Arc::clone(&partition));
-        // A checkpoint that was written since the log was attached lacks the partition.
-        handle.wal.changes().invalidate_high_watermarks();
-        if !is_new && partition.log_end() > Offset::ZERO {
-            // Request a sync, because records that were written before a crash may not be on disk yet.
-            handle
-                .committer
-                .enqueue(Arc::clone(&partition) as Arc<dyn GroupCommitMember>);
-        }
-        self.apply_partition_state(&partition, registration);
-        self.report_missing_segments((id, index), &partition);
-        self.on_log_opened((id, index), &partition, registration, checkpointed);
-        self.report_and_finish_rebuild((id, index), &partition, registration);
+
+        Arc::new(partition)
     }
 }
 

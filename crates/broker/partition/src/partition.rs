@@ -48,6 +48,7 @@ pub use disk_space::ReplicaPauseReason;
 pub(crate) use disk_space::may_use_reserve;
 pub(crate) use durability::FlushReason;
 pub use follower::FetchPosition;
+pub(crate) use future_log::MoveDestination;
 pub use future_log::{LogDirMoveError, MAX_BYTES_COPIED_UNDER_LOCK, append_chunk};
 pub use mirror::MirroredLog;
 pub use read::PartitionView;
@@ -271,6 +272,21 @@ impl LockedPartitionState {
         }
     }
 
+    /// Returns whether the log is open and no disk error has taken it offline.
+    fn is_online(&self) -> bool {
+        self.is_open() && self.log.offline_error().is_none()
+    }
+
+    /// Fails if the log is suspended or closed, or if a disk error has taken it offline.
+    fn check_online(&self) -> Result<(), ApiError> {
+        self.check_exists()?;
+
+        match self.log.offline_error() {
+            Some(error) => Err(offline_error(error)),
+            None => Ok(()),
+        }
+    }
+
     /// Fails if a flush has raised the recovery point since [`Partition::prepare_truncation`] lowered it for a
     /// truncation to `offset`. The higher value may be in the checkpoint, so a crash would look like corruption.
     fn check_prepared_for_truncation(&self, offset: Offset) -> Result<(), ApiError> {
@@ -297,6 +313,16 @@ impl LockedPartitionState {
         status
     }
 
+    /// Records that the log now ends at `log_end`. Returns the waiters to wake if that advances the high watermark.
+    fn record_append(&mut self, log_end: Offset) -> Vec<Arc<WakeupSignal>> {
+        let has_advanced = self.replica.on_appended(log_end);
+        if has_advanced {
+            self.take_ready_waiters()
+        } else {
+            Vec::new()
+        }
+    }
+
     /// Passes the new high watermark to the log and returns the waiters to wake.
     fn take_ready_waiters(&mut self) -> Vec<Arc<WakeupSignal>> {
         let reached = self.replica.high_watermark();
@@ -308,29 +334,28 @@ impl LockedPartitionState {
         self.log.on_high_watermark(reached);
 
         let mut woken = self.take_waiters(PartitionEvent::RecordsVisible);
-        let readers = woken.len();
-        self.commit_waiters.retain(|(awaited, signal)| {
-            let waits = awaited.end > reached;
-            if !waits {
-                woken.push(Arc::clone(signal));
-            }
-            waits
-        });
+        let reader_count = woken.len();
+        let committed = self
+            .commit_waiters
+            .extract_if(.., |(awaited, _)| awaited.end <= reached);
+        woken.extend(committed.map(|(_, signal)| signal));
+
         // Wake the requests that wait for the high watermark, newest first. A connection waits only for its oldest
         // request, so waking that request last lets the connection send all of its responses together.
-        woken[readers..].reverse();
+        woken[reader_count..].reverse();
         woken
     }
 
     /// Returns the waiters and listener to notify if the high watermark has advanced past `before`.
     fn high_watermark_wakeups(&mut self, before: Offset) -> HighWatermarkWakeups {
-        let now = self.replica.high_watermark();
-        if now <= before {
+        let high_watermark = self.replica.high_watermark();
+        if high_watermark <= before {
             return HighWatermarkWakeups::default();
         }
+
         HighWatermarkWakeups {
             waiters: self.take_ready_waiters(),
-            listener: self.listener().map(|observer| (observer, now)),
+            listener: self.listener().map(|listener| (listener, high_watermark)),
         }
     }
 
@@ -338,7 +363,10 @@ impl LockedPartitionState {
     fn take_all_waiters(&mut self) -> Vec<Arc<WakeupSignal>> {
         let mut woken = self.take_matching_waiters(|_| true);
         woken.extend(self.commit_waiters.drain(..).map(|(_, signal)| signal));
-        woken.iter().for_each(|signal| signal.mark_needs_recheck());
+
+        for signal in &woken {
+            signal.mark_needs_recheck();
+        }
         woken
     }
 
@@ -348,6 +376,7 @@ impl LockedPartitionState {
     /// Fails if they never will be: another leader has overwritten them, or the partition accepts no more writes.
     fn is_committed(&self, awaited: AwaitedOffset) -> Result<bool, ApiError> {
         let AwaitedOffset { end, epoch } = awaited;
+
         // If retention has deleted the records, the log no longer knows their epoch. Assume that it is the epoch in
         // which they were appended.
         let last_epoch = self
@@ -355,17 +384,19 @@ impl LockedPartitionState {
             .epochs()
             .epoch_for_offset(Offset(end.0 - 1))
             .unwrap_or(epoch);
-        if self.replica.leader_and_epoch().1 != epoch
-            && (last_epoch != epoch || end > self.log.log_end())
-        {
+        let has_leader_changed = self.replica.leader_epoch() != epoch;
+        let are_records_gone = last_epoch != epoch || end > self.log.log_end();
+        if has_leader_changed && are_records_gone {
             let reason = format!(
                 "the leader changed after epoch {epoch}, and the records written up to offset {end} are not in the new leader's log"
             );
             return Err(ApiError::new(ErrorCode::NotLeaderOrFollower, reason));
         }
+
         if self.replica.high_watermark() >= end {
             return Ok(true);
         }
+
         if let Some(error) = self.log.offline_error() {
             return Err(offline_error(error));
         }
@@ -385,16 +416,18 @@ struct HighWatermarkWakeups {
 impl HighWatermarkWakeups {
     fn notify(self) {
         wake_all(self.waiters);
-        if let Some((observer, high_watermark)) = self.listener
-            && let Some(observer) = observer.upgrade()
+        if let Some((listener, high_watermark)) = self.listener
+            && let Some(listener) = listener.upgrade()
         {
-            observer.high_watermark(high_watermark);
+            listener.high_watermark(high_watermark);
         }
     }
 }
 
 fn wake_all(signals: Vec<Arc<WakeupSignal>>) {
-    signals.iter().for_each(|signal| signal.notify_one());
+    for signal in &signals {
+        signal.notify_one();
+    }
 }
 
 fn offline_error(error: &DiskError) -> ApiError {
@@ -417,6 +450,7 @@ impl Partition {
             config.durability == Durability::Fsync,
             config.min_insync_replicas,
         );
+
         let state = LockedPartitionState {
             log,
             replica,
@@ -435,7 +469,7 @@ impl Partition {
             commit_batching: None,
             event_waiters: Vec::new(),
         };
-        let is_uncleanable = AtomicBool::new(false);
+
         Self {
             is_replication_paused: AtomicBool::new(false),
             may_use_reserve: may_use_reserve(&tp.topic),
@@ -443,7 +477,7 @@ impl Partition {
             dir_context: ArcSwap::new(dir_context),
             topic_traffic_stats,
             config: ArcSwap::new(config),
-            is_uncleanable,
+            is_uncleanable: AtomicBool::new(false),
             state: Mutex::new(state),
         }
     }
@@ -457,6 +491,22 @@ impl Partition {
         #[cfg(any(test, feature = "test-support"))]
         testing::count_lock();
         PartitionGuard::lock(self)
+    }
+
+    /// Reports a disk error, which takes the log directory offline.
+    fn report_disk_failure(&self, error: &DiskError) {
+        self.dir_context.load().committer.report_failure(error);
+    }
+
+    /// Claims disk space in the partition's log directory. Fails if the disk is too full for `writer`.
+    fn claim_space(&self, writer: log_dirs::DiskWriter, bytes: usize) -> Result<(), ApiError> {
+        self.dir_context.load().disk_space.claim(writer, bytes)
+    }
+
+    /// Requests a checkpoint of the log start offsets, without waiting for it.
+    fn request_log_start_checkpoint(&self) {
+        let dir_context = self.dir_context.load();
+        drop(dir_context.flusher.request_log_start_checkpoint());
     }
 
     fn enqueue_commit(self: &Arc<Self>, status: CommitQueueStatus) {
@@ -476,8 +526,8 @@ impl Partition {
     }
 
     /// Sets the high watermark listener, replacing any previous one.
-    pub fn set_listener(&self, observer: Weak<dyn HighWatermarkListener>) {
-        self.lock().rare_mut().listener = Some(observer);
+    pub fn set_listener(&self, listener: Weak<dyn HighWatermarkListener>) {
+        self.lock().rare_mut().listener = Some(listener);
     }
 
     /// Returns the offset below which records are committed.
@@ -512,39 +562,37 @@ impl Partition {
         metrics: &ReplicaMetrics,
     ) {
         let mut state = self.lock();
-        let (known, before, in_sync) = (
-            state.replica.leader_and_epoch(),
-            state.replica.high_watermark(),
-            state.replica.isr_size(),
-        );
-        if !state.replica.apply_leader_and_isr(now, decision) {
+        let (old_leader, old_epoch) = state.replica.leader_and_epoch();
+        let old_high_watermark = state.replica.high_watermark();
+        let old_isr_size = state.replica.isr_size();
+
+        let is_newer = state.replica.apply_leader_and_isr(now, decision);
+        if !is_newer {
             return;
         }
-        let has_new_leader = state.replica.leader_and_epoch().0 != known.0;
+
+        let has_new_leader = state.replica.leader() != old_leader;
+        let has_leadership_changed = has_new_leader || state.replica.leader_epoch() != old_epoch;
+        let is_elected = state.replica.is_leader() && has_leadership_changed;
         state.update_fetch_progress(now, has_new_leader);
         self.request_isr_check_if_uncommitted(&mut state);
-        let is_elected = state.replica.is_leader() && state.replica.leader_and_epoch() != known;
-        if state.replica.is_leader() {
-            let now_in_sync = state.replica.isr_size();
-            metrics.leader_elections.add(u64::from(is_elected));
-            if !is_elected {
-                metrics
-                    .isr_expansions
-                    .add(now_in_sync.saturating_sub(in_sync) as u64);
-                metrics
-                    .isr_shrinks
-                    .add(in_sync.saturating_sub(now_in_sync) as u64);
-            }
+
+        if is_elected {
+            metrics.leader_elections.add(1);
+        } else if state.replica.is_leader() {
+            record_isr_change(metrics, old_isr_size, state.replica.isr_size());
         }
-        let mut moved = state.high_watermark_wakeups(before);
-        moved
+
+        let mut wakeups = state.high_watermark_wakeups(old_high_watermark);
+        wakeups
             .waiters
             .extend(state.take_waiters(PartitionEvent::Deleted));
-        moved.waiters.extend(state.take_follower_waiters());
-        if state.replica.leader_and_epoch() != known {
+        wakeups.waiters.extend(state.take_follower_waiters());
+        if has_leadership_changed {
             state.update_log_epoch();
-            moved.waiters.extend(state.take_all_waiters());
+            wakeups.waiters.extend(state.take_all_waiters());
         }
+
         // A newly elected leader must request a disk sync for the last records that it replicated as a follower,
         // because its replica fetcher no longer does so.
         let enqueue = if is_elected {
@@ -553,8 +601,9 @@ impl Partition {
             CommitQueueStatus::NotQueued
         };
         drop(state);
+
         self.enqueue_commit(enqueue);
-        moved.notify();
+        wakeups.notify();
     }
 
     /// Returns two values: whether the partition has too few in-sync replicas to accept acks=all, and how many records
@@ -612,14 +661,14 @@ impl Partition {
         let before = state.replica.high_watermark();
         let is_slow = |follower| eligibility.is_slow_and_needed(follower);
         state.replica.await_slow_followers(now, lag_max_ms, is_slow);
-        let moved = state.high_watermark_wakeups(before);
+        let wakeups = state.high_watermark_wakeups(before);
 
         // The controller rejects the whole proposal if one follower is ineligible, which would keep the others out too.
         let may_join = |follower| eligibility.may_join(follower);
         let proposal = state.replica.propose_isr(now, lag_max_ms, may_join);
 
         drop(state);
-        moved.notify();
+        wakeups.notify();
         proposal
     }
 
@@ -628,46 +677,47 @@ impl Partition {
         let mut state = self.lock();
         let before = state.replica.high_watermark();
         state.replica.on_proposal_rejected(proposal.partition_epoch);
-        let moved = state.high_watermark_wakeups(before);
+        let wakeups = state.high_watermark_wakeups(before);
         drop(state);
-        moved.notify();
+        wakeups.notify();
     }
 
     /// Applies new topic and log configs.
     pub(crate) fn reconfigure(self: &Arc<Self>, config: Arc<TopicConfig>, log: Arc<LogConfig>) {
         let mut state = self.lock();
+        let requires_fsync = config.durability == Durability::Fsync;
+
         // Write out any buffered records when switching to `pagecache` durability, because that mode treats appended
         // records as committed without waiting for a sync.
-        if config.durability != Durability::Fsync
+        if !requires_fsync
             && state.is_open()
             && let Err(error) = state.log.write_buffered()
         {
             drop(state);
-            self.dir_context.load().committer.report_failure(&error);
+            self.report_disk_failure(&error);
             return self.mark_offline(&error);
         }
-        let moved = state.replica.reconfigure(
-            config.durability == Durability::Fsync,
-            config.min_insync_replicas,
-        );
+
+        let has_high_watermark_advanced = state
+            .replica
+            .reconfigure(requires_fsync, config.min_insync_replicas);
+
         if config.remote_log.is_some() && !self.is_tiered() {
             // Checkpoint the log start offset when tiering is enabled. After a crash, a tiered log trusts the
             // checkpointed offset even if it is below the first local segment, so the checkpoint must be current.
-            drop(
-                self.dir_context
-                    .load()
-                    .flusher
-                    .request_log_start_checkpoint(),
-            );
+            self.request_log_start_checkpoint();
         }
+
         if state.is_mirrored != config.mirror.is_some() {
             state.is_mirrored = config.mirror.is_some();
             state.rare_mut().rollback_offset = None;
             state.update_log_epoch();
         }
+
         self.config.store(config);
         state.log.reconfigure(log);
-        let mut woken = if moved {
+
+        let mut woken = if has_high_watermark_advanced {
             state.take_ready_waiters()
         } else {
             Vec::new()
@@ -676,6 +726,7 @@ impl Partition {
         woken.extend(state.take_follower_waiters());
         let enqueue = state.raise_commit_urgency(CommitQueueStatus::Immediate);
         drop(state);
+
         self.enqueue_commit(enqueue);
         wake_all(woken);
     }
@@ -685,12 +736,11 @@ impl Partition {
     pub fn mark_deleted(&self) -> (ReleasedFiles, i64) {
         let mut state = self.lock();
         state.status = LogStatus::Closed;
-        let (files, delay_ms) = (
-            state.log.release_for_deletion(),
-            state.log.config().file_delete_delay_ms,
-        );
+        let files = state.log.release_for_deletion();
+        let delay_ms = state.log.config().file_delete_delay_ms;
         let woken = state.take_all_waiters();
         drop(state);
+
         wake_all(woken);
         (files, delay_ms)
     }
@@ -700,11 +750,12 @@ impl Partition {
         let mut state = self.lock();
         state.log.mark_offline(error.clone());
         let woken = state.take_all_waiters();
-        let observer = state.listener();
+        let listener = state.listener();
         drop(state);
+
         wake_all(woken);
-        if let Some(observer) = observer.and_then(|observer| observer.upgrade()) {
-            observer.on_log_failed();
+        if let Some(listener) = listener.and_then(|listener| listener.upgrade()) {
+            listener.on_log_failed();
         }
     }
 
@@ -772,28 +823,41 @@ impl Partition {
     }
 }
 
+/// Counts the replicas that have joined or left the ISR of a leader.
+fn record_isr_change(metrics: &ReplicaMetrics, old_size: usize, new_size: usize) {
+    metrics
+        .isr_expansions
+        .add(new_size.saturating_sub(old_size) as u64);
+    metrics
+        .isr_shrinks
+        .add(old_size.saturating_sub(new_size) as u64);
+}
+
 /// Derives the log config from a topic config.
 pub(crate) fn log_config(config: &TopicConfig, producer_id_expiration_ms: i64) -> LogConfig {
+    // For a compacted topic, roll segments early enough that no record stays uncompacted for longer than
+    // `max.compaction.lag.ms`.
+    let segment_ms = if config.is_compacted {
+        config.segment_ms.min(config.max_compaction_lag_ms)
+    } else {
+        config.segment_ms
+    };
+
+    // Use the local retention for a tiered topic. Its remote retention is enforced separately, by the leader's tiering
+    // tasks.
+    let (retention_ms, retention_bytes) = match config.remote_log {
+        Some(tiering) => (tiering.local_retention_ms, tiering.local_retention_bytes),
+        None => (config.retention_ms, config.retention_bytes),
+    };
+
     LogConfig {
         segment_bytes: config.segment_bytes,
-        // For a compacted topic, roll segments early enough that no record stays uncompacted for longer than
-        // `max.compaction.lag.ms`.
-        segment_ms: if config.is_compacted {
-            config.segment_ms.min(config.max_compaction_lag_ms)
-        } else {
-            config.segment_ms
-        },
+        segment_ms,
         segment_jitter_ms: config.segment_jitter_ms,
         segment_index_bytes: config.segment_index_bytes,
         index_interval_bytes: config.index_interval_bytes,
-        // Use the local retention for a tiered topic. Its remote retention is enforced separately, by the leader's
-        // tiering tasks.
-        retention_ms: config
-            .remote_log
-            .map_or(config.retention_ms, |tiering| tiering.local_retention_ms),
-        retention_bytes: config.remote_log.map_or(config.retention_bytes, |tiering| {
-            tiering.local_retention_bytes
-        }),
+        retention_ms,
+        retention_bytes,
         tiered: config.remote_log.is_some(),
         delete: config.delete || config.remote_log.is_some(),
         is_compacted: config.is_compacted,

@@ -22,6 +22,7 @@
 
 use super::{FoundPartitionDir, LeftoverFutureLog, PartitionRegistry};
 use crate::TopicAndLogConfig;
+use crate::keys::partition_key;
 use crate::lifecycle::{ReplicaEvent, ReplicaState};
 use crate::partition::Partition;
 use balancer::DiskUsage;
@@ -33,7 +34,7 @@ use raft_runtime::LogDirAssigner;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use types::{NodeId, Offset, TopicPartition, Uuid};
+use types::{NodeId, Offset, TopicIdPartition, TopicPartition, Uuid};
 
 /// The partition directories that startup finds in the log directories.
 #[derive(Default)]
@@ -73,36 +74,48 @@ impl PartitionRegistry {
     /// applying the first metadata change.
     pub fn resolve_duplicate_dirs(&self, image: &MetadataImage) {
         let mut lifecycle = self.lifecycle.lock();
-        for (tp, other) in self.duplicate_dirs.lock().iter_mut() {
-            let Some((topic, first)) = image
-                .topics()
-                .by_name(&tp.topic)
-                .zip(lifecycle.found_mut(tp))
-            else {
+
+        for (tp, duplicate) in self.duplicate_dirs.lock().iter_mut() {
+            let Some(topic) = image.topics().by_name(&tp.topic) else {
                 continue;
             };
-            // Two directories have the same topic ID if a crash interrupted a move between log directories. Use the one
-            // that the metadata assigns the replica to.
-            let registration = topic.partition(tp.partition.0);
-            let assigned = registration.map(|registration| registration.directory_of(self.node));
-            let is_elsewhere = |found: &FoundPartitionDir| {
-                self.dirs[found.dir].dir.meta().directory_id != assigned
+            let Some(primary) = lifecycle.found_mut(tp) else {
+                continue;
             };
-            let rank = |found: &FoundPartitionDir| {
-                (self.rank_dir(tp, found, topic.id()), is_elsewhere(found))
-            };
-            if rank(other) < rank(first) {
-                std::mem::swap(first, other);
+
+            if self.rank_duplicate(topic, tp, duplicate) < self.rank_duplicate(topic, tp, primary) {
+                std::mem::swap(primary, duplicate);
             }
         }
-        let known = image
-            .broker(self.node)
-            .map(|broker| broker.record.log_dirs.as_slice())
-            .unwrap_or_default();
-        let is_missing = known.iter().any(|id| self.dir_index_by_id(*id).is_none());
+
+        let registered_dirs = match image.broker(self.node) {
+            Some(broker) => broker.record.log_dirs.as_slice(),
+            None => &[],
+        };
+        let is_missing = registered_dirs
+            .iter()
+            .any(|id| self.dir_index_by_id(*id).is_none());
         let has_failed = self.dirs.iter().any(LogDirHandle::is_offline);
         self.has_missing_dirs
             .store(is_missing || has_failed, Ordering::Relaxed);
+    }
+
+    /// Ranks one of several directories that have the name of a partition of `topic`. Lower is better.
+    fn rank_duplicate(
+        &self,
+        topic: &metadata::TopicImage,
+        tp: &TopicPartition,
+        found: &FoundPartitionDir,
+    ) -> (u8, bool) {
+        let owner_rank = self.rank_dir(tp, found, topic.id());
+
+        // Two directories have the same topic ID if a crash interrupted a move between log directories. Use the one
+        // that the metadata assigns the replica to.
+        let registration = topic.partition(tp.partition.0);
+        let assigned = registration.map(|registration| registration.directory_of(self.node));
+        let is_elsewhere = self.dirs[found.dir].dir.meta().directory_id != assigned;
+
+        (owner_rank, is_elsewhere)
     }
 
     /// Ranks a partition directory by how likely it is to belong to the topic with ID `id`. Lower is better.
@@ -131,39 +144,38 @@ impl PartitionRegistry {
     /// missing.
     fn count_assigned(&self, image: &MetadataImage) -> Vec<(Uuid, usize)> {
         let local_broker = image.broker(self.node);
-        let dirs = self
-            .dirs
-            .iter()
-            .zip(&self.is_data_dir)
-            .filter(|(_, is_for_logs)| **is_for_logs);
-        let ranked = dirs.filter_map(|(handle, _)| {
-            let id = handle.dir.meta().directory_id?;
-            let is_cordoned =
-                local_broker.is_some_and(|local_broker| local_broker.has_cordoned(id));
-            Some((
-                id,
-                (
+
+        let mut ranked = Vec::new();
+        for (dir, handle) in self.dirs.iter().enumerate() {
+            if self.is_data_dir[dir]
+                && let Some(id) = handle.dir.meta().directory_id
+            {
+                let is_cordoned = local_broker.is_some_and(|broker| broker.has_cordoned(id));
+                // A lower rank is better, and earlier values matter more.
+                let rank = (
                     handle.is_offline(),
                     is_cordoned,
                     handle.space_budget.is_full(),
-                ),
-            ))
-        });
-        let ranked: Vec<_> = ranked.collect();
-        let best = ranked.iter().map(|(_, rank)| *rank).min();
-        let candidates = ranked.into_iter().filter(|(_, rank)| Some(*rank) == best);
-        candidates
+                );
+                ranked.push((id, rank));
+            }
+        }
+
+        let best_rank = ranked.iter().map(|(_, rank)| *rank).min();
+        ranked
+            .into_iter()
+            .filter(|(_, rank)| Some(*rank) == best_rank)
             .map(|(id, _)| (id, image.topics().replica_count(self.node, id)))
             .collect()
     }
 
-    fn is_usable(&self, at: usize) -> bool {
-        self.is_data_dir[at] && !self.has_dir_failed(at)
+    fn is_usable(&self, dir: usize) -> bool {
+        self.is_data_dir[dir] && !self.has_dir_failed(dir)
     }
 
     /// Returns whether a log directory is offline, or will be as soon as its disk sync thread has seen the failure.
-    fn has_dir_failed(&self, at: usize) -> bool {
-        let handle = &self.dirs[at];
+    fn has_dir_failed(&self, dir: usize) -> bool {
+        let handle = &self.dirs[dir];
         handle.is_offline() || handle.wal.check_not_failed().is_err()
     }
 
@@ -201,7 +213,7 @@ impl PartitionRegistry {
     }
 
     pub(super) fn has_offline_dir(&self) -> bool {
-        (0..self.dirs.len()).any(|at| self.has_dir_failed(at))
+        (0..self.dirs.len()).any(|dir| self.has_dir_failed(dir))
     }
 
     /// Records that the log of a partition may be in a missing or offline log directory.
@@ -213,7 +225,7 @@ impl PartitionRegistry {
     ) {
         let assigned = partition.directory_of(self.node);
         self.on_replica_event(tp, ReplicaEvent::LogDirLost { topic_id, assigned });
-        self.report_absent_log((topic_id, tp.partition.0), partition);
+        self.report_absent_log(partition_key(topic_id, tp.partition.0), partition);
     }
 
     /// Returns whether the metadata includes this process's registration. The metadata of a quorum's only voter is
@@ -226,12 +238,14 @@ impl PartitionRegistry {
     /// re-create the replicas of a replaced disk.
     pub(super) fn report_missing_dirs(&self, offline: Vec<(TopicPartition, OfflineLogDirId)>) {
         let mut unreported = self.unreported_offline.lock();
+
         let may_be_recreated = !self.is_metadata_current() && !self.has_offline_dir();
         if may_be_recreated && unreported.is_empty() && !offline.is_empty() {
             tracing::info!(
                 "some replicas are in no log directory; waiting for registration to re-create them"
             );
         }
+
         unreported.extend(offline);
         if !may_be_recreated && !unreported.is_empty() {
             let mut offline = std::mem::take(&mut *unreported);
@@ -250,7 +264,7 @@ impl PartitionRegistry {
         counts: &[usize],
     ) -> Result<usize, OfflineLogDirId> {
         let offline_dir = match self.assigned_dir(missing, counts) {
-            Ok(at) => return Ok(at),
+            Ok(dir) => return Ok(dir),
             Err(offline_dir) => offline_dir,
         };
 
@@ -263,15 +277,15 @@ impl PartitionRegistry {
             return Err(offline_dir);
         }
 
-        let at = self.least_loaded_dir(missing, counts).ok_or(offline_dir)?;
+        let dir = self.least_loaded_dir(missing, counts).ok_or(offline_dir)?;
         tracing::info!(partition = %missing.tp, "the replica's log directory is missing; re-creating the replica and replicating it from the leader");
 
         // Send the assignment even if the metadata already names this directory, because an earlier report that the
         // replica is lost may still be on its way to the controller.
-        if let Some(id) = self.dirs[at].dir.meta().directory_id {
+        if let Some(id) = self.dirs[dir].dir.meta().directory_id {
             self.queue_dir_assignment(missing, id);
         }
-        Ok(at)
+        Ok(dir)
     }
 
     /// Returns the best log directory for a new replica. A replica that a reassignment adds is about to grow to the
@@ -285,8 +299,8 @@ impl PartitionRegistry {
         let cordoned = self.cordoned.lock().clone();
         let is_reassigned = missing.registration.adding.contains(&self.node);
 
-        let rank = |at: &usize| {
-            let handle = &self.dirs[*at];
+        let rank = |&dir: &usize| {
+            let handle = &self.dirs[dir];
             let id = handle.dir.meta().directory_id;
             let space = if is_reassigned {
                 handle.disk_space()
@@ -296,18 +310,19 @@ impl PartitionRegistry {
 
             // The replicas that are being placed together with this one are still empty, but will share the space.
             let online =
-                usize::try_from(self.counts_by_dir[*at].load(Ordering::Relaxed)).unwrap_or(0);
-            let sharing = 1 + counts[*at].saturating_sub(online) as i128;
+                usize::try_from(self.counts_by_dir[dir].load(Ordering::Relaxed)).unwrap_or(0);
+            let sharing = 1 + counts[dir].saturating_sub(online) as i128;
 
             LogDirRank {
                 is_cordoned: id.is_some_and(|id| cordoned.contains(&id)),
                 is_full: handle.space_budget.is_full(),
                 free_bytes: Reverse(space.map(|space| bytes_below_ceiling(space) / sharing)),
-                partitions: counts[*at],
+                partitions: counts[dir],
             }
         };
+
         (0..self.dirs.len())
-            .filter(|at| self.is_usable(*at))
+            .filter(|dir| self.is_usable(*dir))
             .min_by_key(rank)
     }
 
@@ -321,31 +336,28 @@ impl PartitionRegistry {
         let preferred = self
             .log_dir_moves
             .take_preferred_dir(&missing.tp)
-            .filter(|at| self.is_usable(*at));
-        match assigned {
-            // The partition has a future log, so it was being moved and its current log must exist in a missing log
-            // directory.
-            _ if self.has_future(&missing.tp, missing.id) => Err(OfflineLogDirId(Uuid::LOST_DIR)),
-            Uuid::LOST_DIR => Err(OfflineLogDirId(assigned)),
-            // A log directory from the previous run is missing, and the partition may be in it. The metadata cannot
-            // rule this out: either it assigns no directory, or its assignment may come from an unfinished or canceled
-            // move.
-            id if (id.is_reserved_dir() || may_have_changed_log_dir(missing.registration))
-                && self.has_missing_dirs.load(Ordering::Relaxed) =>
-            {
-                Err(OfflineLogDirId(Uuid::LOST_DIR))
-            }
-            id if id.is_reserved_dir() && preferred.is_some() => {
-                preferred.ok_or(OfflineLogDirId(id))
-            }
-            id if id.is_reserved_dir() => self
-                .least_loaded_dir(missing, counts)
-                .ok_or(OfflineLogDirId(id)),
-            id => self
-                .dir_index_by_id(id)
-                .filter(|at| !self.has_dir_failed(*at))
-                .ok_or(OfflineLogDirId(id)),
+            .filter(|dir| self.is_usable(*dir));
+
+        // A partition that has a future log was being moved, so its current log must exist in a missing log directory.
+        if self.has_future(&missing.tp, missing.id) || assigned == Uuid::LOST_DIR {
+            return Err(OfflineLogDirId(Uuid::LOST_DIR));
         }
+
+        // If a log directory from the previous run is missing, the partition may be in it. The metadata cannot rule
+        // this out if it assigns no directory, or if its assignment may come from an unfinished or canceled move.
+        let is_unassigned = assigned.is_reserved_dir();
+        let may_be_elsewhere = is_unassigned || may_have_changed_log_dir(missing.registration);
+        if may_be_elsewhere && self.has_missing_dirs.load(Ordering::Relaxed) {
+            return Err(OfflineLogDirId(Uuid::LOST_DIR));
+        }
+
+        let dir = if is_unassigned {
+            preferred.or_else(|| self.least_loaded_dir(missing, counts))
+        } else {
+            self.dir_index_by_id(assigned)
+                .filter(|dir| !self.has_dir_failed(*dir))
+        };
+        dir.ok_or(OfflineLogDirId(assigned))
     }
 
     /// Records that a partition cannot be opened on this node. If its log directory is unknown, reports it to the
@@ -374,11 +386,8 @@ impl PartitionRegistry {
 
     /// Reports a partition's log directory to the controller if the metadata names a different one.
     pub(super) fn report_dir_assignment(&self, missing: &UnopenedPartition<'_>, dir: usize) {
-        if let Some(id) = self.dirs[dir]
-            .dir
-            .meta()
-            .directory_id
-            .filter(|id| *id != missing.registration.directory_of(self.node))
+        if let Some(id) = self.dirs[dir].dir.meta().directory_id
+            && id != missing.registration.directory_of(self.node)
         {
             self.queue_dir_assignment(missing, id);
         }
@@ -388,7 +397,7 @@ impl PartitionRegistry {
     /// previous process is committed after the log was opened, and would keep the replica out of the ISR.
     pub(super) fn correct_lost_assignment(
         &self,
-        key: (Uuid, i32),
+        key: TopicIdPartition,
         partition: &Partition,
         registration: &PartitionRegistration,
     ) {
@@ -400,7 +409,7 @@ impl PartitionRegistry {
     }
 
     /// Reports the log directory that holds an open replica to the controller.
-    pub(super) fn report_current_dir(&self, key: (Uuid, i32), partition: &Partition) {
+    pub(super) fn report_current_dir(&self, key: TopicIdPartition, partition: &Partition) {
         let Some(directory) = self.dirs[partition.log_dir_index()].dir.meta().directory_id else {
             return;
         };
@@ -408,8 +417,7 @@ impl PartitionRegistry {
     }
 
     fn queue_dir_assignment(&self, missing: &UnopenedPartition<'_>, directory: Uuid) {
-        self.assignments
-            .add((missing.id, missing.tp.partition.0), directory);
+        self.assignments.add(missing.key(), directory);
     }
 }
 
@@ -452,15 +460,17 @@ fn may_have_changed_log_dir(partition: &PartitionRegistration) -> bool {
 /// Logs one error per missing log directory about the partitions in it.
 fn log_missing_dirs(offline: &[(TopicPartition, OfflineLogDirId)]) {
     let mut by_dir: BTreeMap<OfflineLogDirId, Vec<&TopicPartition>> = BTreeMap::new();
-    offline
-        .iter()
-        .for_each(|(tp, dir)| by_dir.entry(*dir).or_default().push(tp));
+    for (tp, dir) in offline {
+        by_dir.entry(*dir).or_default().push(tp);
+    }
+
     for (OfflineLogDirId(id), partitions) in by_dir {
         let directory = if id.is_reserved_dir() {
             "unknown".to_owned()
         } else {
             id.to_string()
         };
+
         tracing::error!(
             directory_id = directory,
             partitions = partitions.len(),
@@ -478,6 +488,12 @@ pub(crate) struct UnopenedPartition<'i> {
     pub(crate) id: Uuid,
     pub(crate) registration: &'i PartitionRegistration,
     pub(crate) settings: TopicAndLogConfig,
+}
+
+impl UnopenedPartition<'_> {
+    pub(crate) fn key(&self) -> TopicIdPartition {
+        partition_key(self.id, self.tp.partition.0)
+    }
 }
 
 #[cfg(test)]

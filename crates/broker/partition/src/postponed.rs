@@ -16,10 +16,19 @@ use types::Uuid;
 /// The disk space of an empty partition, in bytes: one block each for its directory and its small files.
 const NEW_PARTITION_BYTES: u64 = 16 << 10;
 
-/// The topics with postponed partitions, each with the log directory and the writer that lack space, and the number
-/// of bytes that it needs.
+/// The topics with postponed partitions.
 #[derive(Default)]
-pub(crate) struct PostponedPartitions(Mutex<BTreeSet<(Uuid, usize, DiskWriter, u64)>>);
+pub(crate) struct PostponedPartitions(Mutex<BTreeSet<SpaceNeed>>);
+
+/// The disk space that a postponed partition of a topic waits for.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct SpaceNeed {
+    topic: Uuid,
+    /// The index of the log directory.
+    dir: usize,
+    writer: DiskWriter,
+    bytes: u64,
+}
 
 impl PartitionRegistry {
     /// Claims disk space for a partition that must be created. Returns true if its creation is postponed instead.
@@ -47,23 +56,24 @@ impl PartitionRegistry {
             id if id.is_reserved_dir() => self.least_loaded_dir(missing, counts),
             id => self
                 .dir_index_by_id(id)
-                .filter(|at| !self.dirs[*at].is_offline()),
+                .filter(|dir| !self.dirs[*dir].is_offline()),
         };
         let Some(dir) = dir else { return false };
+
         let writer = if may_use_reserve(&missing.tp.topic) {
             DiskWriter::InternalTopic
         } else {
             DiskWriter::NewPartition
         };
-        let fits = self.dirs[dir]
-            .space_budget
-            .try_claim(writer, NEW_PARTITION_BYTES);
+        let budget = &self.dirs[dir].space_budget;
+        let fits = budget.try_claim(writer, NEW_PARTITION_BYTES);
         if fits {
-            self.dirs[dir].space_budget.record_new_partition();
-        } else {
-            self.postpone_until_space(missing.id, dir, writer, NEW_PARTITION_BYTES);
+            budget.record_new_partition();
+            return false;
         }
-        !fits
+
+        self.postpone_until_space(missing.id, dir, writer, NEW_PARTITION_BYTES);
+        true
     }
 
     /// Applies the metadata of `topic` again once `writer` has `bytes` of space in log directory `dir`.
@@ -74,28 +84,33 @@ impl PartitionRegistry {
         writer: DiskWriter,
         bytes: u64,
     ) {
-        self.postponed.0.lock().insert((topic, dir, writer, bytes));
+        self.postponed.0.lock().insert(SpaceNeed {
+            topic,
+            dir,
+            writer,
+            bytes,
+        });
     }
 
     /// Removes and returns the topics whose postponed partitions can be created now.
     pub fn take_creatable_topics(&self) -> Vec<Uuid> {
-        let has_space = |(_, dir, writer, bytes): &(Uuid, usize, DiskWriter, u64)| {
-            let budget = &self.dirs[*dir].space_budget;
-            let is_rebuild = *writer == DiskWriter::Follower;
-            let promised_bytes = if is_rebuild {
-                self.lifecycle.lock().promised_bytes(*dir, None)
-            } else {
-                0
-            };
-
-            budget.can_resume(*writer) && budget.has_space(*writer, promised_bytes + bytes)
-        };
-
         self.postponed
             .0
             .lock()
-            .extract_if(.., has_space)
-            .map(|(topic, ..)| topic)
+            .extract_if(.., |need| self.has_space_for(need))
+            .map(|need| need.topic)
             .collect()
+    }
+
+    fn has_space_for(&self, need: &SpaceNeed) -> bool {
+        let is_rebuild = need.writer == DiskWriter::Follower;
+        let promised_bytes = if is_rebuild {
+            self.lifecycle.lock().promised_bytes(need.dir, None)
+        } else {
+            0
+        };
+
+        let budget = &self.dirs[need.dir].space_budget;
+        budget.can_resume(need.writer) && budget.has_space(need.writer, promised_bytes + need.bytes)
     }
 }

@@ -19,9 +19,16 @@ use types::{TopicPartition, Uuid};
 
 pub use partition_log::ParallelRunner;
 
-/// The result of opening a log: the log, and whether its directory records a topic ID. Holds `None` if the directory
-/// belongs to another topic with the same name.
-type OpenLogResult = Result<Option<(Log, bool)>, LogError>;
+/// The result of opening a log. Holds `None` if the directory belongs to another topic with the same name.
+type OpenLogResult = Result<Option<ExistingLog>, LogError>;
+
+/// A log that was found on disk and has been opened.
+pub(super) struct ExistingLog {
+    pub(super) log: Log,
+    /// Whether the log's directory records a topic ID.
+    pub(super) has_topic_id: bool,
+    recovery: RecoveryStats,
+}
 
 /// The threads that preload logs, and the logs they have opened.
 pub struct Preloader {
@@ -61,44 +68,58 @@ impl PartitionRegistry {
         if queues.iter().all(Vec::is_empty) {
             return;
         }
+
         let threads = DynamicConfig::new(config, image).recovery_threads_per_dir();
-        let unclean = queues
+        let unclean_logs = queues
             .iter()
             .flatten()
-            .filter(|left| !left.found_dir.is_clean_shutdown)
+            .filter(|log| !log.found_dir.is_clean_shutdown)
             .count();
-        if unclean > 0 {
+        if unclean_logs > 0 {
             tracing::info!(
-                logs = unclean,
+                logs = unclean_logs,
                 threads,
                 "recovering logs after an unclean shutdown"
             );
-            self.preloader.progress.add_logs(unclean);
+            self.preloader.progress.add_logs(unclean_logs);
         }
-        let next: Vec<AtomicUsize> = queues.iter().map(|_| AtomicUsize::new(0)).collect();
-        let dir_of: Vec<usize> = (0..queues.len())
-            .flat_map(|dir| std::iter::repeat_n(dir, threads.min(queues[dir].len())))
-            .collect();
-        self.preloader.runner.run(dir_of.len(), &|worker| {
-            let dir = dir_of[worker];
-            while let Some(left) = queues[dir].get(next[dir].fetch_add(1, Ordering::Relaxed)) {
-                self.preload_log(left);
+
+        self.preload_in_parallel(&queues, threads);
+    }
+
+    /// Opens the logs in `queues`, which has one queue per log directory, with up to `threads_per_dir` workers each.
+    fn preload_in_parallel(&self, queues: &[Vec<LogToOpen>], threads_per_dir: usize) {
+        let mut dir_by_worker = Vec::new();
+        for (dir, queue) in queues.iter().enumerate() {
+            let workers = threads_per_dir.min(queue.len());
+            dir_by_worker.extend(std::iter::repeat_n(dir, workers));
+        }
+
+        let next_positions: Vec<AtomicUsize> = queues.iter().map(|_| AtomicUsize::new(0)).collect();
+        self.preloader.runner.run(dir_by_worker.len(), &|worker| {
+            let dir = dir_by_worker[worker];
+            loop {
+                let position = next_positions[dir].fetch_add(1, Ordering::Relaxed);
+                let Some(log) = queues[dir].get(position) else {
+                    break;
+                };
+                self.preload_log(log);
             }
         });
     }
 
-    fn preload_log(&self, left: &LogToOpen) {
-        let opened = self.open_log(&left.tp, left.id, &left.found_dir, &left.config);
+    fn preload_log(&self, log: &LogToOpen) {
+        let opened = self.open_log(&log.tp, log.id, &log.found_dir, &log.config);
         let recovery = match &opened {
-            Ok(Some((_, _, recovery))) => *recovery,
+            Ok(Some(existing)) => existing.recovery,
             Ok(None) | Err(_) => RecoveryStats::default(),
         };
-        let opened = opened.map(|found| found.map(|(log, has_id, _)| (log, has_id)));
+
         self.preloader
             .opened_logs
             .lock()
-            .insert(left.tp.clone(), opened);
-        if !left.found_dir.is_clean_shutdown {
+            .insert(log.tp.clone(), opened);
+        if !log.found_dir.is_clean_shutdown {
             self.preloader.progress.record_log_done(&recovery);
         }
     }
@@ -106,27 +127,33 @@ impl PartitionRegistry {
     /// Returns the logs to open, grouped by log directory. Within each directory, logs that need recovery come first.
     fn logs_to_preload(&self, config: &NodeConfig, image: &MetadataImage) -> Vec<Vec<LogToOpen>> {
         let mut queues: Vec<Vec<LogToOpen>> = self.dirs.iter().map(|_| Vec::new()).collect();
-        let mut settings: BTreeMap<Uuid, Arc<LogConfig>> = BTreeMap::new();
+        let mut config_by_topic: BTreeMap<Uuid, Arc<LogConfig>> = BTreeMap::new();
+
         for (tp, found) in self.lifecycle.lock().found() {
             let Some(topic) = image.topics().by_name(&tp.topic) else {
                 continue;
             };
-            let registration = topic.partition(tp.partition.0);
-            if registration.is_none_or(|registration| !registration.replicas.contains(&self.node)) {
+            let Some(registration) = topic.partition(tp.partition.0) else {
+                continue;
+            };
+            if !registration.replicas.contains(&self.node) {
                 continue;
             }
-            let resolved = || self.resolve_config(config, image, &tp.topic).1;
-            let config = settings.entry(topic.id()).or_insert_with(resolved).clone();
+
+            let log_config = config_by_topic
+                .entry(topic.id())
+                .or_insert_with(|| self.resolve_config(config, image, &tp.topic).log);
             queues[found.dir].push(LogToOpen {
                 tp: tp.clone(),
                 id: topic.id(),
                 found_dir: found.clone(),
-                config,
+                config: Arc::clone(log_config),
             });
         }
-        queues
-            .iter_mut()
-            .for_each(|queue| queue.sort_by_key(|left| left.found_dir.is_clean_shutdown));
+
+        for queue in &mut queues {
+            queue.sort_by_key(|log| log.found_dir.is_clean_shutdown);
+        }
         queues
     }
 
@@ -142,52 +169,52 @@ impl PartitionRegistry {
         let preloaded = self.preloader.opened_logs.lock().remove(tp);
         match preloaded {
             Some(opened) => opened,
-            None => Ok(self
-                .open_log(tp, id, found, config)?
-                .map(|(log, has_id, _)| (log, has_id))),
+            None => self.open_log(tp, id, found, config),
         }
     }
 
+    /// Opens and recovers the log in a directory found at startup, unless it belongs to a topic other than `id`.
     fn open_log(
         &self,
         tp: &TopicPartition,
         id: Uuid,
         found: &FoundPartitionDir,
         config: &Arc<LogConfig>,
-    ) -> Result<Option<(Log, bool, RecoveryStats)>, LogError> {
+    ) -> OpenLogResult {
         let handle = &self.dirs[found.dir];
-        let (disk, partition_dir) = (Arc::clone(handle.dir.disk()), handle.dir.partition_dir(tp));
-        let has_id = match read_dir_owner(disk.as_ref(), &partition_dir.path(), id)? {
+        let disk = Arc::clone(handle.dir.disk());
+        let partition_dir = handle.dir.partition_dir(tp);
+
+        let has_topic_id = match read_dir_owner(disk.as_ref(), &partition_dir.path(), id)? {
             PartitionDirOwner::Expected => true,
             PartitionDirOwner::Unassigned => false,
             PartitionDirOwner::OtherTopic(_) => return Ok(None),
         };
-        let FoundPartitionDir {
-            recovery_point,
-            synced_offset,
-            log_start,
-            cleaner_offset: first_dirty_offset,
-            is_clean_shutdown: had_clean_shutdown,
-            ..
-        } = *found;
+
         let options = LogOptions {
             partition_dir,
             config: Arc::clone(config),
-            recovery_point,
-            synced_offset,
-            log_start,
-            first_dirty_offset,
-            had_clean_shutdown,
+            recovery_point: found.recovery_point,
+            synced_offset: found.synced_offset,
+            log_start: found.log_start,
+            first_dirty_offset: found.cleaner_offset,
+            had_clean_shutdown: found.is_clean_shutdown,
         };
         let (mut log, recovery) =
             Log::open_with_progress(disk, options, self.preloader.progress.as_ref())?;
+
         if recovery.truncated_bytes > 0 {
             tracing::warn!(partition = %tp, bytes = recovery.truncated_bytes, "truncated an incomplete, unsynced write at the end of the log");
         }
         if recovery.has_rebuilt_epochs {
             tracing::warn!(partition = %tp, "leader-epoch-checkpoint was missing or malformed; rebuilt it from the log");
         }
+
         log.release_files();
-        Ok(Some((log, has_id, recovery)))
+        Ok(Some(ExistingLog {
+            log,
+            has_topic_id,
+            recovery,
+        }))
     }
 }

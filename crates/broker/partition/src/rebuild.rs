@@ -8,13 +8,14 @@
 //! A rebuild never fills the disk. If a second copy of the damaged files does not fit beside those of the other
 //! rebuilds, the files are deleted first, provided that two other replicas are in sync. Otherwise the rebuild waits.
 
-use crate::damage_reports::PartitionKey;
+use crate::keys::{id_and_index, partition_key};
 use crate::lifecycle::{
     KnownEnd, PromisedSpace, Quarantine, Released, ReplicaEvent, ReplicaState, UnopenableLog,
 };
 use crate::partition::Partition;
 use crate::placement::UnopenedPartition;
 use crate::removal::UnsyncedRenames;
+use crate::strays::StrayRetention;
 use crate::{FoundPartitionDir, PartitionRegistry};
 use config::NodeConfig;
 use controller::{LogCondition, LogReport};
@@ -25,7 +26,7 @@ use partition_log::{
     checkpoint_name,
 };
 use std::path::PathBuf;
-use types::{LeaderEpoch, NodeId, Offset, TopicPartition, Uuid};
+use types::{LeaderEpoch, NodeId, Offset, TopicIdPartition, TopicPartition, Uuid};
 
 /// The number of other in-sync replicas without which damaged files are not deleted before their repair.
 const MIN_COPIES_FOR_EARLY_DELETION: usize = 2;
@@ -104,7 +105,7 @@ impl PartitionRegistry {
     /// before `registration` is applied to the partition.
     pub(crate) fn close_if_rebuild_is_approved(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         partition: &Partition,
         registration: &PartitionRegistration,
     ) -> bool {
@@ -135,7 +136,7 @@ impl PartitionRegistry {
     /// Takes a damaged partition offline. [`PartitionRegistry::review_unopened_logs`] decides what happens next.
     pub(crate) fn close_damaged_log(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         partition: &Partition,
         error: LogError,
     ) {
@@ -150,7 +151,7 @@ impl PartitionRegistry {
             is_clean_shutdown: false,
         };
         let log = UnopenableLog {
-            topic_id: key.0,
+            topic_id: key.topic_id,
             found,
             error,
             known_end: partition.known_end(),
@@ -174,11 +175,11 @@ impl PartitionRegistry {
     ) -> Vec<UnopenedPartition<'i>> {
         let mut rebuilt = Vec::new();
         for (tp, log) in self.changed_unopenable_logs(changes) {
-            let key = (log.topic_id, tp.partition.0);
+            let key = partition_key(log.topic_id, tp.partition.0);
             self.log_reports.clear_leaderless(key);
 
             let topic = image.topics().by_id(log.topic_id);
-            let Some(registration) = topic.and_then(|topic| topic.partition(key.1)) else {
+            let Some(registration) = topic.and_then(|topic| topic.partition(tp.partition.0)) else {
                 continue;
             };
             if registration.replicas.len() == 1 || !registration.replicas.contains(&self.node) {
@@ -191,19 +192,8 @@ impl PartitionRegistry {
             }
 
             let settings = self.resolve_config(config, image, &tp.topic);
-
-            // A Kafka leader does not report which tombstones it has removed, so the records that they deleted could
-            // survive in the intact segments.
-            let has_thalweg_leader = image.broker(registration.leader).is_some_and(|leader| {
-                metadata::is_thalweg_incarnation(leader.record.incarnation_id)
-            });
-            let must_replace_all = settings.0.is_compacted && !has_thalweg_leader;
-
-            // If the rest of an earlier repair is damaged too, the whole log is suspect.
-            let first_damaged = match log.error.corrupt_segment() {
-                Some(segment) if !must_replace_all && log.rebuild.is_none() => segment,
-                Some(_) | None => Offset::ZERO,
-            };
+            let first_damaged =
+                first_segment_to_replace(&log, &settings.topic, image, registration);
 
             let event = match self.set_damage_aside(&tp, &log, first_damaged, registration) {
                 Ok(Some(event)) => event,
@@ -253,7 +243,7 @@ impl PartitionRegistry {
         log: &UnopenableLog,
         registration: &PartitionRegistration,
     ) {
-        let key = (log.topic_id, tp.partition.0);
+        let key = partition_key(log.topic_id, tp.partition.0);
         let has_crashed = !log.found.is_clean_shutdown;
         if has_crashed && is_only_eligible_replica(self.node, registration) {
             self.lifecycle.lock().set_known_end(tp, KnownEnd::SoleCopy);
@@ -275,7 +265,11 @@ impl PartitionRegistry {
 
         let report = LogReport {
             high_watermark: log.found.high_watermark,
-            ..LogReport::without_log(key, registration.leader_epoch, LogCondition::Unreadable)
+            ..LogReport::without_log(
+                id_and_index(key),
+                registration.leader_epoch,
+                LogCondition::Unreadable,
+            )
         };
         if registration.leader == NodeId::NONE {
             self.log_reports.set_leaderless(report);
@@ -467,7 +461,7 @@ impl PartitionRegistry {
     /// Ends the rebuild of a replica that has rejoined the ISR.
     pub(crate) fn finish_rebuild_if_in_sync(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         partition: &Partition,
         registration: &PartitionRegistration,
     ) {
@@ -514,7 +508,7 @@ impl PartitionRegistry {
     /// Keeps damaged files as a stray directory that only the operator deletes.
     pub(crate) fn keep_damaged_dir(&self, tp: &TopicPartition, path: PathBuf, dir: usize) {
         tracing::warn!(partition = %tp, dir = %path.display(), "keeping the damaged log as a stray directory, because it may have records that the leader lacks");
-        self.strays.add(path, dir, false);
+        self.strays.add(path, dir, StrayRetention::Indefinite);
     }
 
     fn delete_quarantine(&self, quarantine: Quarantine, reason: RemovalReason) {
@@ -524,6 +518,29 @@ impl PartitionRegistry {
     }
 }
 
+/// Returns the base offset from which the segments of a damaged log must be replaced. Zero means all of them.
+fn first_segment_to_replace(
+    log: &UnopenableLog,
+    topic_config: &config::TopicConfig,
+    image: &MetadataImage,
+    registration: &PartitionRegistration,
+) -> Offset {
+    // A Kafka leader does not report which tombstones it has removed, so the records that they deleted could
+    // survive in the intact segments.
+    let has_thalweg_leader = image
+        .broker(registration.leader)
+        .is_some_and(|leader| metadata::is_thalweg_incarnation(leader.record.incarnation_id));
+    if topic_config.is_compacted && !has_thalweg_leader {
+        return Offset::ZERO;
+    }
+
+    // If the rest of an earlier repair is damaged too, the whole log is suspect.
+    if log.rebuild.is_some() {
+        return Offset::ZERO;
+    }
+
+    log.error.corrupt_segment().unwrap_or(Offset::ZERO)
+}
 /// Returns the size of the segments that a rebuild would fetch again, or `None` if the log is not damaged.
 fn bytes_to_rebuild(partition: &Partition) -> Option<u64> {
     let first = partition.corruptions().into_iter().next()?;

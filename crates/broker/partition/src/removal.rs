@@ -5,15 +5,17 @@
 //! directories later.
 
 use super::PartitionRegistry;
+use crate::keys::{partition_key, topic_range};
 use crate::lifecycle::{DeletedDir, Disposal, Released, ReplicaEvent, ReplicaState};
 use crate::partition::Partition;
+use crate::strays::StrayRetention;
 use config::NodeConfig;
 use log_dirs::LogDirHandle;
 use metadata::{MetadataChanges, MetadataImage, PartitionRegistration};
 use partition_log::{DelayedDeletion, LogError, ReleasedFiles, RemovalReason};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use types::{TopicPartition, Uuid};
+use types::{TopicIdPartition, TopicPartition, Uuid};
 
 /// The number of directories renamed between syncs. A sync writes all pending renames at once and producers have to
 /// wait for it, so the number is kept small.
@@ -52,8 +54,8 @@ impl PartitionRegistry {
             topics.push(self.close_topic(id, disposal, config, image));
         }
 
-        let all = topics.iter().flatten();
-        self.drop_checkpoint_entries(all.map(|(tp, deleted)| (tp, deleted.dir)));
+        let deleted_dirs = topics.iter().flatten();
+        self.drop_checkpoint_entries(deleted_dirs.map(|(tp, deleted)| (tp, deleted.dir)));
 
         for partitions in topics {
             let is_deferred = partitions.len() > *allowance;
@@ -84,7 +86,7 @@ impl PartitionRegistry {
         let open: Vec<_> = self
             .by_id
             .write()
-            .extract_if((id, 0)..=(id, i32::MAX), |_, _| true)
+            .extract_if(topic_range(id), |_, _| true)
             .collect();
         for (_, partition) in open {
             let has_records = partition.log_start_offset() < partition.log_end();
@@ -127,11 +129,11 @@ impl PartitionRegistry {
             self.on_replica_event(&tp, ReplicaEvent::Removed);
 
             let Some(dir) = unopened_in else { continue };
-            let (_, log_config) = self.resolve_config(config, image, &tp.topic);
+            let settings = self.resolve_config(config, image, &tp.topic);
             let deleted = DeletedDir {
                 dir,
                 files: ReleasedFiles::default(),
-                delay_ms: log_config.file_delete_delay_ms,
+                delay_ms: settings.log.file_delete_delay_ms,
                 disposal,
             };
             deleted_dirs.push((tp, deleted));
@@ -178,18 +180,20 @@ impl PartitionRegistry {
     }
 
     /// Removes a partition that was reassigned to other nodes and renames its directory for deletion.
-    pub(super) fn remove_partition(&self, id: Uuid, index: i32, renamed: &mut UnsyncedRenames) {
-        let Some(partition) = self.by_id.write().remove(&(id, index)) else {
+    pub(super) fn remove_partition(&self, key: TopicIdPartition, renamed: &mut UnsyncedRenames) {
+        let Some(partition) = self.by_id.write().remove(&key) else {
             return;
         };
+
         tracing::info!(partition = %partition.tp, "removing the partition from this node after reassignment");
         self.on_replica_event(&partition.tp, ReplicaEvent::Removed);
-        self.log_reports.clear_leaderless((id, index));
+        self.log_reports.clear_leaderless(key);
 
         let deleted = self.close_partition(&partition);
         self.rename_for_deletion(&partition.tp, deleted, RemovalReason::Reassigned, renamed);
+
         let handle = &self.dirs[partition.log_dir_index()];
-        if let Err(error) = handle.invalidate_wal(&partition.tp, id) {
+        if let Err(error) = handle.invalidate_wal(&partition.tp, key.topic_id) {
             handle.report_failure(&error);
         }
     }
@@ -216,10 +220,15 @@ impl PartitionRegistry {
         drop(lifecycle);
 
         self.on_replica_event(tp, ReplicaEvent::Removed);
-        self.log_reports.clear_leaderless((id, tp.partition.0));
-        let Some(dir) = unopened_in.filter(|dir| !self.dirs[*dir].is_offline()) else {
+        self.log_reports
+            .clear_leaderless(partition_key(id, tp.partition.0));
+
+        let Some(dir) = unopened_in else {
             return;
         };
+        if self.dirs[dir].is_offline() {
+            return;
+        }
 
         let is_kept = damaged.is_some_and(|log| {
             log.may_have_unique_records(self.known_end_of(tp, &log), registration.leader_epoch)
@@ -334,7 +343,7 @@ impl PartitionRegistry {
             }
             Disposal::SetAside => {
                 tracing::warn!(partition = %tp, dir = %path.display(), "set aside a replica of a deleted mirror; it is deleted after thalweg.stray.replica.retention.ms");
-                self.strays.add(path, dir, true);
+                self.strays.add(path, dir, StrayRetention::Expiring);
             }
         }
     }
@@ -357,10 +366,9 @@ impl PartitionRegistry {
     /// Makes the renames durable, and requests that the checkpoint files drop the partitions that they still list.
     pub(super) fn finish_removals(&self, renamed: &UnsyncedRenames) {
         self.sync_renamed_dirs(renamed);
-        renamed
-            .dirs
-            .iter()
-            .for_each(|dir| self.dirs[*dir].flusher.request_removal_checkpoint());
+        for dir in &renamed.dirs {
+            self.dirs[*dir].flusher.request_removal_checkpoint();
+        }
     }
 
     /// Makes the renames durable. A failure takes the log directory offline.

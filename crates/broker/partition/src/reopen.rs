@@ -1,11 +1,12 @@
 //! Reopens suspended logs from disk. `partition::suspension` explains when a log is suspended.
 
+use crate::keys::partition_key;
 use crate::partition::Partition;
 use crate::{PartitionRegistry, ReplicaManager};
 use partition_log::{DiskError, LogError};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use types::{MonotonicTime, Uuid};
+use types::{MonotonicTime, TopicIdPartition};
 
 impl ReplicaManager {
     /// Reopens the suspended logs whose backoff has passed. Blocks on the disk. Call this several times per second; it
@@ -15,17 +16,18 @@ impl ReplicaManager {
 
         let mut has_suspended_logs = false;
         for dir in &registry.dir_contexts {
-            has_suspended_logs |= dir.has_suspended_logs.swap(false, Ordering::AcqRel);
+            let was_requested = dir.has_suspended_logs.swap(false, Ordering::AcqRel);
+            has_suspended_logs |= was_requested;
         }
         if !has_suspended_logs {
             return;
         }
 
         let mut changed_topics = Vec::new();
-        for (key, partition) in registry.all_with_keys() {
+        for ((topic_id, index), partition) in registry.all_with_keys() {
             if partition.is_due_for_reopen(now) {
-                registry.reopen(key, &partition);
-                changed_topics.push(key.0);
+                registry.reopen(partition_key(topic_id, index), &partition);
+                changed_topics.push(topic_id);
             }
             if partition.is_suspended() {
                 partition.request_reopen();
@@ -47,7 +49,8 @@ impl PartitionRegistry {
         partitions
     }
 
-    fn reopen(&self, key: (Uuid, i32), partition: &Arc<Partition>) {
+    /// Recovers a suspended log from disk. A disk failure takes its log directory offline, and damage closes the log.
+    fn reopen(&self, key: TopicIdPartition, partition: &Arc<Partition>) {
         // A topic that is deleted and created again meanwhile would have its directory at the same path.
         let _not_applying = self.strays.metadata_lock.lock();
         let handle = &self.dirs[partition.log_dir_index()];

@@ -5,13 +5,14 @@
 //! neither repeats nor postpones it. Ranges that reads have found suspicious are verified first, even if periodic
 //! passes are disabled.
 
+use crate::keys::{BEFORE_FIRST, partition_key};
 use crate::partition::{Partition, VerificationExtent};
 use crate::{PartitionRegistry, ReplicaManager};
 use partition_log::SegmentScan;
 use std::ops::Bound;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use types::{MonotonicTime, Offset, Timestamp, Uuid};
+use types::{MonotonicTime, Offset, Timestamp, TopicIdPartition};
 
 /// The file, in the metadata log directory, that holds the position of the scrubber.
 const CHECKPOINT_FILE: &str = "thalweg.scrub";
@@ -23,12 +24,15 @@ const STARTUP_DELAY_MS: i64 = 600_000;
 const STEP_BYTES: u64 = 1 << 20;
 /// The minimum number of bytes that a step counts as, which limits the rate at which small files are opened.
 const MIN_STEP_COST_BYTES: u64 = 32 << 10;
+/// The number of bytes that the end of a job counts as. Logs without records cost no I/O, so they are skipped almost
+/// without a pause.
+const FINISHED_JOB_COST_BYTES: u64 = MIN_STEP_COST_BYTES / 32;
 /// The maximum number of logs without any record that a pass skips in one step.
 const MAX_SKIPPED_LOGS: usize = 1_024;
 
 /// The verification of one log, or of a part of it.
 struct Job {
-    key: (Uuid, i32),
+    key: TopicIdPartition,
     partition: Weak<Partition>,
     /// The offset up to which the log has been verified.
     next: Offset,
@@ -40,7 +44,7 @@ struct Job {
 }
 
 impl Job {
-    fn new(key: (Uuid, i32), partition: &Arc<Partition>, extent: VerificationExtent) -> Job {
+    fn new(key: TopicIdPartition, partition: &Arc<Partition>, extent: VerificationExtent) -> Job {
         let (next, bytes_left) = match extent {
             VerificationExtent::Near(offset) => (offset, VerificationExtent::NEAR_BYTES),
             VerificationExtent::From(offset) => (offset, u64::MAX),
@@ -57,41 +61,61 @@ impl Job {
 
     /// Verifies the next bytes and returns how many, or `None` if the job is finished.
     fn step(&mut self, manager: &ReplicaManager) -> Option<u64> {
-        let partition = self.partition.upgrade().filter(|_| self.bytes_left > 0)?;
+        if self.bytes_left == 0 {
+            return None;
+        }
+        let partition = self.partition.upgrade()?;
+
         if self.scan.is_none() && self.next < self.end {
-            self.scan = partition.start_verification(self.next).unwrap_or_else(|error| {
-                tracing::warn!(partition = %partition.tp, %error, "failed to scrub the log; skipping it in this pass");
-                manager.context.metrics.replicas.scrub_errors.add(1);
-                if error.is_not_found() {
-                    partition.on_file_missing(&error);
-                }
-                None
-            });
+            self.scan = start_scan(manager, &partition, self.next);
         }
         let scan = self.scan.as_mut()?;
-        let verified = scan.verify_next(STEP_BYTES).unwrap_or_else(|corruption| {
-            manager
-                .partitions
-                .on_corruption_found(self.key, &partition, &corruption);
-            // A client that keeps failing at this batch must not keep the scrubber busy with the batches after it.
-            if self.bytes_left <= VerificationExtent::NEAR_BYTES {
-                self.bytes_left = 0;
+
+        let verified_bytes = match scan.verify_next(STEP_BYTES) {
+            Ok(bytes) => bytes,
+            Err(corruption) => {
+                manager
+                    .partitions
+                    .on_corruption_found(self.key, &partition, &corruption);
+                // A client that keeps failing at this batch must not keep the scrubber busy with the batches after it.
+                if self.bytes_left <= VerificationExtent::NEAR_BYTES {
+                    self.bytes_left = 0;
+                }
+                0
             }
-            0
-        });
-        if verified == 0 {
-            (self.next, self.scan) = (scan.offsets().end, None);
+        };
+
+        let is_segment_done = verified_bytes == 0;
+        if is_segment_done {
+            self.next = scan.offsets().end;
+            self.scan = None;
         } else if scan.next_offset() > self.next {
             self.next = scan.next_offset();
-            self.bytes_left = self.bytes_left.saturating_sub(verified);
+            self.bytes_left = self.bytes_left.saturating_sub(verified_bytes);
         }
-        manager
-            .context
-            .metrics
-            .replicas
-            .scrubbed_bytes
-            .add(verified);
-        Some(verified)
+
+        let metrics = &manager.context.metrics.replicas;
+        metrics.scrubbed_bytes.add(verified_bytes);
+        Some(verified_bytes)
+    }
+}
+
+/// Starts verifying the segment that contains `from`. Returns `None` at the end of the log, or after an error.
+fn start_scan(
+    manager: &ReplicaManager,
+    partition: &Partition,
+    from: Offset,
+) -> Option<SegmentScan> {
+    match partition.start_verification(from) {
+        Ok(scan) => scan,
+        Err(error) => {
+            tracing::warn!(partition = %partition.tp, %error, "failed to scrub the log; skipping it in this pass");
+            manager.context.metrics.replicas.scrub_errors.add(1);
+            if error.is_not_found() {
+                partition.on_file_missing(&error);
+            }
+            None
+        }
     }
 }
 
@@ -101,13 +125,16 @@ struct Checkpoint {
     /// When the latest pass started.
     started: Timestamp,
     /// The partition and offset that the pass has reached, or `None` if it is complete.
-    position: Option<((Uuid, i32), Offset)>,
+    position: Option<(TopicIdPartition, Offset)>,
 }
 
 impl Checkpoint {
     fn to_text(self) -> String {
         match self.position {
-            Some(((id, index), offset)) => format!("{} {id} {index} {offset}\n", self.started.0),
+            Some((key, offset)) => format!(
+                "{} {} {} {offset}\n",
+                self.started.0, key.topic_id, key.partition
+            ),
             None => format!("{}\n", self.started.0),
         }
     }
@@ -116,12 +143,13 @@ impl Checkpoint {
         let words: Vec<&str> = text.split_whitespace().collect();
         let position = match words.get(1..)? {
             [] => None,
-            [id, index, offset] => Some((
-                (id.parse().ok()?, index.parse().ok()?),
-                Offset(offset.parse().ok()?),
-            )),
+            [id, index, offset] => {
+                let key = partition_key(id.parse().ok()?, index.parse().ok()?);
+                Some((key, Offset(offset.parse().ok()?)))
+            }
             _ => return None,
         };
+
         Some(Checkpoint {
             started: Timestamp(words[0].parse().ok()?),
             position,
@@ -138,26 +166,38 @@ pub struct Scrubber {
     /// The position of the periodic pass; `None` until it has been loaded.
     checkpoint: Option<Checkpoint>,
     next_save_at: MonotonicTime,
-    /// The jobs in progress, by descending priority: a suspicious range, a suspicious log, and the periodic pass.
-    jobs: [Option<Job>; 3],
+    /// The verification of a suspicious range, which has the highest priority.
+    range_job: Option<Job>,
+    /// The verification of a suspicious log.
+    log_job: Option<Job>,
+    /// The current partition of the periodic pass, which has the lowest priority.
+    pass_job: Option<Job>,
 }
 
 impl Scrubber {
     /// Creates the scrubber of a node that has just started.
     pub fn new(manager: &ReplicaManager) -> Scrubber {
-        let (config, now) = (&manager.context.config, manager.context.clock.monotonic());
+        let config = &manager.context.config;
+        let now = manager.context.clock.monotonic();
         let interval_ms = config.get_i64("thalweg.log.scrub.interval.ms");
+        let bytes_per_second = config.get_i64("thalweg.log.scrub.bytes.per.second");
+
+        let has_periodic_passes = interval_ms > 0 && config.roles.broker;
+        let first_pass_at = if has_periodic_passes {
+            Some(now.plus_millis(interval_ms.min(STARTUP_DELAY_MS)))
+        } else {
+            None
+        };
+
         Scrubber {
             interval_ms,
-            bytes_per_second: config
-                .get_i64("thalweg.log.scrub.bytes.per.second")
-                .unsigned_abs()
-                .max(1),
-            first_pass_at: (interval_ms > 0 && config.roles.broker)
-                .then(|| now.plus_millis(interval_ms.min(STARTUP_DELAY_MS))),
+            bytes_per_second: bytes_per_second.unsigned_abs().max(1),
+            first_pass_at,
             checkpoint: None,
             next_save_at: now,
-            jobs: [None, None, None],
+            range_job: None,
+            log_job: None,
+            pass_job: None,
         }
     }
 
@@ -182,96 +222,118 @@ impl Scrubber {
     /// nothing to do.
     pub fn step(&mut self, manager: &ReplicaManager) -> Option<Duration> {
         let is_near = |extent| matches!(extent, VerificationExtent::Near(_));
-        self.jobs[0] = self.jobs[0]
-            .take()
-            .or_else(|| take_request(manager, is_near));
-        self.jobs[1] = self.jobs[1]
-            .take()
-            .or_else(|| take_request(manager, |extent| !is_near(extent)));
+        if self.range_job.is_none() {
+            self.range_job = take_request(manager, is_near);
+        }
+        if self.log_job.is_none() {
+            self.log_job = take_request(manager, |extent| !is_near(extent));
+        }
         if self.may_run_pass(manager) {
             self.advance_pass(manager);
         }
-        let slot = self.jobs.iter_mut().find(|job| job.is_some())?;
-        let verified = slot.as_mut()?.step(manager);
-        if verified.is_none() {
-            *slot = None;
-        }
-        // Logs without records cost no I/O, so they are skipped almost without a pause.
-        let cost = verified.map_or(MIN_STEP_COST_BYTES / 32, |bytes| {
-            bytes.max(MIN_STEP_COST_BYTES)
-        });
-        Some(Duration::from_micros(
-            cost.saturating_mul(1_000_000) / self.bytes_per_second,
-        ))
+
+        let by_priority = [&mut self.range_job, &mut self.log_job, &mut self.pass_job];
+        let job = by_priority.into_iter().find(|job| job.is_some())?;
+
+        let cost_bytes = match job.as_mut()?.step(manager) {
+            Some(verified_bytes) => verified_bytes.max(MIN_STEP_COST_BYTES),
+            None => {
+                *job = None;
+                FINISHED_JOB_COST_BYTES
+            }
+        };
+
+        let pause_us = cost_bytes.saturating_mul(1_000_000) / self.bytes_per_second;
+        Some(Duration::from_micros(pause_us))
     }
 
     /// Starts a pass if one is due, moves it to the next partition if the current one is done, and saves its position.
     fn advance_pass(&mut self, manager: &ReplicaManager) {
-        let (now, wall) = (
-            manager.context.clock.monotonic(),
-            manager.context.clock.wall_time(),
-        );
+        let now = manager.context.clock.monotonic();
+        let wall = manager.context.clock.wall_time();
+
         let is_resuming = self.checkpoint.is_none();
-        let mut checkpoint = self.checkpoint.or_else(|| load_checkpoint(manager));
-        // A start time in the future means that the clock was wrong.
-        checkpoint.take_if(|last| {
-            last.position.is_none()
-                && !(0..self.interval_ms).contains(&wall.millis_since(last.started))
-        });
-        let first = Some(((Uuid::ZERO, 0), Offset::ZERO));
-        let checkpoint = self.checkpoint.insert(checkpoint.unwrap_or(Checkpoint {
-            started: wall,
-            position: first,
-        }));
+        let current_pass = self.current_pass(manager, wall);
+        let checkpoint = self.checkpoint.insert(current_pass);
         let Some((key, offset)) = checkpoint.position else {
             return;
         };
-        if self.jobs[2].is_none() {
+
+        if self.pass_job.is_none() {
             let from = if is_resuming {
                 Bound::Included(key)
             } else {
                 Bound::Excluded(key)
             };
-            self.jobs[2] = manager
-                .partitions
-                .next_to_scrub(from)
-                .map(|(next, partition)| {
-                    Job::new(
-                        next,
-                        &partition,
-                        VerificationExtent::From(if next == key { offset } else { Offset::ZERO }),
-                    )
-                });
+            if let Some((next_key, partition)) = manager.partitions.next_to_scrub(from) {
+                let start = if next_key == key {
+                    offset
+                } else {
+                    Offset::ZERO
+                };
+                self.pass_job = Some(Job::new(
+                    next_key,
+                    &partition,
+                    VerificationExtent::From(start),
+                ));
+            }
         }
-        checkpoint.position = self.jobs[2].as_ref().map(|job| (job.key, job.next));
-        if checkpoint.position.is_none() {
+        checkpoint.position = self.pass_job.as_ref().map(|job| (job.key, job.next));
+
+        let is_complete = checkpoint.position.is_none();
+        if is_complete {
             manager.context.metrics.replicas.scrub_passes.add(1);
             tracing::debug!(
                 elapsed_ms = wall.millis_since(checkpoint.started),
                 "finished scrubbing all logs"
             );
         }
-        if checkpoint.position.is_none() || now >= self.next_save_at {
+
+        if is_complete || now >= self.next_save_at {
             self.next_save_at = now.plus_millis(CHECKPOINT_INTERVAL_MS);
             store_checkpoint(manager, *checkpoint);
+        }
+    }
+
+    /// Returns the latest pass if it is in progress or started less than an interval ago. Otherwise returns a new one.
+    fn current_pass(&self, manager: &ReplicaManager, wall: Timestamp) -> Checkpoint {
+        if let Some(latest) = self.checkpoint.or_else(|| load_checkpoint(manager)) {
+            let is_in_progress = latest.position.is_some();
+            // A start time in the future means that the clock was wrong.
+            if is_in_progress || (0..self.interval_ms).contains(&wall.millis_since(latest.started))
+            {
+                return latest;
+            }
+        }
+
+        Checkpoint {
+            started: wall,
+            position: Some((BEFORE_FIRST, Offset::ZERO)),
         }
     }
 }
 
 impl PartitionRegistry {
     /// Returns the first partition from `from` that has ever had a record, or the one at which the search gives up.
-    fn next_to_scrub(&self, from: Bound<(Uuid, i32)>) -> Option<((Uuid, i32), Arc<Partition>)> {
-        let mut next = self.first_from(from)?;
+    fn next_to_scrub(
+        &self,
+        from: Bound<TopicIdPartition>,
+    ) -> Option<(TopicIdPartition, Arc<Partition>)> {
+        let (mut key, mut partition) = self.first_from(from)?;
         for _ in 0..MAX_SKIPPED_LOGS {
-            if next.1.log_end() > Offset::ZERO {
+            if partition.log_end() > Offset::ZERO {
                 break;
             }
-            next = self.first_from(Bound::Excluded(next.0))?;
+            (key, partition) = self.first_from(Bound::Excluded(key))?;
         }
-        Some(next)
+
+        Some((key, partition))
     }
 
-    fn first_from(&self, from: Bound<(Uuid, i32)>) -> Option<((Uuid, i32), Arc<Partition>)> {
+    fn first_from(
+        &self,
+        from: Bound<TopicIdPartition>,
+    ) -> Option<(TopicIdPartition, Arc<Partition>)> {
         let by_id = self.by_id.read();
         by_id
             .range((from, Bound::Unbounded))
@@ -287,11 +349,9 @@ fn take_request(
     let mut dirs = manager.partitions.dir_contexts.iter();
     let (partition, extent) = dirs.find_map(|dir| dir.verification_requests.take(&is_wanted))?;
     let partition = partition.upgrade()?;
-    Some(Job::new(
-        manager.context.topic_id_and_index(&partition.tp).ok()?,
-        &partition,
-        extent,
-    ))
+
+    let (topic_id, index) = manager.context.topic_id_and_index(&partition.tp).ok()?;
+    Some(Job::new(partition_key(topic_id, index), &partition, extent))
 }
 
 /// Loads the saved position. If the file is missing or unreadable, a new pass starts and replaces it.
@@ -305,23 +365,23 @@ fn load_checkpoint(manager: &ReplicaManager) -> Option<Checkpoint> {
     Checkpoint::parse(&String::from_utf8_lossy(&bytes))
 }
 
+/// Saves the position in the metadata log directory, unless that is offline or full.
 fn store_checkpoint(manager: &ReplicaManager, checkpoint: Checkpoint) {
     let root = &manager.context.config.metadata_log_dir;
-    let handle = manager
+    let Some(handle) = manager
         .log_dirs
         .iter()
-        .find(|handle| handle.dir.path() == root);
-    let Some(handle) =
-        handle.filter(|handle| !handle.is_offline() && !handle.space_budget.is_full())
+        .find(|handle| handle.dir.path() == root)
     else {
         return;
     };
+    if handle.is_offline() || handle.space_budget.is_full() {
+        return;
+    }
+
     let path = root.join(CHECKPOINT_FILE);
-    if let Err(error) = handle
-        .dir
-        .disk()
-        .replace_atomically(&path, checkpoint.to_text().as_bytes())
-    {
+    let text = checkpoint.to_text();
+    if let Err(error) = handle.dir.disk().replace_atomically(&path, text.as_bytes()) {
         tracing::warn!(path = %path.display(), %error, "failed to save the position of the scrub");
         manager.context.metrics.replicas.scrub_errors.add(1);
     }
@@ -329,11 +389,12 @@ fn store_checkpoint(manager: &ReplicaManager, checkpoint: Checkpoint) {
 
 #[cfg(test)]
 mod tests {
-    use super::{Checkpoint, Offset, Timestamp, Uuid};
+    use super::{Checkpoint, Offset, Timestamp, partition_key};
+    use types::Uuid;
 
     #[test]
     fn scrub_checkpoint_round_trips_and_rejects_garbage() {
-        for position in [None, Some(((Uuid(77), 3), Offset(900)))] {
+        for position in [None, Some((partition_key(Uuid(77), 3), Offset(900)))] {
             let checkpoint = Checkpoint {
                 started: Timestamp(5),
                 position,

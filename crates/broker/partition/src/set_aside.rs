@@ -5,6 +5,7 @@
 
 use crate::ReplicaManager;
 use crate::partition::Partition;
+use crate::strays::StrayRetention;
 use log_dirs::{DiskWriter, LogDirHandle, SpaceReservation};
 use partition_log::{DiskError, OpenMode};
 use record::Batches;
@@ -66,10 +67,11 @@ pub async fn set_aside(
         offsets,
     };
 
+    let strays = &manager.partitions.strays;
     let copied = async {
         copy.create_dir()?;
         // Track the directory from the start, so that it also expires if the node crashes during a long copy.
-        manager.partitions.strays.add(path.clone(), dir_index, true);
+        strays.add(path.clone(), dir_index, StrayRetention::Expiring);
         copy.write_files().await
     };
     let result = copied.await;
@@ -79,7 +81,7 @@ pub async fn set_aside(
     }
 
     // This makes the metrics show the final size.
-    manager.partitions.strays.add(path.clone(), dir_index, true);
+    strays.add(path.clone(), dir_index, StrayRetention::Expiring);
     Ok(path.clone())
 }
 

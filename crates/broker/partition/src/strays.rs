@@ -16,6 +16,7 @@
 //! other stray directory may be the only copy of its records, such as a quarantined log or a directory that Apache
 //! Kafka renamed.
 
+use crate::keys::partition_key;
 use crate::lifecycle::{ReplicaEvent, ReplicaState};
 use crate::removal::{UnsyncedRenames, sync_names};
 use crate::{LeftoverFutureLog, PartitionRegistry};
@@ -32,7 +33,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use types::{LeaderEpoch, Timestamp, TopicPartition, Uuid};
+use types::{LeaderEpoch, Timestamp, TopicIdPartition, TopicPartition, Uuid};
 
 /// A stray directory that contains a file with this name is never deleted.
 const KEEP_FILE: &str = "thalweg.keep";
@@ -41,11 +42,13 @@ const FIRST_SEEN_FILE: &str = "thalweg.stray";
 /// No stray directory expires until the node has run this long (or for the retention time, if that is shorter). A node
 /// that starts with a wrong clock therefore deletes nothing at once.
 const MIN_UPTIME: Duration = Duration::from_secs(3_600);
+/// The reason for keeping a stray directory whose partition is not in the metadata.
+const FORGOTTEN_PARTITION: &str = "the metadata may have forgotten its partition";
 
 /// The stray directories of a node, and what the metadata has revealed about them.
 pub(crate) struct StrayReplicas {
-    /// The renamed directories, each with the index of its log directory and whether it must be marked to expire.
-    dirs: Mutex<BTreeMap<PathBuf, (usize, bool)>>,
+    /// The renamed directories.
+    dirs: Mutex<BTreeMap<PathBuf, TrackedStray>>,
     /// Whether `dirs` has entries that [`PartitionRegistry::expire_strays`] has not seen yet.
     has_unchecked: AtomicBool,
     /// The removals that this node has replayed. `None` once startup is complete.
@@ -56,6 +59,22 @@ pub(crate) struct StrayReplicas {
     pub(crate) metadata_lock: Mutex<()>,
 }
 
+#[derive(Clone, Copy)]
+struct TrackedStray {
+    /// The index of the log directory.
+    dir: usize,
+    retention: StrayRetention,
+}
+
+/// How long a stray directory is kept.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StrayRetention {
+    /// The directory must be marked to expire.
+    Expiring,
+    /// Only the operator deletes the directory, unless an earlier process has marked it to expire.
+    Indefinite,
+}
+
 /// The metadata records that make directories on this node obsolete.
 #[derive(Default)]
 struct ReplayedRemovals {
@@ -64,27 +83,31 @@ struct ReplayedRemovals {
     /// The IDs of the topics that were deleted together with their mirror.
     set_aside_topics: BTreeSet<Uuid>,
     /// The partitions that were moved off this node, each with the last leader epoch in which it was assigned here.
-    replicas: BTreeMap<(Uuid, i32), LeaderEpoch>,
+    replicas: BTreeMap<TopicIdPartition, LeaderEpoch>,
 }
 
 impl StrayReplicas {
     pub(crate) fn new(dirs: BTreeMap<PathBuf, usize>) -> Self {
+        let mut tracked = BTreeMap::new();
+        for (path, dir) in dirs {
+            let retention = StrayRetention::Indefinite;
+            tracked.insert(path, TrackedStray { dir, retention });
+        }
+
         Self {
-            has_unchecked: AtomicBool::new(!dirs.is_empty()),
-            dirs: Mutex::new(
-                dirs.into_iter()
-                    .map(|(path, dir)| (path, (dir, false)))
-                    .collect(),
-            ),
+            has_unchecked: AtomicBool::new(!tracked.is_empty()),
+            dirs: Mutex::new(tracked),
             removals: Mutex::new(Some(ReplayedRemovals::default())),
             is_metadata_familiar: OnceLock::new(),
             metadata_lock: Mutex::new(()),
         }
     }
 
-    /// Tracks a stray directory in log directory `dir`. Unless `expires` is set, only the operator deletes it.
-    pub(crate) fn add(&self, path: PathBuf, dir: usize, expires: bool) {
-        self.dirs.lock().insert(path, (dir, expires));
+    /// Tracks a stray directory in log directory `dir`.
+    pub(crate) fn add(&self, path: PathBuf, dir: usize, retention: StrayRetention) {
+        self.dirs
+            .lock()
+            .insert(path, TrackedStray { dir, retention });
         self.has_unchecked.store(true, Ordering::Relaxed);
     }
 
@@ -107,7 +130,7 @@ impl StrayReplicas {
             .is_some_and(|removals| removals.set_aside_topics.contains(&topic))
     }
 
-    fn last_assigned_epoch(&self, partition: (Uuid, i32)) -> Option<LeaderEpoch> {
+    fn last_assigned_epoch(&self, partition: TopicIdPartition) -> Option<LeaderEpoch> {
         self.removals
             .lock()
             .as_ref()?
@@ -148,24 +171,38 @@ impl PartitionRegistry {
             removals.topics.extend(&changes.removed_topics);
             removals.set_aside_topics.extend(&changes.set_aside_topics);
 
-            let local = changes
-                .removed_replicas
-                .iter()
-                .filter(|((node, ..), _)| *node == self.node);
-            removals
-                .replicas
-                .extend(local.map(|((_, id, index), epoch)| ((*id, *index), *epoch)));
+            for (&(node, topic_id, index), &epoch) in &changes.removed_replicas {
+                if node == self.node {
+                    removals
+                        .replicas
+                        .insert(partition_key(topic_id, index), epoch);
+                }
+            }
         }
-        self.strays.is_metadata_familiar.get_or_init(|| {
-            let lifecycle = self.lifecycle.lock();
-            let is_known =
-                |id: Uuid| image.topics().by_id(id).is_some() || self.strays.is_deleted(id);
-            lifecycle.found().next().is_none()
-                || lifecycle.found().any(|(tp, found)| {
-                    self.topic_id_in(found.dir, &self.live_path(tp, found.dir))
-                        .is_some_and(is_known)
-                })
-        });
+
+        self.strays
+            .is_metadata_familiar
+            .get_or_init(|| self.is_metadata_familiar(image));
+    }
+
+    /// Returns whether the metadata knows, or has deleted, at least one of the topics that startup found on disk. Also
+    /// returns true if startup found none.
+    fn is_metadata_familiar(&self, image: &MetadataImage) -> bool {
+        let lifecycle = self.lifecycle.lock();
+        if lifecycle.found().next().is_none() {
+            return true;
+        }
+
+        for (tp, found) in lifecycle.found() {
+            let Some(id) = self.topic_id_in(found.dir, &self.live_path(tp, found.dir)) else {
+                continue;
+            };
+            if image.topics().by_id(id).is_some() || self.strays.is_deleted(id) {
+                return true;
+            }
+        }
+
+        false
     }
 
     /// At the end of startup, retires the directories that no partition has opened. `image` must be at least as new as
@@ -173,55 +210,54 @@ impl PartitionRegistry {
     pub fn retire_stray_dirs(&self, image: &MetadataImage) {
         let _not_applying = self.strays.metadata_lock.lock();
         self.has_missing_dirs.store(false, Ordering::Relaxed);
-        let twins = std::mem::take(&mut *self.duplicate_dirs.lock());
-        let unopened = self.retire_startup_states();
-        let is_unassigned = |left: &mut LeftoverFutureLog| {
-            let partition = image
-                .topics()
-                .by_name(&left.tp.topic)
-                .and_then(|topic| topic.partition(left.tp.partition.0));
-            partition.is_none_or(|partition| !partition.replicas.contains(&self.node))
-        };
-        let futures: Vec<_> = self
-            .log_dir_moves
-            .leftover_future_logs
-            .lock()
-            .extract_if(.., is_unassigned)
-            .collect();
 
-        self.drop_entries_of_deleted_topics(
-            unopened
-                .iter()
-                .chain(&twins)
-                .map(|(tp, found)| (tp, found.dir)),
-        );
+        let duplicates = std::mem::take(&mut *self.duplicate_dirs.lock());
+        let mut strays = self.retire_startup_states();
+        strays.extend(duplicates);
+        let future_logs = self.take_unassigned_future_logs(image);
+
+        self.drop_entries_of_deleted_topics(strays.iter().map(|(tp, found)| (tp, found.dir)));
 
         let mut renames = UnsyncedRenames::default();
         let mut results = Vec::new();
-        for (tp, found) in unopened.into_iter().chain(twins) {
+        for (tp, found) in strays {
             results.push(self.rename_stray(Some(image), &tp, found.dir, &mut renames));
         }
-        for left in &futures {
-            let action = self.choose_action(Some(image), &left.tp, left.dir, &left.path);
-            results.push(self.rename_stray_future(left, action));
+        for leftover in &future_logs {
+            let action =
+                self.choose_action(Some(image), &leftover.tp, leftover.dir, &leftover.path);
+            results.push(self.rename_stray_future(leftover, action));
         }
         self.finish_removals(&renames);
+
         for result in results {
             self.track_stray_or_log(result);
         }
         *self.strays.removals.lock() = None;
     }
 
+    /// Removes and returns the leftover future logs of the partitions that `image` does not assign to this node.
+    fn take_unassigned_future_logs(&self, image: &MetadataImage) -> Vec<LeftoverFutureLog> {
+        let is_unassigned = |leftover: &mut LeftoverFutureLog| {
+            let topic = image.topics().by_name(&leftover.tp.topic);
+            let partition = topic.and_then(|topic| topic.partition(leftover.tp.partition.0));
+            partition.is_none_or(|partition| !partition.replicas.contains(&self.node))
+        };
+
+        let mut leftovers = self.log_dir_moves.leftover_future_logs.lock();
+        leftovers.extract_if(.., is_unassigned).collect()
+    }
+
     /// Turns the unfinished copies of a partition that restarts empty into stray replicas. They would prevent its
     /// creation, and hold its only remaining records.
     pub(crate) fn keep_future_logs(&self, tp: &TopicPartition) {
         let mut leftovers = self.log_dir_moves.leftover_future_logs.lock();
-        let futures = Vec::from_iter(leftovers.extract_if(.., |left| left.tp == *tp));
+        let future_logs = Vec::from_iter(leftovers.extract_if(.., |leftover| leftover.tp == *tp));
         drop(leftovers);
 
-        for left in &futures {
+        for leftover in &future_logs {
             let action = StrayAction::Keep("its partition has restarted empty");
-            self.track_stray_or_log(self.rename_stray_future(left, action));
+            self.track_stray_or_log(self.rename_stray_future(leftover, action));
         }
     }
 
@@ -291,6 +327,8 @@ impl PartitionRegistry {
             .flatten()
     }
 
+    /// Decides what happens to the stray directory at `path`. It is deleted at once only if a replayed record proves it
+    /// obsolete, and is kept if the metadata looks wrong. `image` is `None` for a directory of an earlier topic.
     fn choose_action(
         &self,
         image: Option<&MetadataImage>,
@@ -311,35 +349,41 @@ impl PartitionRegistry {
         if self.strays.is_metadata_familiar.get() != Some(&true) {
             return StrayAction::Keep("the metadata knows none of the topics on this node");
         }
-        let partition = image
-            .zip(id)
-            .and_then(|(image, id)| image.topics().by_id(id)?.partition(tp.partition.0));
-        let Some(partition) = partition else {
-            return match id {
-                Some(_) => StrayAction::Keep("the metadata may have forgotten its partition"),
-                None => StrayAction::DeleteAfterRetention,
-            };
+
+        let Some(id) = id else {
+            return StrayAction::DeleteAfterRetention;
         };
-        let last_assigned = id.and_then(|id| self.strays.last_assigned_epoch((id, tp.partition.0)));
-        match LeaderEpochs::load(self.dirs[dir].dir.disk().as_ref(), path)
-            .map(|epochs| epochs.latest())
-        {
-            Ok(last) if last > Some(partition.leader_epoch) => {
-                StrayAction::Keep("it is newer than the metadata")
+        let Some(image) = image else {
+            return StrayAction::Keep(FORGOTTEN_PARTITION);
+        };
+        let topic = image.topics().by_id(id);
+        let Some(partition) = topic.and_then(|topic| topic.partition(tp.partition.0)) else {
+            return StrayAction::Keep(FORGOTTEN_PARTITION);
+        };
+
+        let last_assigned = self
+            .strays
+            .last_assigned_epoch(partition_key(id, tp.partition.0));
+        if let Ok(epochs) = LeaderEpochs::load(self.dirs[dir].dir.disk().as_ref(), path) {
+            // A directory without epochs has `None`, which is less than any epoch.
+            let last_on_disk = epochs.latest();
+            if last_on_disk > Some(partition.leader_epoch) {
+                return StrayAction::Keep("it is newer than the metadata");
             }
-            Ok(last) if last_assigned.is_some() && last <= last_assigned => {
-                StrayAction::Delete(RemovalReason::Reassigned)
+            if last_assigned.is_some() && last_on_disk <= last_assigned {
+                return StrayAction::Delete(RemovalReason::Reassigned);
             }
-            // A recovery raises the leader epochs, which hides that the directory is newer than the metadata.
-            _ if image
-                .is_some_and(|image| recoveries_before(image.provenance().offset.plus(1)) > 0) =>
-            {
-                StrayAction::Keep(
-                    "the metadata was recovered, and may have forgotten a reassignment",
-                )
-            }
-            Ok(_) | Err(_) => StrayAction::DeleteAfterRetention,
         }
+
+        // A recovery raises the leader epochs, which hides that the directory is newer than the metadata.
+        let was_recovered = recoveries_before(image.provenance().offset.plus(1)) > 0;
+        if was_recovered {
+            return StrayAction::Keep(
+                "the metadata was recovered, and may have forgotten a reassignment",
+            );
+        }
+
+        StrayAction::DeleteAfterRetention
     }
 
     fn rename_stray(
@@ -357,26 +401,28 @@ impl PartitionRegistry {
         })
     }
 
+    /// Durably replaces the `future` suffix of a leftover future log's directory with the suffix for `action`.
     fn rename_stray_future(
         &self,
-        left: &LeftoverFutureLog,
+        leftover: &LeftoverFutureLog,
         action: StrayAction,
     ) -> Result<RenamedStray, LogError> {
-        let handle = &self.dirs[left.dir];
-        let name = left.path.file_name().unwrap_or_default().to_string_lossy();
-        let path = left.path.with_file_name(format!(
-            "{}{}",
-            name.trim_end_matches("future"),
-            action.dir_suffix()
-        ));
-        handle
-            .dir
-            .disk()
-            .rename(&left.path, &path)
-            .map_err(DiskError::context("rename", &left.path))?;
+        let name = leftover
+            .path
+            .file_name()
+            .unwrap_or_default()
+            .to_string_lossy();
+        let new_name = format!("{}{}", name.trim_end_matches("future"), action.dir_suffix());
+        let path = leftover.path.with_file_name(new_name);
+
+        let handle = &self.dirs[leftover.dir];
+        let disk = handle.dir.disk();
+        disk.rename(&leftover.path, &path)
+            .map_err(DiskError::context("rename", &leftover.path))?;
         sync_names(handle)?;
+
         Ok(RenamedStray {
-            dir: left.dir,
+            dir: leftover.dir,
             path,
             action,
         })
@@ -387,25 +433,22 @@ impl PartitionRegistry {
         match action {
             StrayAction::Delete(reason) => {
                 tracing::info!(dir = %path.display(), "deleting a stray replica");
-                return self.dirs[dir].deletions.add(DelayedDeletion::for_dir(
-                    path,
-                    ReleasedFiles::default(),
-                    0,
-                    reason,
-                ));
+                self.delete_stray(path, dir, reason);
             }
             StrayAction::DeleteAfterRetention => {
                 tracing::warn!(dir = %path.display(), "found a stray replica; it is deleted after thalweg.stray.replica.retention.ms");
+                self.strays.add(path, dir, StrayRetention::Expiring);
             }
             StrayAction::Keep(reason) => {
                 tracing::error!(dir = %path.display(), reason, "found a stray replica, but the metadata may be lost or outdated; keeping it until you delete it");
+                self.strays.add(path, dir, StrayRetention::Indefinite);
             }
         }
-        self.strays.add(
-            path,
-            dir,
-            matches!(action, StrayAction::DeleteAfterRetention),
-        );
+    }
+
+    fn delete_stray(&self, path: PathBuf, dir: usize, reason: RemovalReason) {
+        let deletion = DelayedDeletion::for_dir(path, ReleasedFiles::default(), 0, reason);
+        self.dirs[dir].deletions.add(deletion);
     }
 
     /// Returns whether stray directories were found since the last call of [`PartitionRegistry::expire_strays`].
@@ -417,28 +460,33 @@ impl PartitionRegistry {
     /// negative `retention_ms` deletes none. `uptime` is how long the node has been running.
     pub fn expire_strays(&self, now: Timestamp, uptime: Duration, retention_ms: i64) {
         self.strays.has_unchecked.store(false, Ordering::Relaxed);
-        let may_delete = u64::try_from(retention_ms)
-            .is_ok_and(|ms| uptime >= MIN_UPTIME.min(Duration::from_millis(ms)));
-        let all = self.strays.dirs.lock().clone();
-        let (mut count, mut total_bytes) = (0, 0);
-        for (path, (dir, expires)) in all
-            .into_iter()
-            .filter(|(_, (dir, _))| !self.dirs[*dir].is_offline())
-        {
-            match inspect_stray(self.dirs[dir].dir.disk().as_ref(), &path, now, expires) {
+
+        let may_delete = match u64::try_from(retention_ms) {
+            Ok(retention_ms) => uptime >= MIN_UPTIME.min(Duration::from_millis(retention_ms)),
+            Err(_) => false,
+        };
+
+        let strays = self.strays.dirs.lock().clone();
+        let mut count = 0;
+        let mut total_bytes = 0;
+        for (path, TrackedStray { dir, retention }) in strays {
+            let handle = &self.dirs[dir];
+            if handle.is_offline() {
+                continue;
+            }
+
+            match inspect_stray(handle.dir.disk().as_ref(), &path, now, retention) {
                 Ok((bytes, Some(first_seen)))
                     if may_delete && now.millis_since(first_seen) >= retention_ms =>
                 {
                     tracing::info!(dir = %path.display(), bytes, retention_ms, "deleting a stray replica after its retention time");
                     self.strays.dirs.lock().remove(&path);
-                    self.dirs[dir].deletions.add(DelayedDeletion::for_dir(
-                        path,
-                        ReleasedFiles::default(),
-                        0,
-                        RemovalReason::StrayExpired,
-                    ));
+                    self.delete_stray(path, dir, RemovalReason::StrayExpired);
                 }
-                Ok((bytes, _)) => (count, total_bytes) = (count + 1, total_bytes + bytes),
+                Ok((bytes, _)) => {
+                    count += 1;
+                    total_bytes += bytes;
+                }
                 // The operator has removed the directory.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
                     self.strays.dirs.lock().remove(&path);
@@ -449,6 +497,7 @@ impl PartitionRegistry {
                 }
             }
         }
+
         let metrics = self.preloader.metrics();
         metrics.stray_replicas.set(count);
         metrics
@@ -458,31 +507,41 @@ impl PartitionRegistry {
 }
 
 /// Returns the size in bytes of a stray directory, and the time at which it was first seen. The time is `None` if the
-/// directory must be kept. If `expires` is set, marks the directory to expire.
+/// directory must be kept. Marks the directory to expire if `retention` requires that.
 fn inspect_stray(
     disk: &dyn Disk,
     path: &Path,
     now: Timestamp,
-    expires: bool,
+    retention: StrayRetention,
 ) -> io::Result<(u64, Option<Timestamp>)> {
     let entries = disk.list_entries(path)?;
     let bytes = entries.iter().map(|entry| entry.len).sum();
     if entries.iter().any(|entry| entry.name == KEEP_FILE) {
         return Ok((bytes, None));
     }
+
     // The name makes the file invalid if the operator restores the directory and it later becomes a stray again.
-    let (file, name) = (
-        path.join(FIRST_SEEN_FILE),
-        path.file_name().unwrap_or_default().to_string_lossy(),
-    );
-    let text = String::from_utf8_lossy(&disk.read(&file)?.unwrap_or_default()).into_owned();
-    let recorded = text
-        .strip_prefix(&*name)
-        .and_then(|rest| rest.strip_suffix('\n')?.trim().parse().ok());
-    if recorded.is_none() && expires {
-        // The file is not synced. If a crash loses it, the directory is kept.
-        disk.open(&file, OpenMode::Truncate)?
-            .write_all_at(&[format!("{name} {}\n", now.0).as_bytes()], 0)?;
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let marker_path = path.join(FIRST_SEEN_FILE);
+    let marker = disk.read(&marker_path)?.unwrap_or_default();
+    if let Some(first_seen) = parse_first_seen(&marker, &name) {
+        return Ok((bytes, Some(first_seen)));
     }
-    Ok((bytes, recorded.map(Timestamp).or(expires.then_some(now))))
+
+    if retention == StrayRetention::Indefinite {
+        return Ok((bytes, None));
+    }
+
+    // The file is not synced. If a crash loses it, the directory is kept.
+    let marker = format!("{name} {}\n", now.0);
+    disk.open(&marker_path, OpenMode::Truncate)?
+        .write_all_at(&[marker.as_bytes()], 0)?;
+    Ok((bytes, Some(now)))
+}
+
+/// Parses a [`FIRST_SEEN_FILE`]. Returns `None` if it is incomplete, or was not written for the directory `dir_name`.
+fn parse_first_seen(contents: &[u8], dir_name: &str) -> Option<Timestamp> {
+    let text = String::from_utf8_lossy(contents);
+    let time = text.strip_prefix(dir_name)?.strip_suffix('\n')?;
+    time.trim().parse().ok().map(Timestamp)
 }

@@ -67,9 +67,11 @@ pub fn prepare_restart(
 ) -> Result<(), ApiError> {
     let (_, names) = prepare(partition, epoch, TruncationTarget::Restart(Offset::ZERO))?;
     let dir = partition.log_dir_index();
-    names
-        .into_iter()
-        .try_for_each(|name| write_offset_checkpoint(manager, dir, name).map_err(checkpoint_error))
+
+    for name in names {
+        write_offset_checkpoint(manager, dir, name).map_err(checkpoint_error)?;
+    }
+    Ok(())
 }
 
 /// Writes the recovery point checkpoint of a partition's log directory.
@@ -115,13 +117,20 @@ pub(crate) fn truncate_with(
 ) -> Vec<Result<(), ApiError>> {
     let prepared: Vec<Step<Offset>> = truncations
         .iter()
-        .map(|one| prepare(&one.partition, one.leader_epoch, one.target))
+        .map(|truncation| {
+            prepare(
+                &truncation.partition,
+                truncation.leader_epoch,
+                truncation.target,
+            )
+        })
         .collect();
     let offsets = write_checkpoints(truncations, prepared, write);
+
     let truncated: Vec<Step<()>> = truncations
         .iter()
         .zip(offsets)
-        .map(|(one, offset)| truncate(one, offset?, write))
+        .map(|(truncation, offset)| truncate(truncation, offset?, write))
         .collect();
     write_checkpoints(truncations, truncated, write)
 }
@@ -129,32 +138,34 @@ pub(crate) fn truncate_with(
 /// Lowers a log's recovery point, and returns the offset to truncate to.
 fn prepare(partition: &Partition, epoch: LeaderEpoch, target: TruncationTarget) -> Step<Offset> {
     // The checkpoint has no recovery point to lower for a log that has never had a record, such as a new replica.
-    let mut names = if partition.log_end() > Offset::ZERO {
-        vec![RECOVERY_POINT_CHECKPOINT_FILE]
-    } else {
-        Vec::new()
-    };
-    match target {
-        TruncationTarget::Divergence(shared, end) => {
-            Ok((partition.prepare_truncation(epoch, (shared, end))?, names))
+    let mut names = Vec::new();
+    if partition.log_end() > Offset::ZERO {
+        names.push(RECOVERY_POINT_CHECKPOINT_FILE);
+    }
+
+    let offset = match target {
+        TruncationTarget::Divergence(shared_epoch, end) => {
+            partition.prepare_truncation(epoch, (shared_epoch, end))?
         }
-        TruncationTarget::Rollback(end) => Ok((
-            partition.prepare_truncation(epoch, (LeaderEpoch::NONE, end))?,
-            names,
-        )),
+        TruncationTarget::Rollback(end) => {
+            partition.prepare_truncation(epoch, (LeaderEpoch::NONE, end))?
+        }
         TruncationTarget::Restart(start) => {
             partition.prepare_truncation(epoch, (LeaderEpoch::NONE, Offset::ZERO))?;
+
             // A stale cleaner offset would mark the records that are replicated next as compacted after a restart.
-            names.extend(
-                partition
-                    .reset_cleaner_offset()
-                    .then_some(CLEANER_CHECKPOINT_FILE),
-            );
-            Ok((start, names))
+            let was_cleaned = partition.reset_cleaner_offset();
+            if was_cleaned {
+                names.push(CLEANER_CHECKPOINT_FILE);
+            }
+            start
         }
-    }
+    };
+
+    Ok((offset, names))
 }
 
+/// Truncates a prepared log to `offset`, and returns the checkpoints that must be written afterward.
 fn truncate(truncation: &Truncation, offset: Offset, write: CheckpointWriter<'_>) -> Step<()> {
     let Truncation {
         partition,
@@ -162,28 +173,24 @@ fn truncate(truncation: &Truncation, offset: Offset, write: CheckpointWriter<'_>
         target,
     } = truncation;
     let before = partition.checkpoints();
+
     // Compaction may have removed records in favor of those that a failback discards, or whose transaction it reopens.
     // Only a new copy brings them back.
     let compacted_end = partition.cleaner_offset_before_failback(*leader_epoch, offset);
-    let restart = || {
-        let restart = Truncation {
-            target: TruncationTarget::Restart(Offset::ZERO),
-            ..truncation.clone()
-        };
-        truncate_with(&[restart], write)
-            .remove(0)
-            .map(|()| ((), Vec::new()))
-    };
+
     match target {
-        TruncationTarget::Divergence(..) if offset < compacted_end => return restart(),
         TruncationTarget::Divergence(..) => {
+            if offset < compacted_end {
+                return restart_from_zero(truncation, write);
+            }
             partition.truncate_to(*leader_epoch, offset)?;
-            if partition
+
+            let reopens_compacted_transaction = partition
                 .open_transactions()
                 .iter()
-                .any(|open| open.first_offset < compacted_end.0)
-            {
-                return restart();
+                .any(|open| open.first_offset < compacted_end.0);
+            if reopens_compacted_transaction {
+                return restart_from_zero(truncation, write);
             }
         }
         TruncationTarget::Rollback(_) => partition.truncate_to(*leader_epoch, offset)?,
@@ -191,6 +198,7 @@ fn truncate(truncation: &Truncation, offset: Offset, write: CheckpointWriter<'_>
             partition.truncate_fully_and_start_at(*leader_epoch, offset)?
         }
     }
+
     let after = partition.checkpoints();
     if after.log_start < before.log_start {
         // This checkpoint cannot wait for the rest of the batch. The replica could be elected in the meantime, and a
@@ -203,9 +211,25 @@ fn truncate(truncation: &Truncation, offset: Offset, write: CheckpointWriter<'_>
     if after.log_start > before.log_start && partition.is_tiered() {
         names.push(LOG_START);
     }
-    names.extend((after.high_watermark < before.high_watermark).then_some(HIGH_WATERMARK));
-    names.extend((after.cleaner_offset < before.cleaner_offset).then_some(CLEANER_CHECKPOINT_FILE));
+    if after.high_watermark < before.high_watermark {
+        names.push(HIGH_WATERMARK);
+    }
+    if after.cleaner_offset < before.cleaner_offset {
+        names.push(CLEANER_CHECKPOINT_FILE);
+    }
+
     Ok(((), names))
+}
+
+/// Removes all records of a log instead of truncating it, and writes the checkpoints for that immediately.
+fn restart_from_zero(truncation: &Truncation, write: CheckpointWriter<'_>) -> Step<()> {
+    let restart = Truncation {
+        target: TruncationTarget::Restart(Offset::ZERO),
+        ..truncation.clone()
+    };
+    truncate_with(&[restart], write).remove(0)?;
+
+    Ok(((), Vec::new()))
 }
 
 /// Writes each checkpoint that `steps` need once, and fails the steps whose checkpoint could not be written.
@@ -215,17 +239,23 @@ fn write_checkpoints<T>(
     write: CheckpointWriter<'_>,
 ) -> Vec<Result<T, ApiError>> {
     let mut written: BTreeMap<(usize, &str), Result<(), ApiError>> = BTreeMap::new();
-    let finish = |(one, step): (&Truncation, Step<T>)| -> Result<T, ApiError> {
-        let ((value, names), dir) = (step?, one.partition.log_dir_index());
+
+    let finish_step = |(truncation, step): (&Truncation, Step<T>)| -> Result<T, ApiError> {
+        let (value, names) = step?;
+        let dir = truncation.partition.log_dir_index();
+
         for name in names {
-            written
+            let result = written
                 .entry((dir, name))
-                .or_insert_with(|| write(dir, name).map_err(checkpoint_error))
-                .clone()?;
+                .or_insert_with(|| write(dir, name).map_err(checkpoint_error));
+            if let Err(error) = result {
+                return Err(error.clone());
+            }
         }
         Ok(value)
     };
-    truncations.iter().zip(steps).map(finish).collect()
+
+    truncations.iter().zip(steps).map(finish_step).collect()
 }
 
 fn checkpoint_error(error: DiskError) -> ApiError {

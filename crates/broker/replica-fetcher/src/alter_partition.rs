@@ -1,9 +1,9 @@
 //! Sends ISR changes to the controller (AlterPartition), batching the partitions that need one.
 
-use super::PartitionKey;
 use crate::ReplicationContext;
 use metadata::MetadataImage;
 use parking_lot::Mutex;
+use partition::keys::partition_key;
 use partition::partition::Partition;
 use protocol::messages::alter_partition_request::{
     AlterPartitionRequest, BrokerState, PartitionData, TopicData,
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::Notify;
 use tokio::time::Duration;
-use types::{ErrorCode, MonotonicTime};
+use types::{ErrorCode, MonotonicTime, NodeId, TopicIdPartition, Uuid};
 
 /// The AlterPartition version to send. This version includes each replica's broker epoch (KIP-903).
 const ALTER_PARTITION_VERSION: i16 = 3;
@@ -26,7 +26,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// whole, so a broker that rejoins many ISRs must not delay votes and heartbeats, or outlast [`REQUEST_TIMEOUT`].
 const MAX_PARTITIONS_PER_REQUEST: usize = 5_000;
 
-type PendingIsrChanges = BTreeMap<PartitionKey, (Arc<Partition>, IsrProposal)>;
+type PendingIsrChanges = BTreeMap<TopicIdPartition, (Arc<Partition>, IsrProposal)>;
 
 /// The ISR changes waiting to be sent to the controller. There is at most one per partition, because a partition's next
 /// change depends on the outcome of the previous one.
@@ -40,7 +40,7 @@ impl AlterPartitionQueue {
     /// Queues an ISR change for the partition, if one is due. Returns whether it did.
     pub fn maybe_propose(
         &self,
-        key: PartitionKey,
+        (topic_id, index): (Uuid, i32),
         partition: &Arc<Partition>,
         image: &MetadataImage,
         now: MonotonicTime,
@@ -49,6 +49,8 @@ impl AlterPartitionQueue {
         let Some(proposal) = partition.isr_proposal(now, lag_max_ms, image) else {
             return false;
         };
+
+        let key = partition_key(topic_id, index);
         self.enqueue([(key, (Arc::clone(partition), proposal))]);
         self.pending_notify.notify_one();
         true
@@ -58,15 +60,16 @@ impl AlterPartitionQueue {
     /// epoch than the one already queued for its partition.
     fn enqueue(
         &self,
-        proposals: impl IntoIterator<Item = (PartitionKey, (Arc<Partition>, IsrProposal))>,
+        proposals: impl IntoIterator<Item = (TopicIdPartition, (Arc<Partition>, IsrProposal))>,
     ) {
-        let mut waiting = self.proposals.lock();
-        for (key, proposal) in proposals {
-            if waiting
+        let mut queued = self.proposals.lock();
+
+        for (key, (partition, proposal)) in proposals {
+            let is_newer = queued
                 .get(&key)
-                .is_none_or(|(_, known)| known.partition_epoch < proposal.1.partition_epoch)
-            {
-                waiting.insert(key, proposal);
+                .is_none_or(|(_, older)| older.partition_epoch < proposal.partition_epoch);
+            if is_newer {
+                queued.insert(key, (partition, proposal));
             }
         }
     }
@@ -75,95 +78,105 @@ impl AlterPartitionQueue {
 /// Sends queued ISR changes to the controller. Runs until the future is dropped.
 pub(super) async fn run(deps: Arc<ReplicationContext>) {
     let _panic_guard = deps.context.halt.panic_guard("the ISR change sender");
-    let in_sync = &deps.replicas.alter_partition_queue;
+    let queue = &deps.replicas.alter_partition_queue;
+
     loop {
-        let proposals = take_first(&mut *in_sync.proposals.lock(), MAX_PARTITIONS_PER_REQUEST);
+        let proposals = take_first(&mut *queue.proposals.lock(), MAX_PARTITIONS_PER_REQUEST);
         if proposals.is_empty() {
-            in_sync.pending_notify.notified().await;
+            queue.pending_notify.notified().await;
             continue;
         }
-        match deps
-            .context
-            .controller
-            .send_request(
-                ALTER_PARTITION_VERSION,
-                &build_request(&deps, &proposals),
-                REQUEST_TIMEOUT,
-            )
-            .await
-        {
+
+        let request = build_request(&deps, &proposals);
+        let controller = &deps.context.controller;
+        let sent = controller
+            .send_request(ALTER_PARTITION_VERSION, &request, REQUEST_TIMEOUT)
+            .await;
+
+        let error = match sent {
             Ok(response) if response.error_code == ErrorCode::None.code() => {
-                handle_response(&proposals, &response)
+                handle_response(&proposals, &response);
+                continue;
             }
-            failed => {
-                let error = match failed {
-                    Ok(response) => error_name(response.error_code).to_owned(),
-                    Err(error) => error.to_string(),
-                };
-                tracing::warn!(%error, "failed to send ISR changes to the controller; retrying");
-                // It is unknown whether the controller applied these ISR changes. Send them again to find out.
-                in_sync.enqueue(proposals);
-                tokio::time::sleep(RETRY_BACKOFF).await;
-            }
-        }
+            Ok(response) => error_name(response.error_code).to_owned(),
+            Err(error) => error.to_string(),
+        };
+        tracing::warn!(%error, "failed to send ISR changes to the controller; retrying");
+
+        // It is unknown whether the controller applied these ISR changes. Send them again to find out.
+        queue.enqueue(proposals);
+        tokio::time::sleep(RETRY_BACKOFF).await;
     }
 }
 
 /// Removes and returns up to `count` entries with the lowest keys.
-fn take_first<V>(all: &mut BTreeMap<PartitionKey, V>, count: usize) -> BTreeMap<PartitionKey, V> {
-    let first_left = all.keys().nth(count).copied();
-    let left = first_left
-        .map(|key| all.split_off(&key))
-        .unwrap_or_default();
-    std::mem::replace(all, left)
+fn take_first<V>(
+    all: &mut BTreeMap<TopicIdPartition, V>,
+    count: usize,
+) -> BTreeMap<TopicIdPartition, V> {
+    let remaining = match all.keys().nth(count).copied() {
+        Some(first_remaining) => all.split_off(&first_remaining),
+        None => BTreeMap::new(),
+    };
+    std::mem::replace(all, remaining)
 }
 
+/// Builds the request for `proposals`, grouped by topic.
 fn build_request(
     deps: &ReplicationContext,
     proposals: &PendingIsrChanges,
 ) -> AlterPartitionRequest {
     let broker_epoch = deps.context.epoch.load(Ordering::Acquire);
-    let state = |broker_id: i32, broker_epoch: i64| BrokerState {
-        broker_id,
-        broker_epoch,
-        ..BrokerState::default()
-    };
+
     let mut topics: Vec<TopicData> = Vec::new();
-    for ((topic_id, index), (_, proposal)) in proposals {
-        let followers = proposal
-            .followers
-            .iter()
-            .map(|follower| state(follower.node.0, follower.broker_epoch.0));
-        let mut isr: Vec<BrokerState> = followers
-            .chain([state(deps.context.node_id.0, broker_epoch)])
-            .collect();
-        isr.sort_by_key(|state| state.broker_id);
+    for (key, (_, proposal)) in proposals {
         let data = PartitionData {
-            partition_index: *index,
+            partition_index: key.partition.0,
             leader_epoch: proposal.leader_epoch.0,
-            new_isr_with_epochs: isr,
+            new_isr_with_epochs: proposed_isr(proposal, deps.context.node_id, broker_epoch),
             partition_epoch: proposal.partition_epoch,
             ..PartitionData::default()
         };
-        match topics
-            .last_mut()
-            .filter(|topic| topic.topic_id == *topic_id)
-        {
-            Some(topic) => topic.partitions.push(data),
-            None => {
-                topics.push(TopicData {
-                    topic_id: *topic_id,
-                    partitions: vec![data],
-                    ..TopicData::default()
-                });
-            }
+
+        match topics.last_mut() {
+            Some(topic) if topic.topic_id == key.topic_id => topic.partitions.push(data),
+            Some(_) | None => topics.push(TopicData {
+                topic_id: key.topic_id,
+                partitions: vec![data],
+                ..TopicData::default()
+            }),
         }
     }
+
     AlterPartitionRequest {
         broker_id: deps.context.node_id.0,
         broker_epoch,
         topics,
         ..AlterPartitionRequest::default()
+    }
+}
+
+/// Returns the followers of a proposal and their leader, ordered by broker ID.
+fn proposed_isr(
+    proposal: &IsrProposal,
+    leader: NodeId,
+    leader_broker_epoch: i64,
+) -> Vec<BrokerState> {
+    let mut isr = Vec::new();
+    for follower in &proposal.followers {
+        isr.push(broker_state(follower.node, follower.broker_epoch.0));
+    }
+    isr.push(broker_state(leader, leader_broker_epoch));
+
+    isr.sort_by_key(|state| state.broker_id);
+    isr
+}
+
+fn broker_state(node: NodeId, broker_epoch: i64) -> BrokerState {
+    BrokerState {
+        broker_id: node.0,
+        broker_epoch,
+        ..BrokerState::default()
     }
 }
 
@@ -174,20 +187,19 @@ fn build_request(
 fn handle_response(proposals: &PendingIsrChanges, response: &AlterPartitionResponse) {
     for topic in &response.topics {
         for result in &topic.partitions {
-            let code = ErrorCode::from_code(result.error_code);
-            let is_rejected = matches!(
-                code,
-                Some(ErrorCode::IneligibleReplica | ErrorCode::InvalidRequest)
-            );
-            if let Some((partition, proposal)) = proposals
-                .get(&(topic.topic_id, result.partition_index))
-                .filter(|_| is_rejected)
-            {
-                partition.on_isr_rejected(proposal);
-                // INELIGIBLE_REPLICA is expected while a follower's broker is being fenced or unfenced.
-                if code == Some(ErrorCode::InvalidRequest) {
+            let key = partition_key(topic.topic_id, result.partition_index);
+            let Some((partition, proposal)) = proposals.get(&key) else {
+                continue;
+            };
+
+            match ErrorCode::from_code(result.error_code) {
+                // This error is expected while a follower's broker is being fenced or unfenced.
+                Some(ErrorCode::IneligibleReplica) => partition.on_isr_rejected(proposal),
+                Some(ErrorCode::InvalidRequest) => {
+                    partition.on_isr_rejected(proposal);
                     tracing::warn!(partition = %partition.tp, "the controller rejected an ISR change as invalid");
                 }
+                _ => {}
             }
         }
     }
@@ -201,13 +213,15 @@ fn error_name(code: i16) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use super::take_first;
+    use super::{partition_key, take_first};
     use std::collections::BTreeMap;
     use types::Uuid;
 
     #[test]
     fn isr_changes_are_split_into_bounded_requests() {
-        let mut all: BTreeMap<_, i32> = (0..5).map(|index| ((Uuid(7), index), index)).collect();
+        let mut all: BTreeMap<_, i32> = (0..5)
+            .map(|index| (partition_key(Uuid(7), index), index))
+            .collect();
         let requests: Vec<Vec<i32>> = (0..4)
             .map(|_| take_first(&mut all, 2).into_values().collect())
             .collect();

@@ -86,9 +86,13 @@ pub(super) fn exceeds_unsynced_limit<'a>(
     response_bytes: usize,
     mut committers: impl Iterator<Item = &'a Committer>,
 ) -> bool {
-    (unsynced_bytes > 0 && unsynced_bytes + response_bytes > MAX_UNSYNCED_BYTES)
-        || (unsynced_bytes > MAX_UNSYNCED_BYTES_UNDER_LOAD
-            && committers.any(Committer::has_waiters))
+    let would_exceed_limit =
+        unsynced_bytes > 0 && unsynced_bytes + response_bytes > MAX_UNSYNCED_BYTES;
+    if would_exceed_limit {
+        return true;
+    }
+
+    unsynced_bytes > MAX_UNSYNCED_BYTES_UNDER_LOAD && committers.any(Committer::has_waiters)
 }
 
 /// Waits until `partitions` have nothing left to sync.
@@ -98,45 +102,57 @@ pub(super) async fn wait_until_synced(
     syncs: FollowerSyncMode,
 ) {
     let signal = Arc::new(WakeupSignal::default());
+
     loop {
         let mut group = CommitGroup::default();
         signal.wake_after_notifications(partitions.len());
-        let mut waits = 0;
+
+        let mut has_unsynced = false;
         for partition in partitions {
-            match partition.watch_for_sync(&signal, &mut group) {
-                true => waits += 1,
-                false => signal.notify_one(),
+            let is_unsynced = partition.watch_for_sync(&signal, &mut group);
+            if is_unsynced {
+                has_unsynced = true;
+            } else {
+                signal.notify_one();
             }
         }
-        if waits == 0 {
+        if !has_unsynced {
             return;
         }
-        match &deps.replica_manager.log_dirs[..] {
-            [handle] if syncs == FollowerSyncMode::FetcherOrCommitters => {
-                let sync = |tickets: &[PendingLogSync]| {
-                    sync_group_commit(
-                        handle,
-                        &deps.context.metrics,
-                        deps.context.clock.as_ref(),
-                        tickets,
-                    )
-                };
-                handle
-                    .committer
-                    .commit_inline(group.into_partitions(), &sync, &|error| {
-                        handle.set_offline(error)
-                    });
-            }
-            _ => drop(group),
-        }
+
+        start_commit(deps, group, syncs);
+
         let notified = tokio::time::timeout(COMMIT_WAIT_TIMEOUT, signal.notified()).await;
-        partitions
-            .iter()
-            .for_each(|partition| partition.unwatch(&signal));
+        for partition in partitions {
+            partition.unwatch(&signal);
+        }
         if notified.is_err() {
             tracing::warn!("flushing replicated records to disk is taking more than 5 s");
         }
     }
+}
+
+/// Syncs `group` on this thread if `syncs` allows it and the node has only one log directory. Otherwise leaves the sync
+/// to the disk sync threads.
+fn start_commit(deps: &ReplicationContext, group: CommitGroup, syncs: FollowerSyncMode) {
+    let handle = match &deps.replica_manager.log_dirs[..] {
+        [handle] if syncs == FollowerSyncMode::FetcherOrCommitters => handle,
+        _ => {
+            // Dropping the group requests the sync.
+            drop(group);
+            return;
+        }
+    };
+
+    let context = &deps.context;
+    let sync = |tickets: &[PendingLogSync]| {
+        sync_group_commit(handle, &context.metrics, context.clock.as_ref(), tickets)
+    };
+    handle
+        .committer
+        .commit_inline(group.into_partitions(), &sync, &|error| {
+            handle.set_offline(error)
+        });
 }
 
 #[cfg(test)]

@@ -25,13 +25,15 @@ mod problems;
 mod read_ahead;
 mod remote_restart;
 mod requests;
+mod session_updates;
 mod truncate;
 
 use super::disk_sync::{FetcherCommitState, FollowerSyncMode};
-use super::{PartitionKey, ReplicationRole, disk_sync};
+use super::{ReplicationRole, disk_sync};
 use crate::ReplicationContext;
 use crate::mailbox::{FetcherMailbox, PartitionChanges};
 use network::{PeerAddress, PeerError, PeerTransport, PendingResponse};
+use partition::keys::partition_key;
 use partition::partition::{FetchPosition, Partition};
 use partition::truncation::{Truncation, TruncationTarget};
 use protocol::custom_tagged_fields::FETCH_PURPOSE_TAG;
@@ -51,7 +53,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use tokio::time::{Duration, Instant};
-use types::{ApiError, ErrorCode, LeaderEpoch, NodeId, Offset};
+use types::{ApiError, ErrorCode, LeaderEpoch, NodeId, Offset, TopicIdPartition};
 
 /// The Fetch version used between nodes of the same release.
 const FETCH_VERSION: i16 = 18;
@@ -67,10 +69,6 @@ const MAX_THROTTLE_DELAY: Duration = Duration::from_secs(1);
 const DISK_FULL_BACKOFF: Duration = Duration::from_secs(1);
 /// The size of a response from which the next fetch is pipelined, unless `replica.fetch.max.bytes` is smaller.
 const PIPELINING_MIN_BYTES: usize = 256 << 10;
-/// The number of partitions that one request may add to a session. The leader reads them all without yielding.
-const MAX_ADDED_PARTITIONS: usize = 10_000;
-/// The number of partitions that a Thalweg leader accepts in one request.
-const MAX_LISTED_PARTITIONS: usize = 200_000;
 
 /// The fetcher's view of its fetch session.
 #[derive(Default)]
@@ -140,8 +138,13 @@ enum FetchError {
     Rejected(ErrorCode),
 }
 
-/// A partition's outcome, and the leader epoch in which it was fetched.
-type PartitionOutcome = (PartitionKey, LeaderEpoch, FetchOutcome);
+/// The outcome of a fetch for one partition.
+struct PartitionOutcome {
+    key: TopicIdPartition,
+    /// The leader epoch in which the partition was fetched.
+    leader_epoch: LeaderEpoch,
+    outcome: FetchOutcome,
+}
 
 pub(super) struct Fetcher {
     deps: Arc<ReplicationContext>,
@@ -151,21 +154,21 @@ pub(super) struct Fetcher {
     acknowledgements: Arc<dyn PeerTransport>,
     mailbox: Arc<FetcherMailbox>,
     commit_state: Rc<FetcherCommitState>,
-    partitions: BTreeMap<PartitionKey, PartitionFetchState>,
+    partitions: BTreeMap<TopicIdPartition, PartitionFetchState>,
     /// The partitions whose fetch position may differ from the one stored in the fetch session.
-    changed_partitions: BTreeSet<PartitionKey>,
+    changed_partitions: BTreeSet<TopicIdPartition>,
     /// The partitions that are still in the session but are no longer fetched.
-    forgotten_partitions: BTreeSet<PartitionKey>,
+    forgotten_partitions: BTreeSet<TopicIdPartition>,
     /// The partitions whose position in the session acknowledges nothing, because a pipelined fetch listed them last.
-    pipelined_partitions: BTreeSet<PartitionKey>,
+    pipelined_partitions: BTreeSet<TopicIdPartition>,
     /// The partitions that wait for a log start offset checkpoint, and whether each may need another one after it.
-    awaited_checkpoints: BTreeMap<PartitionKey, bool>,
+    awaited_checkpoints: BTreeMap<TopicIdPartition, bool>,
     /// When the current series of pipelined fetches started.
     pipelining_since: Option<Instant>,
     session: SessionState,
     /// The order of the partitions while the leader denies a session. Within a session, the leader rotates them.
-    rotation: FetchRotation<PartitionKey>,
-    /// Whether the last request left out partitions because of [`MAX_ADDED_PARTITIONS`].
+    rotation: FetchRotation<TopicIdPartition>,
+    /// Whether the last request left out partitions, because one request may add only so many to the session.
     has_more_to_add: bool,
     /// How long the latest large response took, if there was one since the last ordinary fetch was sent.
     large_response_time: Option<Duration>,
@@ -194,11 +197,10 @@ impl Fetcher {
         mailbox: Arc<FetcherMailbox>,
         commit_state: Rc<FetcherCommitState>,
     ) -> Self {
-        let (partitions, changed_partitions, forgotten_partitions, pipelined_partitions) =
-            Default::default();
         let number = |name: &str| deps.context.config.get_i64(name);
         let duration = |name: &str| Duration::from_millis(number(name).max(1).unsigned_abs());
         let bytes = |name: &str| usize::try_from(number(name)).unwrap_or(0);
+
         Self {
             request_timeout: duration("replica.socket.timeout.ms"),
             max_backoff: duration("replica.fetch.backoff.ms"),
@@ -218,10 +220,10 @@ impl Fetcher {
             acknowledgements,
             mailbox,
             commit_state,
-            partitions,
-            changed_partitions,
-            forgotten_partitions,
-            pipelined_partitions,
+            partitions: BTreeMap::new(),
+            changed_partitions: BTreeSet::new(),
+            forgotten_partitions: BTreeSet::new(),
+            pipelined_partitions: BTreeSet::new(),
             awaited_checkpoints: BTreeMap::new(),
             pipelining_since: None,
             session: SessionState::default(),
@@ -237,60 +239,79 @@ impl Fetcher {
     pub(super) async fn run(mut self) -> PartitionChanges {
         let deps = Arc::clone(&self.deps);
         let _panic_guard = deps.context.halt.panic_guard("a replica fetcher");
+
         while !self.mailbox.is_stopping() {
             self.apply_changes();
             self.apply_checkpoints();
             self.finish_remote_restarts();
+
             let mode = self.next_mode();
             if mode.purpose == FetchPurpose::Standard {
                 self.changed_partitions.extend(&self.pipelined_partitions);
                 self.wait_for_commits().await;
             }
+
             let to_fetch = self.session_updates(mode.purpose);
-            if to_fetch.is_empty()
-                && !self
-                    .partitions
-                    .values()
-                    .any(|followed| followed.session_position.is_some())
-            {
+            if to_fetch.is_empty() && !self.has_partitions_in_session() {
                 self.mailbox.wait(self.next_resume_time()).await;
-                continue;
-            }
-            let paused: Vec<_> = to_fetch
-                .iter()
-                .map(|(key, _)| *key)
-                .filter(|key| self.is_out_of_space(*key))
-                .collect();
-            if let Err(error) = self.fetch_once(&to_fetch, mode).await {
-                self.on_fetch_error(error);
-                self.reset_session();
-                tokio::time::sleep(self.max_backoff).await;
-            }
-            for key in paused {
-                self.changed_partitions.insert(key);
-                self.pause(key, DISK_FULL_BACKOFF);
+            } else {
+                self.fetch_or_back_off(&to_fetch, mode).await;
             }
         }
+
         self.partitions
             .into_iter()
             .map(|(key, followed)| (key, Some(followed.partition)))
             .collect()
     }
 
+    fn has_partitions_in_session(&self) -> bool {
+        self.partitions
+            .values()
+            .any(|followed| followed.session_position.is_some())
+    }
+
+    /// Runs one fetch. If it fails as a whole, resets the session and backs off. The partitions that lacked disk space
+    /// before the fetch are paused again afterward.
+    async fn fetch_or_back_off(
+        &mut self,
+        to_fetch: &[(TopicIdPartition, FetchPosition)],
+        mode: FetchMode,
+    ) {
+        let out_of_space: Vec<_> = to_fetch
+            .iter()
+            .map(|(key, _)| *key)
+            .filter(|key| self.is_out_of_space(*key))
+            .collect();
+
+        if let Err(error) = self.fetch_once(to_fetch, mode).await {
+            self.on_fetch_error(error);
+            self.reset_session();
+            tokio::time::sleep(self.max_backoff).await;
+        }
+
+        for key in out_of_space {
+            self.changed_partitions.insert(key);
+            self.pause(key, DISK_FULL_BACKOFF);
+        }
+    }
+
     /// Decides whether the next fetch is pipelined or reads ahead. Both pay off only after a large response.
     fn next_mode(&mut self) -> FetchMode {
         let is_incremental = self.session.epoch != 0;
-        let Some(elapsed) = self.large_response_time.take().filter(|_| is_incremental) else {
-            self.pipelining_since = None;
-            return FetchMode::STANDARD;
-        };
+        let large_response_time = self.large_response_time.take();
 
-        FetchMode {
-            purpose: self.purpose_after_large_response(),
-            read_ahead: self
-                .should_read_ahead(elapsed)
-                .then_some(ReadAheadStep::First),
+        if is_incremental && let Some(elapsed) = large_response_time {
+            let purpose = self.purpose_after_large_response();
+            let reads_ahead = self.should_read_ahead(elapsed);
+            return FetchMode {
+                purpose,
+                read_ahead: reads_ahead.then_some(ReadAheadStep::First),
+            };
         }
+
+        self.pipelining_since = None;
+        FetchMode::STANDARD
     }
 
     /// Decides whether to pipeline the next fetch. A standard fetch follows at least once per
@@ -314,34 +335,35 @@ impl Fetcher {
         FetchPurpose::Standard
     }
 
-    fn is_out_of_space(&self, key: PartitionKey) -> bool {
+    fn is_out_of_space(&self, key: TopicIdPartition) -> bool {
         self.partitions
             .get(&key)
             .is_some_and(|followed| followed.partition.pause_reason().is_some())
     }
 
+    /// Adds, resets or removes the partitions that the mailbox lists.
     fn apply_changes(&mut self) {
         for (key, partition) in self.mailbox.take_changes() {
-            let before = self.partitions.remove(&key);
-            let session_position = before.and_then(|before| before.session_position);
-            match partition {
-                Some(partition) => {
-                    self.partitions.insert(
-                        key,
-                        PartitionFetchState {
-                            partition,
-                            session_position,
-                            paused_until: None,
-                            backoff: INITIAL_BACKOFF,
-                            corrupt_offset: None,
-                            pending_restart: None,
-                        },
-                    );
-                    self.changed_partitions.insert(key);
+            let previous = self.partitions.remove(&key);
+            let session_position = previous.and_then(|followed| followed.session_position);
+
+            let Some(partition) = partition else {
+                if session_position.is_some() {
+                    self.forgotten_partitions.insert(key);
                 }
-                None if session_position.is_some() => drop(self.forgotten_partitions.insert(key)),
-                None => {}
-            }
+                continue;
+            };
+
+            let followed = PartitionFetchState {
+                partition,
+                session_position,
+                paused_until: None,
+                backoff: INITIAL_BACKOFF,
+                corrupt_offset: None,
+                pending_restart: None,
+            };
+            self.partitions.insert(key, followed);
+            self.changed_partitions.insert(key);
         }
     }
 
@@ -360,22 +382,23 @@ impl Fetcher {
     /// Returns the partitions among `keys` that must be synced before a fetch can acknowledge their whole log.
     fn unsynced_partitions<'k>(
         &self,
-        keys: impl Iterator<Item = &'k PartitionKey>,
+        keys: impl Iterator<Item = &'k TopicIdPartition>,
     ) -> Vec<Arc<Partition>> {
-        let partitions = keys
-            .filter_map(|key| self.partitions.get(key))
-            .map(|followed| &followed.partition);
-        let is_unsynced = |partition: &&Arc<Partition>| {
-            partition
-                .fetch_position()
-                .is_some_and(|position| position.next < position.log_end)
-        };
-        partitions.filter(is_unsynced).cloned().collect()
+        let mut unsynced = Vec::new();
+        for followed in keys.filter_map(|key| self.partitions.get(key)) {
+            if let Some(position) = followed.partition.fetch_position()
+                && position.next < position.log_end
+            {
+                unsynced.push(Arc::clone(&followed.partition));
+            }
+        }
+
+        unsynced
     }
 
     /// Waits until the partitions among `keys` that are catching up have their records on disk, if the next response
     /// could put them too far ahead of it. The next fetch is already in flight.
-    async fn limit_unsynced_bytes<'k>(&mut self, keys: impl Iterator<Item = &'k PartitionKey>) {
+    async fn limit_unsynced_bytes<'k>(&mut self, keys: impl Iterator<Item = &'k TopicIdPartition>) {
         let requested_bytes = self
             .partition_bytes_max
             .saturating_mul(self.partitions.len());
@@ -406,80 +429,6 @@ impl Fetcher {
             .min()
     }
 
-    /// Returns the partitions to add to or update in the session, with their fetch positions.
-    fn session_updates(&mut self, purpose: FetchPurpose) -> Vec<(PartitionKey, FetchPosition)> {
-        let now = Instant::now();
-        let is_pipelined = purpose == FetchPurpose::RecordsOnly;
-        let to_repeat = if is_pipelined {
-            BTreeSet::new()
-        } else {
-            std::mem::take(&mut self.pipelined_partitions)
-        };
-        let mut may_add = if self.session.is_denied {
-            MAX_LISTED_PARTITIONS
-        } else {
-            MAX_ADDED_PARTITIONS
-        };
-        let (mut to_fetch, mut has_more_to_add) = (Vec::new(), false);
-        let (deps, followed, forgotten) = (
-            &self.deps,
-            &mut self.partitions,
-            &mut self.forgotten_partitions,
-        );
-        self.changed_partitions.retain(|key| {
-            let Some(one) = followed.get_mut(key) else {
-                return false;
-            };
-            if one.pending_restart.is_some() {
-                return false;
-            }
-            if one.paused_until.is_some_and(|until| until <= now) {
-                one.paused_until = throttle_delay(deps, &one.partition).map(|wait| now + wait);
-            }
-            if one.paused_until.is_some_and(|until| until > now) {
-                return true;
-            }
-            one.paused_until = None;
-            if may_add == 0 && one.session_position.is_none() {
-                has_more_to_add = true;
-                return true;
-            }
-            one.partition.resume_if_space_is_available();
-            let from_log_end = |position: FetchPosition| FetchPosition {
-                next: position.log_end,
-                ..position
-            };
-            match one.partition.fetch_position().map(|position| {
-                if is_pipelined {
-                    from_log_end(position)
-                } else {
-                    position
-                }
-            }) {
-                Some(position)
-                    if one.session_position == Some(position) && !to_repeat.contains(key) => {}
-                Some(position) => {
-                    may_add -= usize::from(one.session_position.replace(position).is_none());
-                    forgotten.remove(key);
-                    to_fetch.push((*key, position));
-                }
-                // This node is now the leader, or the log directory has failed.
-                None if one.session_position.take().is_some() => drop(forgotten.insert(*key)),
-                None => {}
-            }
-            false
-        });
-        self.has_more_to_add = has_more_to_add;
-        if is_pipelined {
-            self.pipelined_partitions
-                .extend(to_fetch.iter().map(|(key, _)| key));
-        }
-        if self.session.is_denied {
-            self.rotation.apply(&mut to_fetch, |(key, _)| key);
-        }
-        to_fetch
-    }
-
     /// Makes the next fetch a full fetch. That request still carries the old session ID, so that the leader closes the
     /// old session.
     fn reset_session(&mut self) {
@@ -494,7 +443,7 @@ impl Fetcher {
     /// Sends one fetch and processes its response, followed by the rest of its series if it reads ahead.
     async fn fetch_once(
         &mut self,
-        to_fetch: &[(PartitionKey, FetchPosition)],
+        to_fetch: &[(TopicIdPartition, FetchPosition)],
         mode: FetchMode,
     ) -> Result<(), FetchError> {
         let address = self.deps.context.broker_address(self.leader);
@@ -593,7 +542,7 @@ impl Fetcher {
         let mut outcomes = Vec::new();
         for topic in &response.responses {
             for data in &topic.partitions {
-                let key = (topic.topic_id, data.partition_index);
+                let key = partition_key(topic.topic_id, data.partition_index);
                 outcomes.extend(self.process_listed_partition(key, data, read_ahead));
             }
         }
@@ -618,7 +567,11 @@ impl Fetcher {
         }
 
         // The responses of a series share the limit.
-        let responses_in_flight = read_ahead.map_or(1, |_| READ_AHEAD_DEPTH);
+        let responses_in_flight = if read_ahead.is_some() {
+            READ_AHEAD_DEPTH
+        } else {
+            1
+        };
         self.response_limit
             .on_response(bytes * responses_in_flight, elapsed, self.max_wait);
     }
@@ -626,7 +579,7 @@ impl Fetcher {
     /// Processes a partition of a response, unless it has left the session since.
     fn process_listed_partition(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         data: &PartitionData<'_>,
         read_ahead: Option<ReadAheadStep>,
     ) -> Option<PartitionOutcome> {
@@ -644,7 +597,11 @@ impl Fetcher {
             None => FetchOutcome::NotContinued,
         };
 
-        Some((key, listed.leader_epoch, outcome))
+        Some(PartitionOutcome {
+            key,
+            leader_epoch: listed.leader_epoch,
+            outcome,
+        })
     }
 
     /// Chooses the first partition of the fetch that follows a response without a session.
@@ -659,15 +616,16 @@ impl Fetcher {
                     _ => FetchTurn::Omitted,
                 };
 
-                let key = (topic.topic_id, data.partition_index);
+                let key = partition_key(topic.topic_id, data.partition_index);
                 self.rotation.record(&key, turn);
             }
         }
     }
 
+    /// Processes a partition's response to a fetch from `position`. Returns `None` if it needs no follow-up.
     fn process_partition(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         partition: &Arc<Partition>,
         position: FetchPosition,
         data: &PartitionData<'_>,
@@ -677,166 +635,214 @@ impl Fetcher {
             Some(ErrorCode::OffsetOutOfRange) => return Some(FetchOutcome::OutOfRange),
             Some(ErrorCode::OffsetMovedToTieredStorage) => return Some(FetchOutcome::Tiered),
             Some(code @ ErrorCode::CorruptMessage) => {
-                return Some(FetchOutcome::Corrupt(ApiError::new(
-                    code,
-                    "the leader failed to read its log",
-                )));
+                let error = ApiError::new(code, "the leader failed to read its log");
+                return Some(FetchOutcome::Corrupt(error));
             }
             code => {
                 self.report_leader_error(partition, code);
                 return Some(FetchOutcome::Failed);
             }
         }
-        let (high_watermark, log_start) =
-            (Offset(data.high_watermark), Offset(data.log_start_offset));
-        let diverges_at = Some(Offset(data.diverging_epoch.end_offset)).filter(|end| end.0 >= 0);
-        // The leader of a mirrored partition can replace its whole log, so even an in-sync replica may differ below it.
-        let is_replaced = diverges_at == Some(log_start)
-            && position
-                .leader_epoch
-                .is_past_cluster_gap(position.last_epoch);
-        if is_replaced
-            || diverges_at.unwrap_or(position.log_end) == log_start
-                && self.may_diverge_below_leader_start(key, partition, position, log_start)
-        {
-            return Some(FetchOutcome::RecordsBelowLeaderStart(log_start));
-        }
-        if let Some(end) = diverges_at {
-            return Some(FetchOutcome::Diverged(
-                LeaderEpoch(data.diverging_epoch.epoch),
-                end,
-            ));
+
+        if let Some(outcome) = self.check_divergence(key, partition, position, data) {
+            return Some(outcome);
         }
         if let Some(outcome) = self.check_leader_compaction(partition, position, data) {
             return Some(outcome);
         }
-        let bytes: &[u8] = match &data.records {
-            Records::Bytes(bytes) => bytes,
-            Records::Null | Records::FileRegionLen(_) => &[],
+
+        self.append_records(partition, position, data)
+    }
+
+    /// Returns an outcome if the local log may differ from the leader's, and must be truncated.
+    fn check_divergence(
+        &self,
+        key: TopicIdPartition,
+        partition: &Partition,
+        position: FetchPosition,
+        data: &PartitionData<'_>,
+    ) -> Option<FetchOutcome> {
+        let leader_start = Offset(data.log_start_offset);
+        let has_diverged = data.diverging_epoch.end_offset >= 0;
+        let common_end = if has_diverged {
+            Offset(data.diverging_epoch.end_offset)
+        } else {
+            position.log_end
         };
+
+        if common_end == leader_start {
+            // The leader of a mirrored partition can replace its whole log, so even an in-sync replica may differ below
+            // it.
+            let is_replaced = has_diverged
+                && position
+                    .leader_epoch
+                    .is_past_cluster_gap(position.last_epoch);
+            if is_replaced
+                || self.may_diverge_below_leader_start(key, partition, position, leader_start)
+            {
+                return Some(FetchOutcome::RecordsBelowLeaderStart(leader_start));
+            }
+        }
+
+        if !has_diverged {
+            return None;
+        }
+        let shared_epoch = LeaderEpoch(data.diverging_epoch.epoch);
+        Some(FetchOutcome::Diverged(shared_epoch, common_end))
+    }
+
+    /// Appends a partition's fetched records, and applies the leader's offsets. Returns `None` if there are no new
+    /// records and the log start offset needs no attention.
+    fn append_records(
+        &self,
+        partition: &Arc<Partition>,
+        position: FetchPosition,
+        data: &PartitionData<'_>,
+    ) -> Option<FetchOutcome> {
+        let clock = &self.deps.context.clock;
+        let high_watermark = Offset(data.high_watermark);
+        let log_start = Offset(data.log_start_offset);
+
         // Even without space for the records, apply the leader's high watermark and log start offset.
-        let fits = bytes.is_empty() || partition.claim_replication_space(bytes.len());
-        let bytes = if fits { bytes } else { &[] };
-        let contains_log_start =
-            BatchHeader::parse(bytes).is_ok_and(|first| first.base_offset < position.log_start);
+        let fetched = fetched_bytes(data);
+        let fits = fetched.is_empty() || partition.claim_replication_space(fetched.len());
+        let bytes = if fits { fetched } else { &[] };
+
+        let epoch = position.leader_epoch;
         let appended = partition.append_as_follower(
-            position.leader_epoch,
+            epoch,
             bytes,
             high_watermark,
             log_start,
-            self.deps.context.clock.wall_time(),
+            clock.wall_time(),
         );
-        if let Ok(has_records) = appended {
-            let appended_bytes = if has_records { bytes.len() } else { 0 };
-            partition.on_fetch_success(
-                self.deps.context.clock.monotonic(),
-                appended_bytes,
-                high_watermark,
-            );
-        }
-        match appended {
-            Ok(_) if !fits => Some(FetchOutcome::DiskFull),
-            Ok(true) => Some(FetchOutcome::Appended {
-                bytes: bytes.len(),
-                contains_log_start,
-            }),
-            Ok(false) => {
-                // Retention may have moved this replica's log start already. The leader still has to learn of that.
-                let is_reported_start_behind = position.log_start < log_start;
-                let must_report = is_reported_start_behind || partition.has_pending_log_start();
-                must_report.then_some(FetchOutcome::LogStartAdvanced)
-            }
+        let has_records = match appended {
+            Ok(has_records) => has_records,
             Err(error) if error.code == ErrorCode::CorruptMessage => {
-                Some(FetchOutcome::Corrupt(error))
+                return Some(FetchOutcome::Corrupt(error));
             }
             Err(error) => {
-                self.report_local_error(partition, Some(&error));
-                Some(FetchOutcome::Failed)
+                self.report_local_error(partition, &error);
+                return Some(FetchOutcome::Failed);
             }
+        };
+
+        let appended_bytes = if has_records { bytes.len() } else { 0 };
+        partition.on_fetch_success(clock.monotonic(), appended_bytes, high_watermark);
+
+        if !fits {
+            return Some(FetchOutcome::DiskFull);
         }
+        if has_records {
+            let contains_log_start =
+                BatchHeader::parse(bytes).is_ok_and(|first| first.base_offset < position.log_start);
+            return Some(FetchOutcome::Appended {
+                bytes: appended_bytes,
+                contains_log_start,
+            });
+        }
+
+        // Retention may have moved this replica's log start already. The leader still has to learn of that.
+        let is_reported_start_behind = position.log_start < log_start;
+        let must_report = is_reported_start_behind || partition.has_pending_log_start();
+        must_report.then_some(FetchOutcome::LogStartAdvanced)
     }
 
     /// Acts on the outcomes of a fetch: truncates logs, pauses partitions and checkpoints new log start offsets.
     async fn handle_outcomes(&mut self, outcomes: Vec<PartitionOutcome>) {
-        let (mut truncations, mut new_log_starts, mut urgent_dirs) =
-            (Vec::new(), Vec::new(), BTreeSet::new());
-        for (key, leader_epoch, outcome) in outcomes {
-            let Some(partition) = self
-                .partitions
-                .get(&key)
-                .map(|followed| Arc::clone(&followed.partition))
-            else {
+        let mut truncations = Vec::new();
+        let mut new_log_starts = Vec::new();
+        let mut urgent_dirs = BTreeSet::new();
+
+        for PartitionOutcome {
+            key,
+            leader_epoch,
+            outcome,
+        } in outcomes
+        {
+            let Some(followed) = self.partitions.get(&key) else {
                 continue;
             };
+            let partition = Arc::clone(&followed.partition);
+
             self.changed_partitions.insert(key);
-            new_log_starts.extend(partition.has_pending_log_start().then_some(key));
-            let target = match outcome {
-                FetchOutcome::LogStartAdvanced | FetchOutcome::NotContinued => continue,
-                FetchOutcome::Appended {
-                    bytes,
-                    contains_log_start,
-                } => {
-                    self.unsynced_bytes += bytes;
-                    self.throttle(key, &partition, bytes);
-                    urgent_dirs.extend(contains_log_start.then(|| partition.log_dir_index()));
-                    continue;
-                }
-                FetchOutcome::DiskFull => {
-                    // Leave the session, so that the next fetch adds the partition again with a limit of zero bytes.
-                    self.pause(key, Duration::ZERO);
-                    continue;
-                }
-                FetchOutcome::Diverged(shared, end) => {
-                    Ok(Some(TruncationTarget::Divergence(shared, end)))
-                }
-                FetchOutcome::RecordsBelowLeaderStart(start)
-                | FetchOutcome::MissedTombstones(start) => {
-                    Ok(Some(TruncationTarget::Restart(start)))
-                }
-                FetchOutcome::OutOfRange => self.out_of_range_target(&partition).await,
-                // A replica without space for new records does not download the state that precedes them either.
-                FetchOutcome::Tiered
-                    if partition.is_empty() && !partition.claim_replication_space(0) =>
-                {
-                    self.report_problem(&partition, "the disk is nearly full");
-                    self.back_off(key);
-                    continue;
-                }
-                FetchOutcome::Tiered => {
-                    self.begin_remote_restart(key, &partition, leader_epoch)
-                        .await;
-                    continue;
-                }
-                FetchOutcome::Corrupt(error) => {
-                    self.back_off_after_corruption(key, &error);
-                    continue;
-                }
-                FetchOutcome::Failed => {
-                    self.back_off(key);
-                    continue;
-                }
-            };
-            match target {
-                Ok(target) => truncations.extend(target.map(|target| {
-                    (
-                        key,
-                        Truncation {
-                            partition,
-                            leader_epoch,
-                            target,
-                        },
-                    )
-                })),
-                Err(error) => {
-                    self.report_local_error(&partition, error.as_ref());
-                    self.back_off(key);
-                }
+            if partition.has_pending_log_start() {
+                new_log_starts.push(key);
+            }
+            if let FetchOutcome::Appended {
+                contains_log_start: true,
+                ..
+            } = outcome
+            {
+                urgent_dirs.insert(partition.log_dir_index());
+            }
+
+            let target = self
+                .handle_outcome(key, &partition, leader_epoch, outcome)
+                .await;
+            if let Some(target) = target {
+                truncations.push((
+                    key,
+                    Truncation {
+                        partition,
+                        leader_epoch,
+                        target,
+                    },
+                ));
             }
         }
+
         self.truncate_logs(truncations);
-        if !new_log_starts.is_empty() || !urgent_dirs.is_empty() {
+        self.persist_log_starts(new_log_starts, urgent_dirs).await;
+    }
+
+    /// Acts on one partition's outcome. Returns the point to which its log must be truncated, if any.
+    async fn handle_outcome(
+        &mut self,
+        key: TopicIdPartition,
+        partition: &Partition,
+        leader_epoch: LeaderEpoch,
+        outcome: FetchOutcome,
+    ) -> Option<TruncationTarget> {
+        match outcome {
+            FetchOutcome::Diverged(shared_epoch, end) => {
+                return Some(TruncationTarget::Divergence(shared_epoch, end));
+            }
+            FetchOutcome::RecordsBelowLeaderStart(start)
+            | FetchOutcome::MissedTombstones(start) => {
+                return Some(TruncationTarget::Restart(start));
+            }
+            FetchOutcome::OutOfRange => return self.handle_out_of_range(key, partition).await,
+
+            FetchOutcome::LogStartAdvanced | FetchOutcome::NotContinued => {}
+            FetchOutcome::Appended { bytes, .. } => {
+                self.unsynced_bytes += bytes;
+                self.throttle(key, partition, bytes);
+            }
+            // Leave the session, so that the next fetch adds the partition again with a limit of zero bytes.
+            FetchOutcome::DiskFull => self.pause(key, Duration::ZERO),
+            FetchOutcome::Tiered => {
+                self.begin_remote_restart(key, partition, leader_epoch)
+                    .await
+            }
+            FetchOutcome::Corrupt(error) => self.back_off_after_corruption(key, &error),
+            FetchOutcome::Failed => self.back_off(key),
+        }
+
+        None
+    }
+
+    /// Checkpoints the new log start offsets of the partitions in `keys` in the background. First waits for a
+    /// checkpoint of each log directory in `urgent_dirs`.
+    async fn persist_log_starts(
+        &mut self,
+        keys: Vec<TopicIdPartition>,
+        urgent_dirs: BTreeSet<usize>,
+    ) {
+        if !keys.is_empty() || !urgent_dirs.is_empty() {
             self.wait_for_commits().await;
         }
+
         // These log start offsets cannot be recovered from the logs, so the next fetch must not acknowledge the records
         // before they are checkpointed. A failed write takes the log directory offline.
         for dir in urgent_dirs {
@@ -845,26 +851,31 @@ impl Fetcher {
                 .request_log_start_checkpoint()
                 .await;
         }
-        self.checkpoint_log_starts(new_log_starts);
+
+        self.checkpoint_log_starts(keys);
     }
 
     /// Pauses a partition for as long as the follower replication throttle requires.
-    fn throttle(&mut self, key: PartitionKey, partition: &Partition, bytes: usize) {
+    fn throttle(&mut self, key: TopicIdPartition, partition: &Partition, bytes: usize) {
         if throttle_delay(&self.deps, partition).is_none() {
             return;
         }
+
         self.deps.replicas.throttle.record_bytes(
             ReplicationRole::Follower,
             self.deps.context.clock.monotonic(),
             bytes,
         );
-        if let Some(wait) = throttle_delay(&self.deps, partition).filter(|wait| !wait.is_zero()) {
+
+        if let Some(wait) = throttle_delay(&self.deps, partition)
+            && !wait.is_zero()
+        {
             self.pause(key, wait);
         }
     }
 
     /// Pauses a partition after an error. The backoff grows until the partition's metadata changes.
-    fn back_off(&mut self, key: PartitionKey) {
+    fn back_off(&mut self, key: TopicIdPartition) {
         let Some(followed) = self.partitions.get_mut(&key) else {
             return;
         };
@@ -875,32 +886,34 @@ impl Fetcher {
 
     /// Pauses a partition whose next batch is corrupt. The repeated fetches make a Thalweg leader verify and repair the
     /// batch, and a new leader ends the pause. Each corrupt batch is logged once.
-    fn back_off_after_corruption(&mut self, key: PartitionKey, error: &ApiError) {
+    fn back_off_after_corruption(&mut self, key: TopicIdPartition, error: &ApiError) {
         let Some(followed) = self.partitions.get_mut(&key) else {
             return;
         };
+
         let offset = followed.partition.log_end();
-        if followed.corrupt_offset.replace(offset) != Some(offset) {
+        if followed.corrupt_offset != Some(offset) {
+            followed.corrupt_offset = Some(offset);
             followed.backoff = INITIAL_BACKOFF;
             tracing::error!(partition = %followed.partition.tp, leader = %self.leader, %offset, %error, "cannot replicate a corrupt batch; retrying until the leader repairs it or another replica leads");
         }
-        let time = followed.backoff;
-        followed.backoff = MAX_CORRUPTION_BACKOFF.min(time * 2);
-        let (now, detail) = (
-            self.deps.context.clock.monotonic(),
-            Arc::from(&*error.message),
-        );
+
+        let now = self.deps.context.clock.monotonic();
+        let detail = Arc::from(&*error.message);
         followed.partition.on_fetch_problem(
             now,
             self.leader,
             ReplicaCondition::CorruptBatch,
             detail,
         );
+
+        let time = followed.backoff;
+        followed.backoff = MAX_CORRUPTION_BACKOFF.min(time * 2);
         self.pause(key, time);
     }
 
     /// Removes a partition from the session for `time`.
-    fn pause(&mut self, key: PartitionKey, time: Duration) {
+    fn pause(&mut self, key: TopicIdPartition, time: Duration) {
         if let Some(followed) = self.partitions.get_mut(&key) {
             followed.paused_until = Some(Instant::now() + time);
             if followed.session_position.take().is_some() {
@@ -921,23 +934,22 @@ fn record_bytes(response: &FetchResponse<'_>) -> usize {
         .responses
         .iter()
         .flat_map(|topic| &topic.partitions);
-    partitions
-        .map(|data| {
-            if let Records::Bytes(bytes) = &data.records {
-                bytes.len()
-            } else {
-                0
-            }
-        })
-        .sum()
+    partitions.map(|data| fetched_bytes(data).len()).sum()
+}
+
+/// Returns the record batches in a partition's response.
+fn fetched_bytes<'d>(data: &'d PartitionData<'_>) -> &'d [u8] {
+    match &data.records {
+        Records::Bytes(bytes) => bytes,
+        Records::Null | Records::FileRegionLen(_) => &[],
+    }
 }
 
 /// Returns how long a throttled partition must pause, at most [`MAX_THROTTLE_DELAY`], or `None` if it is not throttled.
 fn throttle_delay(deps: &ReplicationContext, partition: &Partition) -> Option<Duration> {
-    let (image, now) = (
-        deps.context.quorum.borrow_image(),
-        deps.context.clock.monotonic(),
-    );
+    let image = deps.context.quorum.borrow_image();
+    let now = deps.context.clock.monotonic();
+
     let wait = deps.replicas.throttle.required_delay(
         ReplicationRole::Follower,
         &image,

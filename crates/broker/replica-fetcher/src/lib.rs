@@ -21,6 +21,7 @@ use network::PeerTransport;
 use node_context::{DynamicConfig, NodeContext};
 use parking_lot::Mutex;
 use partition::ReplicaManager;
+use partition::keys::{partition_key, topic_range};
 use partition::partition::Partition;
 use remote_log_runtime::RemoteLogManager;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +29,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use threads::FetcherThreads;
 use tokio::sync::{Notify, watch};
-use types::{NodeId, Uuid};
+use types::{NodeId, TopicIdPartition, Uuid};
 
 pub use disk_sync::FollowerSyncMode;
 pub use status::replica_statuses;
@@ -36,9 +37,6 @@ pub use throttle::{ReplicationRole, ReplicationThrottle, THROTTLED_FETCH_BYTES_M
 
 /// The upper limit of `num.replica.fetchers`.
 const MAX_FETCHERS_PER_LEADER: usize = 256;
-
-/// A partition, identified by topic ID and index.
-type PartitionKey = (Uuid, i32);
 
 /// The subsystems that the tasks of the replication threads share.
 struct ReplicationContext {
@@ -52,7 +50,7 @@ struct ReplicationContext {
 pub struct ReplicaFetcherManager {
     node: NodeId,
     /// The leader that each partition is fetched from.
-    leader_by_partition: Mutex<BTreeMap<PartitionKey, NodeId>>,
+    leader_by_partition: Mutex<BTreeMap<TopicIdPartition, NodeId>>,
     /// The partition changes for each leader's fetchers.
     mailboxes: Mutex<BTreeMap<NodeId, Arc<LeaderMailboxes>>>,
     /// `num.replica.fetchers`.
@@ -70,17 +68,15 @@ pub struct ReplicaFetcherManager {
 impl ReplicaFetcherManager {
     /// Creates the state of a node that follows no leader yet.
     pub fn new(config: &NodeConfig, peers: Arc<dyn PeerTransport>) -> Arc<Self> {
-        let (leader_by_partition, mailboxes, has_new, alter_partition_queue) = Default::default();
-        let (node, throttle) = (NodeId(config.node_id), ReplicationThrottle::new(config));
         Arc::new(Self {
-            node,
-            leader_by_partition,
-            mailboxes,
+            node: NodeId(config.node_id),
+            leader_by_partition: Mutex::default(),
+            mailboxes: Mutex::default(),
             fetchers_per_leader: watch::Sender::new(1),
-            has_new,
-            alter_partition_queue,
+            has_new: Notify::new(),
+            alter_partition_queue: AlterPartitionQueue::default(),
             peers,
-            throttle,
+            throttle: ReplicationThrottle::new(config),
         })
     }
 
@@ -115,60 +111,71 @@ impl ReplicaFetcherManager {
                 self.remove_topic(*id);
                 continue;
             };
+
             for (index, registration) in changes.partitions_of(topic) {
-                let follows =
-                    registration.replicas.contains(&self.node) && registration.leader != self.node;
-                let leader =
-                    Some(registration.leader).filter(|leader| follows && *leader != NodeId::NONE);
-                self.assign_to_fetcher((*id, index), leader, || find(*id, index));
+                let leader = self.leader_to_follow(registration);
+                self.assign_to_fetcher(partition_key(*id, index), leader, || find(*id, index));
             }
         }
+    }
+
+    /// Returns the leader from which this node must fetch a partition, if it is one of the partition's followers.
+    fn leader_to_follow(&self, registration: &metadata::PartitionRegistration) -> Option<NodeId> {
+        let has_other_leader =
+            registration.leader != self.node && registration.leader != NodeId::NONE;
+        let is_follower = has_other_leader && registration.replicas.contains(&self.node);
+        is_follower.then_some(registration.leader)
     }
 
     /// Assigns a partition to the fetcher for `leader`, or stops fetching it if `None`.
     fn assign_to_fetcher(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         leader: Option<NodeId>,
-        partition: impl FnOnce() -> Option<Arc<Partition>>,
+        find_partition: impl FnOnce() -> Option<Arc<Partition>>,
     ) {
-        let mut copied = self.leader_by_partition.lock();
+        let mut leader_by_partition = self.leader_by_partition.lock();
+
         // Fast path: the partition is not being fetched and does not need to be. This is the common case, because most
         // partitions have only one replica.
-        if leader.is_none() && !copied.contains_key(&key) {
+        if leader.is_none() && !leader_by_partition.contains_key(&key) {
             return;
         }
-        let before = copied.remove(&key);
-        if let Some(line) = before
-            .filter(|before| Some(*before) != leader)
-            .map(|before| self.mailbox_for_leader(before))
+
+        let old_leader = leader_by_partition.remove(&key);
+        if let Some(old_leader) = old_leader
+            && leader != Some(old_leader)
         {
-            line.remove(key);
+            self.mailbox_for_leader(old_leader).remove(key);
         }
-        if let Some((leader, partition)) = leader.zip(partition()) {
-            copied.insert(key, leader);
+
+        if let Some(leader) = leader
+            && let Some(partition) = find_partition()
+        {
+            leader_by_partition.insert(key, leader);
             self.mailbox_for_leader(leader).add(key, partition);
         }
     }
 
     fn remove_topic(&self, id: Uuid) {
-        let removed: Vec<(PartitionKey, NodeId)> = self
+        let removed: Vec<(TopicIdPartition, NodeId)> = self
             .leader_by_partition
             .lock()
-            .extract_if((id, 0)..=(id, i32::MAX), |_, _| true)
+            .extract_if(topic_range(id), |_, _| true)
             .collect();
-        removed
-            .into_iter()
-            .for_each(|(key, leader)| self.mailbox_for_leader(leader).remove(key));
+
+        for (key, leader) in removed {
+            self.mailbox_for_leader(leader).remove(key);
+        }
     }
 
     fn mailbox_for_leader(&self, leader: NodeId) -> Arc<LeaderMailboxes> {
-        let mut lines = self.mailboxes.lock();
-        let line = lines.entry(leader).or_insert_with(|| {
+        let mut by_leader = self.mailboxes.lock();
+        let mailboxes = by_leader.entry(leader).or_insert_with(|| {
             self.has_new.notify_one();
             Arc::new(LeaderMailboxes::new(self.fetchers_per_leader()))
         });
-        Arc::clone(line)
+        Arc::clone(mailboxes)
     }
 
     /// Runs the replica fetchers and the AlterPartition sender until the future is dropped. The caller must provide a
@@ -190,20 +197,22 @@ impl ReplicaFetcherManager {
             remote_logs,
         });
         let _panic_guard = deps.context.halt.panic_guard("replication");
+
         deps.replicas.peers.use_current_runtime();
         tokio::task::spawn_local(alter_partition::run(Arc::clone(&deps)));
         tokio::task::spawn_local(repair::run(Arc::clone(&deps)));
-        let (mut known, threads) = (
-            BTreeSet::new(),
-            Rc::new(FetcherThreads::new(Arc::clone(&deps), syncs, cores)),
-        );
+
+        let threads = Rc::new(FetcherThreads::new(Arc::clone(&deps), syncs, cores));
+        let mut followed_leaders = BTreeSet::new();
         loop {
             let leaders = deps.replicas.mailboxes.lock().clone();
             for (leader, mailboxes) in leaders {
-                if known.insert(leader) {
+                let is_new = followed_leaders.insert(leader);
+                if is_new {
                     tokio::task::spawn_local(Rc::clone(&threads).run_fetchers(leader, mailboxes));
                 }
             }
+
             deps.replicas.has_new.notified().await;
         }
     }

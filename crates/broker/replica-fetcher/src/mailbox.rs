@@ -1,6 +1,5 @@
 //! Passes partitions to the fetchers of a leader. Each partition belongs to one fetcher, chosen by a hash.
 
-use crate::PartitionKey;
 use parking_lot::Mutex;
 use partition::partition::Partition;
 use std::collections::BTreeMap;
@@ -8,24 +7,25 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use types::TopicIdPartition;
 
 /// For each partition, the replica to fetch into, or `None` to stop fetching it.
-pub(crate) type PartitionChanges = BTreeMap<PartitionKey, Option<Arc<Partition>>>;
+pub(crate) type PartitionChanges = BTreeMap<TopicIdPartition, Option<Arc<Partition>>>;
 
 /// Pending changes to the partitions of one fetcher.
 #[derive(Default)]
 pub(crate) struct FetcherMailbox {
     changes: Mutex<PartitionChanges>,
     /// The partitions whose log start offset has been checkpointed.
-    checkpointed: Mutex<Vec<PartitionKey>>,
+    checkpointed: Mutex<Vec<TopicIdPartition>>,
     /// The partitions for which a download from tiered storage has ended.
-    downloaded: Mutex<Vec<PartitionKey>>,
+    downloaded: Mutex<Vec<TopicIdPartition>>,
     is_stopping: AtomicBool,
     change_notify: Notify,
 }
 
 impl FetcherMailbox {
-    fn post(&self, key: PartitionKey, partition: Option<Arc<Partition>>) {
+    fn post(&self, key: TopicIdPartition, partition: Option<Arc<Partition>>) {
         self.changes.lock().insert(key, partition);
         self.change_notify.notify_one();
     }
@@ -34,21 +34,21 @@ impl FetcherMailbox {
         std::mem::take(&mut *self.changes.lock())
     }
 
-    pub(crate) fn report_checkpointed(&self, keys: Vec<PartitionKey>) {
+    pub(crate) fn report_checkpointed(&self, keys: Vec<TopicIdPartition>) {
         self.checkpointed.lock().extend(keys);
         self.change_notify.notify_one();
     }
 
-    pub(crate) fn take_checkpointed(&self) -> Vec<PartitionKey> {
+    pub(crate) fn take_checkpointed(&self) -> Vec<TopicIdPartition> {
         std::mem::take(&mut *self.checkpointed.lock())
     }
 
-    pub(crate) fn report_downloaded(&self, key: PartitionKey) {
+    pub(crate) fn report_downloaded(&self, key: TopicIdPartition) {
         self.downloaded.lock().push(key);
         self.change_notify.notify_one();
     }
 
-    pub(crate) fn take_downloaded(&self) -> Vec<PartitionKey> {
+    pub(crate) fn take_downloaded(&self) -> Vec<TopicIdPartition> {
         std::mem::take(&mut *self.downloaded.lock())
     }
 
@@ -93,11 +93,11 @@ impl LeaderMailboxes {
     }
 
     /// Starts fetching a partition, or re-evaluates the partition if it is already being fetched.
-    pub(crate) fn add(&self, key: PartitionKey, partition: Arc<Partition>) {
+    pub(crate) fn add(&self, key: TopicIdPartition, partition: Arc<Partition>) {
         post(&self.0.lock(), key, Some(partition));
     }
 
-    pub(crate) fn remove(&self, key: PartitionKey) {
+    pub(crate) fn remove(&self, key: TopicIdPartition) {
         post(&self.0.lock(), key, None);
     }
 
@@ -113,23 +113,27 @@ impl LeaderMailboxes {
             &mut *mailboxes,
             (0..fetchers).map(|_| Arc::default()).collect(),
         );
+
         let pending = previous.iter().flat_map(|mailbox| mailbox.take_changes());
-        partitions
-            .into_iter()
-            .chain(pending)
-            .for_each(|(key, partition)| post(&mailboxes, key, partition));
+        for (key, partition) in partitions.into_iter().chain(pending) {
+            post(&mailboxes, key, partition);
+        }
     }
 }
 
-fn post(mailboxes: &[Arc<FetcherMailbox>], key: PartitionKey, partition: Option<Arc<Partition>>) {
+fn post(
+    mailboxes: &[Arc<FetcherMailbox>],
+    key: TopicIdPartition,
+    partition: Option<Arc<Partition>>,
+) {
     mailboxes[fetcher_index(key, mailboxes.len())].post(key, partition);
 }
 
 /// Chooses a partition's fetcher by Fibonacci hashing. A leader often has every n-th partition of a topic, so the
 /// remainder of the partition index could put them all on one fetcher.
-fn fetcher_index((topic, index): PartitionKey, fetchers: usize) -> usize {
-    let hash = (topic.0 as u64)
-        .wrapping_add(index.unsigned_abs().into())
+fn fetcher_index(key: TopicIdPartition, fetchers: usize) -> usize {
+    let hash = (key.topic_id.0 as u64)
+        .wrapping_add(key.partition.0.unsigned_abs().into())
         .wrapping_mul(0x9E37_79B9_7F4A_7C15);
     (((hash >> 32) * fetchers as u64) >> 32) as usize
 }
@@ -137,13 +141,15 @@ fn fetcher_index((topic, index): PartitionKey, fetchers: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::fetcher_index;
+    use partition::keys::partition_key;
     use types::Uuid;
 
     #[test]
     fn partitions_of_one_leader_spread_over_all_fetchers() {
         for brokers in [1, 3, 4, 8, 10] {
             let mut counts = [0; 8];
-            (0..80).for_each(|n| counts[fetcher_index((Uuid(7), n * brokers), 8)] += 1);
+            (0..80)
+                .for_each(|n| counts[fetcher_index(partition_key(Uuid(7), n * brokers), 8)] += 1);
             assert!(
                 counts.iter().all(|count| (7..=13).contains(count)),
                 "{brokers} brokers: {counts:?}"

@@ -8,7 +8,7 @@
 //! onward instead. That is also how a missing segment is repaired. A rebuild discards intact segments too, so it waits
 //! until one in-sync replica has all of them. If replicas lack different segments, the latest gap is filled first.
 
-use crate::{PartitionKey, ReplicationContext};
+use crate::ReplicationContext;
 use metadata::PartitionRegistration;
 use partition::partition::Partition;
 use partition_log::{Corruption, PatchOutcome, SegmentStart};
@@ -18,7 +18,7 @@ use protocol::wire::Records;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::time::Duration;
-use types::{ErrorCode, NodeId, Offset};
+use types::{ErrorCode, NodeId, Offset, TopicIdPartition};
 
 const FETCH_VERSION: i16 = 18;
 const FETCH_BYTES: i32 = 1 << 20;
@@ -31,68 +31,105 @@ const MAX_BACKOFF: Duration = Duration::from_secs(8);
 pub(super) async fn run(deps: Arc<ReplicationContext>) {
     let _panic_guard = deps.context.halt.panic_guard("replica repair");
     let partitions = &deps.replica_manager.partitions;
-    let (mut backoff, mut mismatched) = (INITIAL_BACKOFF, BTreeSet::new());
+    let mut backoff = INITIAL_BACKOFF;
+    let mut mismatches = Mismatches::default();
+
     loop {
         let corrupt = partitions.corrupt_partitions();
-        let mismatched_before = std::mem::take(&mut mismatched);
+        mismatches.start_round();
         if corrupt.is_empty() {
             backoff = INITIAL_BACKOFF;
             partitions.wait_for_corruption().await;
             continue;
         }
+
         for (key, partition) in corrupt {
-            let image = deps.context.image();
-            let topic = image.topics().by_id(key.0);
-            let Some(registration) = topic.and_then(|topic| topic.partition(key.1)) else {
-                continue;
-            };
-
-            let mut attempts = Vec::new();
-            for corruption in partition.corruptions() {
-                attempts
-                    .push(try_to_patch(&deps, key, &partition, registration, &corruption).await);
-            }
-
-            let can_rebuild = attempts.contains(&RepairAttempt::NeedsRebuild)
-                && !attempts.contains(&RepairAttempt::NoSource)
-                && has_complete_source(&deps, key, &partition, registration).await;
-
-            // Rebuild only after a second mismatch, because a follower does not serve a committed batch until it has
-            // learned the high watermark, and because this replica may be about to delete the segment.
-            if can_rebuild && let Some(first) = partition.corruptions().first() {
-                mismatched.insert((key, first.offset));
-                if mismatched_before.contains(&(key, first.offset)) {
-                    partitions.request_rebuild(key.0, &partition, registration);
-                }
-            }
-
-            // Consumers must not skip records that another replica has, even if the repair needs an operator.
-            if attempts
-                .iter()
-                .any(|attempt| *attempt != RepairAttempt::NoSource)
-            {
-                partition.on_repair_source_found();
-            } else {
-                let timeout_ms = deps
-                    .context
-                    .config
-                    .get_i64("thalweg.unclean.recovery.timeout.ms");
-                partition.on_repair_source_unavailable(deps.context.clock.monotonic(), timeout_ms);
-            }
+            repair_partition(&deps, key, &partition, &mut mismatches).await;
         }
 
-        let is_new = tokio::time::timeout(backoff, partitions.wait_for_corruption())
+        let has_new_corruption = tokio::time::timeout(backoff, partitions.wait_for_corruption())
             .await
             .is_ok();
-        backoff = if is_new {
-            INITIAL_BACKOFF
-        } else {
-            MAX_BACKOFF.min(backoff * 2)
-        };
-        if is_new {
+        if has_new_corruption {
+            backoff = INITIAL_BACKOFF;
             // Too little time may have passed for the next mismatch to count as the second.
-            mismatched.retain(|mismatch| mismatched_before.contains(mismatch));
+            mismatches.forget_new();
+        } else {
+            backoff = MAX_BACKOFF.min(backoff * 2);
         }
+    }
+}
+
+/// The corrupt batches, by partition and offset, that only a rebuild could repair in the last two rounds of attempts.
+#[derive(Default)]
+struct Mismatches {
+    previous_round: BTreeSet<(TopicIdPartition, Offset)>,
+    current_round: BTreeSet<(TopicIdPartition, Offset)>,
+}
+
+impl Mismatches {
+    fn start_round(&mut self) {
+        self.previous_round = std::mem::take(&mut self.current_round);
+    }
+
+    /// Records a mismatch, and returns whether the previous round had it too.
+    fn record(&mut self, key: TopicIdPartition, offset: Offset) -> bool {
+        self.current_round.insert((key, offset));
+        self.previous_round.contains(&(key, offset))
+    }
+
+    /// Forgets the mismatches that first occurred in the current round.
+    fn forget_new(&mut self) {
+        self.current_round
+            .retain(|mismatch| self.previous_round.contains(mismatch));
+    }
+}
+
+/// Tries to patch each corrupt batch of a partition. Requests a rebuild if that fails although another replica has the
+/// records.
+async fn repair_partition(
+    deps: &ReplicationContext,
+    key: TopicIdPartition,
+    partition: &Arc<Partition>,
+    mismatches: &mut Mismatches,
+) {
+    let image = deps.context.image();
+    let topic = image.topics().by_id(key.topic_id);
+    let Some(registration) = topic.and_then(|topic| topic.partition(key.partition.0)) else {
+        return;
+    };
+
+    let mut attempts = Vec::new();
+    for corruption in partition.corruptions() {
+        attempts.push(try_to_patch(deps, key, partition, registration, &corruption).await);
+    }
+
+    let can_rebuild = attempts.contains(&RepairAttempt::NeedsRebuild)
+        && !attempts.contains(&RepairAttempt::NoSource)
+        && has_complete_source(deps, key, partition, registration).await;
+
+    // Rebuild only after a second mismatch, because a follower does not serve a committed batch until it has
+    // learned the high watermark, and because this replica may be about to delete the segment.
+    if can_rebuild && let Some(first) = partition.corruptions().first() {
+        let is_repeated = mismatches.record(key, first.offset);
+        if is_repeated {
+            let registry = &deps.replica_manager.partitions;
+            registry.request_rebuild(key.topic_id, partition, registration);
+        }
+    }
+
+    // Consumers must not skip records that another replica has, even if the repair needs an operator.
+    let has_source = attempts
+        .iter()
+        .any(|attempt| *attempt != RepairAttempt::NoSource);
+    if has_source {
+        partition.on_repair_source_found();
+    } else {
+        let timeout_ms = deps
+            .context
+            .config
+            .get_i64("thalweg.unclean.recovery.timeout.ms");
+        partition.on_repair_source_unavailable(deps.context.clock.monotonic(), timeout_ms);
     }
 }
 
@@ -109,7 +146,7 @@ enum RepairAttempt {
 /// Tries to patch a corrupt batch from each other replica.
 async fn try_to_patch(
     deps: &ReplicationContext,
-    key: PartitionKey,
+    key: TopicIdPartition,
     partition: &Arc<Partition>,
     registration: &PartitionRegistration,
     corruption: &Corruption,
@@ -118,7 +155,8 @@ async fn try_to_patch(
     let mut sources = registration.replicas.clone();
     sources.retain(|node| *node != deps.context.node_id && image.is_alive(*node));
     sources.sort_by_key(|node| !registration.isr.contains(node));
-    let mut outcomes = Vec::new();
+
+    let mut in_sync_outcomes = Vec::new();
     for source in sources {
         match patch_from(deps, source, key, partition, corruption).await {
             Some(PatchOutcome::Patched(bytes)) => {
@@ -126,15 +164,16 @@ async fn try_to_patch(
                 deps.replica_manager.partitions.on_patched(partition);
                 return RepairAttempt::Patched;
             }
-            outcome => outcomes.extend(outcome.filter(|_| registration.isr.contains(&source))),
+            Some(outcome) if registration.isr.contains(&source) => in_sync_outcomes.push(outcome),
+            Some(_) | None => {}
         }
     }
 
     // A batch that is corrupt on two replicas was probably replicated in that state. Files are lost independently.
     let may_be_corrupt_everywhere =
-        outcomes.contains(&PatchOutcome::SourceCorrupt) && !corruption.is_missing_segment();
+        in_sync_outcomes.contains(&PatchOutcome::SourceCorrupt) && !corruption.is_missing_segment();
 
-    if outcomes.contains(&PatchOutcome::Mismatch) && !may_be_corrupt_everywhere {
+    if in_sync_outcomes.contains(&PatchOutcome::Mismatch) && !may_be_corrupt_everywhere {
         RepairAttempt::NeedsRebuild
     } else {
         RepairAttempt::NoSource
@@ -146,7 +185,7 @@ async fn try_to_patch(
 async fn patch_from(
     deps: &ReplicationContext,
     source: NodeId,
-    key: PartitionKey,
+    key: TopicIdPartition,
     partition: &Arc<Partition>,
     corruption: &Corruption,
 ) -> Option<PatchOutcome> {
@@ -163,7 +202,7 @@ async fn patch_from(
 /// Returns whether another in-sync replica lacks none of the segments that a rebuild of `partition` would discard.
 async fn has_complete_source(
     deps: &ReplicationContext,
-    key: PartitionKey,
+    key: TopicIdPartition,
     partition: &Partition,
     registration: &PartitionRegistration,
 ) -> bool {
@@ -180,7 +219,7 @@ async fn has_complete_source(
 async fn has_segments(
     deps: &ReplicationContext,
     source: NodeId,
-    key: PartitionKey,
+    key: TopicIdPartition,
     segments: &[SegmentStart],
 ) -> bool {
     for start in segments {
@@ -207,13 +246,9 @@ enum Fetched {
     Corrupt,
 }
 
-fn fetch_request(
-    (topic_id, index): PartitionKey,
-    offset: Offset,
-    max_bytes: i32,
-) -> FetchRequest<'static> {
+fn fetch_request(key: TopicIdPartition, offset: Offset, max_bytes: i32) -> FetchRequest<'static> {
     let partitions = vec![FetchPartition {
-        partition: index,
+        partition: key.partition.0,
         fetch_offset: offset.0,
         partition_max_bytes: max_bytes,
         ..FetchPartition::default()
@@ -223,7 +258,7 @@ fn fetch_request(
         max_bytes,
         session_epoch: -1,
         topics: vec![FetchTopic {
-            topic_id,
+            topic_id: key.topic_id,
             partitions,
             ..FetchTopic::default()
         }],

@@ -22,29 +22,35 @@ struct FollowerStatus {
 pub fn replica_statuses(manager: &ReplicaManager) -> BTreeMap<TopicPartition, ReplicaStatus> {
     let mut statuses: BTreeMap<_, _> = follower_statuses(manager)
         .into_iter()
-        .map(|one| (one.tp, one.status))
+        .map(|follower| (follower.tp, follower.status))
         .collect();
+
     for (tp, damage) in manager.partitions.damaged_replicas() {
         let state = match damage {
             ReplicaDamage::Corrupt { .. } => ReplicaCondition::CorruptLog,
             ReplicaDamage::Unreadable(_) => ReplicaCondition::UnreadableLog,
             ReplicaDamage::Rebuilding(_) => continue,
         };
-        statuses.insert(
-            tp,
-            ReplicaStatus {
-                state,
-                detail: damage.to_string(),
-                ..ReplicaStatus::caught_up()
-            },
-        );
+
+        let status = ReplicaStatus {
+            state,
+            detail: damage.to_string(),
+            ..ReplicaStatus::caught_up()
+        };
+        statuses.insert(tp, status);
     }
+
     statuses
 }
 
+/// Returns the status of each follower that has a leader and is out of sync or has a problem. Disk space, repairs and
+/// throttles take precedence over what its fetches show.
 fn follower_statuses(manager: &ReplicaManager) -> Vec<FollowerStatus> {
-    let (context, mut followers) = (&manager.context, Vec::new());
-    let (now, image) = (context.clock.monotonic(), context.image());
+    let context = &manager.context;
+    let now = context.clock.monotonic();
+    let image = context.image();
+
+    let mut followers = Vec::new();
     for partition in manager.partitions.all() {
         let Some(mut status) = partition.fetch_status(now) else {
             continue;
@@ -53,27 +59,36 @@ fn follower_statuses(manager: &ReplicaManager) -> Vec<FollowerStatus> {
         if leader == NodeId::NONE {
             continue;
         }
+
         if partition.pause_reason() == Some(ReplicaPauseReason::DiskFull) {
-            (status.state, status.detail) = (ReplicaCondition::DiskFull, String::new());
+            status.state = ReplicaCondition::DiskFull;
+            status.detail = String::new();
         } else if status.state == ReplicaCondition::CatchingUp
             && let Some(ReplicaDamage::Rebuilding(reason)) = partition.damage()
         {
-            (status.state, status.detail) = (ReplicaCondition::Repairing, reason);
+            status.state = ReplicaCondition::Repairing;
+            status.detail = reason;
         }
-        if matches!(
+
+        let is_fetching = matches!(
             status.state,
             ReplicaCondition::CatchingUp | ReplicaCondition::Repairing
-        ) && let Some(throttle) =
-            describe_throttle(&image, &partition.tp, leader, context.node_id)
+        );
+        if is_fetching
+            && let Some(throttle) =
+                describe_throttle(&image, &partition.tp, leader, context.node_id)
         {
-            (status.state, status.detail) = (ReplicaCondition::Throttled, throttle);
+            status.state = ReplicaCondition::Throttled;
+            status.detail = throttle;
         }
+
         followers.push(FollowerStatus {
             tp: partition.tp.clone(),
             leader,
             status,
         });
     }
+
     mark_stalled(&mut followers);
     followers
 }
@@ -81,29 +96,33 @@ fn follower_statuses(manager: &ReplicaManager) -> Vec<FollowerStatus> {
 /// Marks the followers that have no error but make no progress. A follower is not stalled while other partitions catch
 /// up from the same leader, because those may fill every fetch response.
 fn mark_stalled(followers: &mut [FollowerStatus]) {
-    let is_advancing =
-        |one: &&FollowerStatus| one.status.progress.bytes_per_second > 0 && !is_idle(&one.status);
-    let lagging = followers
+    let busy_leaders: BTreeSet<NodeId> = followers
         .iter()
-        .filter(|one| one.status.progress.lag_records > 0);
-    let busy_leaders: BTreeSet<NodeId> =
-        lagging.filter(is_advancing).map(|one| one.leader).collect();
+        .filter(|follower| is_catching_up(&follower.status))
+        .map(|follower| follower.leader)
+        .collect();
+
     for FollowerStatus { leader, status, .. } in followers {
-        if !is_idle(status)
-            || status.state.is_stalled()
-            || status.state == ReplicaCondition::Throttled
-        {
+        let has_known_cause =
+            status.state.is_stalled() || status.state == ReplicaCondition::Throttled;
+        if !is_idle(status) || has_known_cause {
             continue;
         }
+
         if status.state == ReplicaCondition::CaughtUp {
             status.detail =
                 "the replica has all records, but the leader has not added it to the ISR"
                     .to_owned();
-        } else if busy_leaders.contains(leader) {
-            continue;
+            status.state = ReplicaCondition::Stalled;
+        } else if !busy_leaders.contains(leader) {
+            status.state = ReplicaCondition::Stalled;
         }
-        status.state = ReplicaCondition::Stalled;
     }
+}
+
+/// Returns whether a follower lags and has been receiving records recently.
+fn is_catching_up(status: &ReplicaStatus) -> bool {
+    status.progress.lag_records > 0 && status.progress.bytes_per_second > 0 && !is_idle(status)
 }
 
 fn is_idle(status: &ReplicaStatus) -> bool {

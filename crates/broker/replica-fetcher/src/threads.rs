@@ -41,19 +41,22 @@ impl FetcherJob {
                 .new_connection_pool(index)
                 .unwrap_or_else(|| Arc::clone(shared))
         };
+
         let fetches = if is_first_thread && self.index == 0 {
             Arc::clone(shared)
         } else {
             new_pool(self.index)
         };
-        let peers = [fetches, new_pool(MAX_FETCHERS_PER_LEADER + self.index)];
+        let acknowledgements = new_pool(MAX_FETCHERS_PER_LEADER + self.index);
+
         let fetcher = Fetcher::new(
             Arc::clone(deps),
             self.leader,
-            peers,
+            [fetches, acknowledgements],
             self.mailbox,
             Rc::clone(commit_state),
         );
+
         // The receiver is gone only if the node is stopping.
         tokio::task::spawn_local(async move { drop(self.on_stop.send(fetcher.run().await)) });
     }
@@ -67,41 +70,56 @@ struct Worker {
 }
 
 impl Worker {
+    /// Starts a thread that runs fetchers, and waits until it has its event loop.
     fn start(
         number: usize,
         deps: Arc<ReplicationContext>,
         syncs: FollowerSyncMode,
     ) -> std::io::Result<Worker> {
-        let ((jobs, mut receiver), (stop, stopped)) =
-            (mpsc::channel::<FetcherJob>(1), oneshot::channel());
-        let (report, started) = std::sync::mpsc::sync_channel(1);
+        let (jobs, job_receiver) = mpsc::channel(1);
+        let (stop, stopped) = oneshot::channel();
+        let (error_sender, startup_error) = std::sync::mpsc::sync_channel(1);
+
         let thread_name = format!("replicas-{number}");
         let loop_name = thread_name.clone();
         let body = move || {
             let _panic_guard = deps.context.halt.panic_guard("a replication thread");
-            let runtime = match deps.context.new_event_loop(&loop_name) {
-                Ok(runtime) => runtime,
-                Err(error) => return drop(report.send(error)),
-            };
-            drop(report);
-            let commit_state = Rc::new(FetcherCommitState::new(syncs));
-            let serve = async {
-                while let Some(job) = receiver.recv().await {
-                    job.spawn(&deps, &commit_state, false);
+            match deps.context.new_event_loop(&loop_name) {
+                Ok(runtime) => {
+                    drop(error_sender);
+                    let serve = serve_jobs(&deps, syncs, job_receiver, stopped);
+                    tokio::task::LocalSet::new().block_on(&runtime, serve);
                 }
-            };
-            tokio::task::LocalSet::new().block_on(&runtime, async {
-                tokio::select! {
-                    () = serve => {}
-                    _ = stopped => {}
-                }
-            });
+                Err(error) => drop(error_sender.send(error)),
+            }
         };
         let thread = std::thread::Builder::new().name(thread_name).spawn(body)?;
-        match started.recv() {
+
+        // The thread closes the channel without a message once it has started.
+        match startup_error.recv() {
             Ok(error) => Err(error),
             Err(_) => Ok(Worker { jobs, stop, thread }),
         }
+    }
+}
+
+/// Starts each of `jobs` on the calling thread, until that channel is closed or `stopped` completes.
+async fn serve_jobs(
+    deps: &Arc<ReplicationContext>,
+    syncs: FollowerSyncMode,
+    mut jobs: mpsc::Receiver<FetcherJob>,
+    stopped: oneshot::Receiver<()>,
+) {
+    let commit_state = Rc::new(FetcherCommitState::new(syncs));
+    let serve = async {
+        while let Some(job) = jobs.recv().await {
+            job.spawn(deps, &commit_state, false);
+        }
+    };
+
+    tokio::select! {
+        () = serve => {}
+        _ = stopped => {}
     }
 }
 
@@ -122,14 +140,12 @@ impl FetcherThreads {
         syncs: FollowerSyncMode,
         cores: Option<usize>,
     ) -> Self {
-        let (first_thread_state, workers) =
-            (Rc::new(FetcherCommitState::new(syncs)), RefCell::default());
         Self {
             deps,
             syncs,
             cores,
-            first_thread_state,
-            workers,
+            first_thread_state: Rc::new(FetcherCommitState::new(syncs)),
+            workers: RefCell::default(),
             started_fetchers: Cell::new(0),
         }
     }
@@ -141,48 +157,52 @@ impl FetcherThreads {
         mailboxes: Arc<LeaderMailboxes>,
     ) {
         let mut configured = self.deps.replicas.fetchers_per_leader.subscribe();
+
         loop {
-            let (current, mut fetchers) = (mailboxes.all(), Vec::new());
+            let current = mailboxes.all();
+            let mut fetchers = Vec::new();
             for (index, mailbox) in current.iter().cloned().enumerate() {
                 let (on_stop, stopped) = oneshot::channel();
-                self.start(
-                    FetcherJob {
-                        leader,
-                        index,
-                        mailbox,
-                        on_stop,
-                    },
-                    current.len(),
-                )
-                .await;
+                let job = FetcherJob {
+                    leader,
+                    index,
+                    mailbox,
+                    on_stop,
+                };
+                self.start(job, current.len()).await;
                 fetchers.push(stopped);
             }
-            let Ok(count) = configured
-                .wait_for(|count| *count != current.len())
-                .await
-                .map(|count| *count)
-            else {
-                return;
+
+            let new_count = match configured.wait_for(|count| *count != current.len()).await {
+                Ok(count) => *count,
+                Err(_) => return,
             };
-            current.iter().for_each(|mailbox| mailbox.stop());
+
+            for mailbox in &current {
+                mailbox.stop();
+            }
+
             let mut partitions = PartitionChanges::new();
             for stopped in fetchers {
                 // A fetcher that returns nothing has panicked, which halts the node.
                 let Ok(returned) = stopped.await else { return };
                 partitions.extend(returned);
             }
-            mailboxes.resize(count, partitions);
+            mailboxes.resize(new_count, partitions);
         }
     }
 
+    /// Starts a fetcher on the next thread in round-robin order.
     async fn start(&self, job: FetcherJob, fetchers_per_leader: usize) {
-        let threads = self
-            .cores
-            .map_or(1, |cores| fetchers_per_leader.max(cores / 2));
-        let number = self
-            .started_fetchers
-            .replace(self.started_fetchers.get() + 1)
-            % threads;
+        let threads = match self.cores {
+            Some(cores) => fetchers_per_leader.max(cores / 2),
+            None => 1,
+        };
+
+        let started_fetchers = self.started_fetchers.get();
+        self.started_fetchers.set(started_fetchers + 1);
+        let number = started_fetchers % threads;
+
         match self.worker_queue(number) {
             // Sending fails only if the thread has panicked, which halts the node.
             Some(jobs) => drop(jobs.send(job).await),

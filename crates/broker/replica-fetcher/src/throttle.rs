@@ -9,15 +9,12 @@
 
 use config::NodeConfig;
 use metadata::MetadataImage;
-use node_context::{BROKER_CONFIGS, DynamicConfig, broker_config, quota_window};
+use node_context::{BROKER_CONFIGS, DynamicConfig, TOPIC_CONFIGS, broker_config, quota_window};
 use parking_lot::Mutex;
 use quota::{Rate, RateWindow};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use types::{MonotonicTime, NodeId, TopicPartition};
-
-/// The config resource type for topics.
-const TOPIC_RESOURCE_TYPE: i8 = 2;
 
 /// The most bytes of a throttled partition in one response, unless its first batch is larger. A throttle delays only
 /// the next fetch, so larger responses would exceed a low rate for a long time.
@@ -38,6 +35,10 @@ impl ReplicationRole {
             ReplicationRole::Leader => "leader",
             ReplicationRole::Follower => "follower",
         }
+    }
+    /// Returns the name of the broker config that holds the role's rate.
+    fn rate_config(self) -> String {
+        format!("{}.replication.throttled.rate", self.name())
     }
 }
 
@@ -63,14 +64,12 @@ pub struct ReplicationThrottle {
 
 impl ReplicationThrottle {
     pub(crate) fn new(config: &NodeConfig) -> Self {
-        let window = quota_window(config, "replication.");
-        let (leader, follower, is_enabled) = Default::default();
         Self {
             node: NodeId(config.node_id),
-            window,
-            leader,
-            follower,
-            is_enabled,
+            window: quota_window(config, "replication."),
+            leader: Mutex::default(),
+            follower: Mutex::default(),
+            is_enabled: AtomicBool::new(false),
         }
     }
 
@@ -84,25 +83,22 @@ impl ReplicationThrottle {
     /// Applies the current broker configs.
     pub fn reconfigure(&self, config: &NodeConfig, image: &MetadataImage) {
         let dynamic = DynamicConfig::new(config, image);
-        let balancer_quota = dynamic
-            .is_balancer_enabled()
-            .then(|| dynamic.balancer_throttle_bytes_per_second());
+        let balancer_quota = if dynamic.is_balancer_enabled() {
+            Some(dynamic.balancer_throttle_bytes_per_second())
+        } else {
+            None
+        };
+
+        let mut is_enabled = balancer_quota.is_some();
         for side in [ReplicationRole::Leader, ReplicationRole::Follower] {
             self.quota_for(side).lock().balancer_quota = balancer_quota;
-            let set = broker_config(
-                config,
-                image,
-                &format!("{}.replication.throttled.rate", side.name()),
-            );
-            self.quota_for(side).lock().quota = set
-                .and_then(|rate| rate.parse().ok())
-                .filter(|rate| *rate < i64::MAX as f64);
+
+            let quota = configured_quota(side, config, image);
+            self.quota_for(side).lock().quota = quota;
+            is_enabled |= quota.is_some();
         }
-        let has_quota = [&self.leader, &self.follower]
-            .iter()
-            .any(|side| side.lock().quota.is_some());
-        self.is_enabled
-            .store(has_quota || balancer_quota.is_some(), Ordering::Relaxed);
+
+        self.is_enabled.store(is_enabled, Ordering::Relaxed);
     }
 
     /// Returns whether any replica may be throttled.
@@ -127,6 +123,7 @@ impl ReplicationThrottle {
         if !self.is_enabled() {
             return None;
         }
+
         let registration = image
             .topics()
             .by_name(&partition.topic)?
@@ -134,13 +131,20 @@ impl ReplicationThrottle {
         if registration.isr.contains(&follower) {
             return None;
         }
+
         let mut limit = self.quota_for(side).lock();
-        let listed_quota = limit
-            .quota
-            .filter(|_| is_listed(side, image, partition, self.node));
-        let quota = listed_quota.or(limit
-            .balancer_quota
-            .filter(|_| registration.adding.contains(&follower)))?;
+        let quota = if let Some(quota) = limit.quota
+            && is_listed(side, image, partition, self.node)
+        {
+            quota
+        } else if let Some(quota) = limit.balancer_quota
+            && registration.adding.contains(&follower)
+        {
+            quota
+        } else {
+            return None;
+        };
+
         Some(limit.rate.throttle_time(now, self.window, quota))
     }
 
@@ -153,6 +157,19 @@ impl ReplicationThrottle {
     }
 }
 
+/// Returns this broker's rate for a role in bytes per second, or `None` if it is unlimited.
+fn configured_quota(
+    side: ReplicationRole,
+    config: &NodeConfig,
+    image: &MetadataImage,
+) -> Option<f64> {
+    let rate: f64 = broker_config(config, image, &side.rate_config())?
+        .parse()
+        .ok()?;
+    let is_limited = rate < i64::MAX as f64;
+    is_limited.then_some(rate)
+}
+
 /// Returns whether the topic lists the partition's replica on `broker` as throttled.
 fn is_listed(
     side: ReplicationRole,
@@ -161,12 +178,14 @@ fn is_listed(
     broker: NodeId,
 ) -> bool {
     let name = format!("{}.replication.throttled.replicas", side.name());
-    let set = image
-        .configs(TOPIC_RESOURCE_TYPE, &partition.topic)
+    let throttled_replicas = image
+        .configs(TOPIC_CONFIGS, &partition.topic)
         .find(|(key, _)| *key == name)
         .map(|(_, value)| value);
-    let entry = format!("{}:{broker}", partition.partition.0);
-    config::list_items(set.unwrap_or_default()).any(|word| word == "*" || word == entry)
+
+    let replica = format!("{}:{broker}", partition.partition.0);
+    config::list_items(throttled_replicas.unwrap_or_default())
+        .any(|item| item == "*" || item == replica)
 }
 
 /// Describes the throttle, on either broker, that applies while `follower` is out of sync. Returns `None` if there is
@@ -181,26 +200,34 @@ pub(crate) fn describe_throttle(
         (ReplicationRole::Follower, follower),
         (ReplicationRole::Leader, leader),
     ];
-    let throttles = sides
-        .into_iter()
-        .filter(|(side, broker)| is_listed(*side, image, partition, *broker));
-    let rates = throttles.filter_map(|(side, broker)| {
-        let (name, id) = (
-            format!("{}.replication.throttled.rate", side.name()),
-            broker.to_string(),
-        );
-        let mut configs = image
-            .configs(BROKER_CONFIGS, &id)
-            .chain(image.configs(BROKER_CONFIGS, ""));
-        let rate = configs
-            .find(|(key, _)| *key == name)?
-            .1
-            .parse::<i64>()
-            .ok()
-            .filter(|rate| *rate < i64::MAX)?;
-        Some((rate, format!("{name} is {rate} on broker {broker}")))
-    });
-    rates.min().map(|(_, description)| description)
+
+    let mut throttles = Vec::new();
+    for (side, broker) in sides {
+        if !is_listed(side, image, partition, broker) {
+            continue;
+        }
+
+        let name = side.rate_config();
+        if let Some(rate) = rate_on_broker(image, broker, &name) {
+            throttles.push((rate, format!("{name} is {rate} on broker {broker}")));
+        }
+    }
+
+    let (_, lowest_rate_description) = throttles.into_iter().min()?;
+    Some(lowest_rate_description)
+}
+
+/// Returns the rate that the metadata sets for `broker` or for all brokers, or `None` if it is unlimited.
+fn rate_on_broker(image: &MetadataImage, broker: NodeId, config_name: &str) -> Option<i64> {
+    let broker_id = broker.to_string();
+    let per_broker = image.configs(BROKER_CONFIGS, &broker_id);
+    let cluster_wide = image.configs(BROKER_CONFIGS, "");
+    let (_, value) = per_broker
+        .chain(cluster_wide)
+        .find(|(key, _)| *key == config_name)?;
+
+    let rate: i64 = value.parse().ok()?;
+    (rate < i64::MAX).then_some(rate)
 }
 
 #[cfg(test)]

@@ -26,6 +26,12 @@ impl PausedCompactions {
         self.0.lock().retain(|_, (_, retry_at)| *retry_at > now);
     }
 
+    /// Pauses the compaction of a log. Returns false if it was already paused.
+    fn insert(&self, tp: TopicPartition, needed_bytes: u64, retry_at: MonotonicTime) -> bool {
+        let previous = self.0.lock().insert(tp, (needed_bytes, retry_at));
+        previous.is_none()
+    }
+
     /// Returns whether the log still lacks the space that its last compaction needed.
     pub(super) fn is_paused(&self, tp: &TopicPartition, budget: &DiskSpaceBudget) -> bool {
         self.0
@@ -81,53 +87,54 @@ impl<'a> CleanerDiskSpace<'a> {
         &self,
         cleaning: &mut CompactionRun<'_>,
     ) -> Result<NextSegment, ReadError> {
-        let (budget, writer): (&'a DiskSpaceBudget, _) =
-            (&self.handle.space_budget, disk_writer(self.tp));
+        let budget: &'a DiskSpaceBudget = &self.handle.space_budget;
+        let writer = disk_writer(self.tp);
+
         // An estimate can be far too high, so it may take only half of the space that producers could use.
         let spare_bytes = budget.available_bytes(DiskWriter::Producer) / 2;
         let Some(needed_bytes) = cleaning.next_segment_bytes(spare_bytes)? else {
             return Ok(NextSegment::Finished);
         };
+
         if needed_bytes > spare_bytes {
             self.throttle.before_disk_io();
             self.handle.reclaim_deleted_files();
         }
+
         let Some(reservation) = budget.try_reserve(writer, needed_bytes) else {
             return Ok(self.pause(needed_bytes));
         };
         self.reservation.replace(Some(reservation));
         let written = cleaning.next_segment();
         self.reservation.take();
+
         match written {
+            Ok(Some(segment)) => Ok(NextSegment::Written(segment)),
+            Ok(None) => Ok(NextSegment::Finished),
             // Another program has taken the space. The partial segment is removed, and the log is unchanged.
             Err(ReadError::Disk(error)) if partition_log::is_out_of_space(&error.source) => {
                 self.handle.measure_free_space();
                 Ok(self.pause(budget.available_bytes(writer).saturating_add(needed_bytes)))
             }
-            written => Ok(written?.map_or(NextSegment::Finished, NextSegment::Written)),
+            Err(error) => Err(error),
         }
     }
 
+    /// Skips this log until `needed_bytes` are available or the retry interval has passed.
     fn pause(&self, needed_bytes: u64) -> NextSegment {
-        let retry_at = self
-            .manager
-            .context
-            .clock
-            .monotonic()
-            .plus_millis(RETRY_INTERVAL_MS);
+        let now = self.manager.context.clock.monotonic();
+        let retry_at = now.plus_millis(RETRY_INTERVAL_MS);
+
         let paused = &self.manager.partitions.paused_compactions;
-        if paused
-            .0
-            .lock()
-            .insert(self.tp.clone(), (needed_bytes, retry_at))
-            .is_none()
-        {
+        let is_newly_paused = paused.insert(self.tp.clone(), needed_bytes, retry_at);
+        if is_newly_paused {
             let available_bytes = self
                 .handle
                 .space_budget
                 .available_bytes(disk_writer(self.tp));
             tracing::warn!(partition = %self.tp, needed_bytes, available_bytes, "compaction paused: not enough disk space for the next compacted segment");
         }
+
         NextSegment::Paused
     }
 }

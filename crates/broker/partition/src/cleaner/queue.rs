@@ -4,6 +4,7 @@
 //! them in that order. Only the logs of compacted topics are visited, so other replicas cost nothing.
 
 use crate::ReplicaManager;
+use crate::keys::topic_range;
 use crate::partition::Partition;
 use log_dirs::WorkerPool;
 use parking_lot::Mutex;
@@ -49,8 +50,8 @@ impl CleanerQueues {
         }
     }
 
-    pub(super) fn workers(&self, at: usize) -> &WorkerPool {
-        &self.dirs[at].workers
+    pub(super) fn workers(&self, dir: usize) -> &WorkerPool {
+        &self.dirs[dir].workers
     }
 
     /// Returns the number of compactions in progress in all log directories.
@@ -59,50 +60,61 @@ impl CleanerQueues {
     }
 }
 
-/// Claims the next log of directory `at`. Starts a new pass if the current one has no log left.
-pub(super) fn claim_next_log(manager: &ReplicaManager, at: usize) -> Option<ClaimedLog<'_>> {
-    manager
-        .partitions
-        .paused_compactions
-        .expire(manager.context.clock.monotonic());
-    let mut dirty = manager.partitions.cleaner_queues.dirs[at].dirty.lock();
-    claim_from(manager, at, &mut dirty).or_else(|| {
-        *dirty = rank_dirty_logs(manager, at);
-        claim_from(manager, at, &mut dirty)
-    })
+/// Claims the next log of directory `dir`. Starts a new pass if the current one has no log left.
+pub(super) fn claim_next_log(manager: &ReplicaManager, dir: usize) -> Option<ClaimedLog<'_>> {
+    let now = manager.context.clock.monotonic();
+    manager.partitions.paused_compactions.expire(now);
+
+    let mut dirty = manager.partitions.cleaner_queues.dirs[dir].dirty.lock();
+    if let Some(claimed) = claim_from(manager, dir, &mut dirty) {
+        return Some(claimed);
+    }
+
+    *dirty = rank_dirty_logs(manager, dir);
+    claim_from(manager, dir, &mut dirty)
 }
 
 /// Removes logs from the end of `dirty` until it can claim one that still needs compaction.
 fn claim_from<'a>(
     manager: &'a ReplicaManager,
-    at: usize,
+    dir: usize,
     dirty: &mut Vec<Weak<Partition>>,
 ) -> Option<ClaimedLog<'a>> {
     let queues = &manager.partitions.cleaner_queues;
-    let ranked = std::iter::from_fn(|| dirty.pop()).filter_map(|log| log.upgrade());
-    let mut still_dirty = ranked.filter(|partition| dirty_stats(manager, at, partition).is_some());
-    let partition =
-        still_dirty.find(|partition| queues.running.lock().insert(partition.tp.clone()))?;
-    queues.running_count.fetch_add(1, Ordering::Relaxed);
-    Some(ClaimedLog { partition, manager })
+
+    while let Some(log) = dirty.pop() {
+        let Some(partition) = log.upgrade() else {
+            continue;
+        };
+        if dirty_stats(manager, dir, &partition).is_none() {
+            continue;
+        }
+
+        let is_claimed = queues.running.lock().insert(partition.tp.clone());
+        if is_claimed {
+            queues.running_count.fetch_add(1, Ordering::Relaxed);
+            return Some(ClaimedLog { partition, manager });
+        }
+    }
+
+    None
 }
 
 /// Returns the dirty logs in ascending order of their dirty ratio. Logs that exceed their maximum compaction lag come
 /// last.
-fn rank_dirty_logs(manager: &ReplicaManager, at: usize) -> Vec<Weak<Partition>> {
+fn rank_dirty_logs(manager: &ReplicaManager, dir: usize) -> Vec<Weak<Partition>> {
     let topics = manager.partitions.cleaner_queues.topics.lock().clone();
+
     let mut ranked = Vec::new();
-    for partition in topics
-        .into_iter()
-        .flat_map(|topic| partitions_of(manager, topic))
-    {
-        if let Some(stats) = dirty_stats(manager, at, &partition) {
-            ranked.push((
-                (stats.is_overdue, stats.dirty_ratio_ppm()),
-                Arc::downgrade(&partition),
-            ));
+    for topic in topics {
+        for partition in partitions_of(manager, topic) {
+            if let Some(stats) = dirty_stats(manager, dir, &partition) {
+                let rank = (stats.is_overdue, stats.dirty_ratio_ppm());
+                ranked.push((rank, Arc::downgrade(&partition)));
+            }
         }
     }
+
     ranked.sort_by_key(|(rank, _)| *rank);
     ranked.into_iter().map(|(_, log)| log).collect()
 }
@@ -110,26 +122,33 @@ fn rank_dirty_logs(manager: &ReplicaManager, at: usize) -> Vec<Weak<Partition>> 
 fn partitions_of(manager: &ReplicaManager, topic: Uuid) -> Vec<Arc<Partition>> {
     let by_id = manager.partitions.by_id.read();
     by_id
-        .range((topic, 0)..=(topic, i32::MAX))
+        .range(topic_range(topic))
         .map(|(_, partition)| Arc::clone(partition))
         .collect()
 }
 
-/// Returns the statistics of a log if it is in directory `at`, needs compaction and does not wait for disk space.
+/// Returns the statistics of a log if it is in directory `dir`, needs compaction and does not wait for disk space.
 fn dirty_stats(
     manager: &ReplicaManager,
-    at: usize,
+    dir: usize,
     partition: &Partition,
 ) -> Option<CleanableStats> {
-    if partition.log_dir_index() != at {
+    if partition.log_dir_index() != dir {
         return None;
     }
+
     let stats = partition.cleanable_stats(manager.context.clock.wall_time())?;
-    let is_paused = manager
+
+    let budget = &manager.log_dirs[dir].space_budget;
+    if manager
         .partitions
         .paused_compactions
-        .is_paused(&partition.tp, &manager.log_dirs[at].space_budget);
-    (!is_paused).then_some(stats)
+        .is_paused(&partition.tp, budget)
+    {
+        return None;
+    }
+
+    Some(stats)
 }
 
 impl Drop for ClaimedLog<'_> {
@@ -144,6 +163,7 @@ impl Drop for ClaimedLog<'_> {
                 .uncleanable_partitions
                 .add(1);
         }
+
         let queues = &self.manager.partitions.cleaner_queues;
         queues.running.lock().remove(&self.partition.tp);
         queues.running_count.fetch_sub(1, Ordering::Relaxed);

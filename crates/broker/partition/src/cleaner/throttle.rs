@@ -82,25 +82,35 @@ impl<'a> CleanerThrottle<'a> {
     /// Records that `bytes` more bytes were read or written, and sleeps as needed to stay within the cleaner's CPU and
     /// I/O limits.
     fn throttle_io(&self, bytes: u64) {
+        let running_compactions = (self.running_compactions)() as u64;
         self.bytes
-            .set(self.bytes.get() + bytes * (self.running_compactions)() as u64);
+            .set(self.bytes.get() + bytes * running_compactions);
+
         let worked = self.clock.monotonic().since(self.last_sleep_end.get());
-        let mut should_continue = (self.thread.sleep)(worked.min(MAX_CPU_THROTTLE_SLEEP));
-        while should_continue {
-            let left = self.rate_limit_delay();
-            should_continue =
-                (self.thread.sleep)(left.min(MAX_THROTTLE_SLEEP)) && left > MAX_THROTTLE_SLEEP;
+        let mut is_running = (self.thread.sleep)(worked.min(MAX_CPU_THROTTLE_SLEEP));
+
+        while is_running {
+            let delay = self.rate_limit_delay();
+            is_running = (self.thread.sleep)(delay.min(MAX_THROTTLE_SLEEP));
+            if delay <= MAX_THROTTLE_SLEEP {
+                break;
+            }
         }
+
         self.last_sleep_end.set(self.clock.monotonic());
     }
 
     /// Returns how long the cleaner must sleep to stay within the rate limit. A new limit applies only to later I/O.
     fn rate_limit_delay(&self) -> Duration {
-        let (now, limit) = (self.clock.monotonic(), (self.configured_limit)());
-        if self.bytes_per_second.replace(limit).to_bits() != limit.to_bits() {
+        let now = self.clock.monotonic();
+        let limit = (self.configured_limit)();
+
+        let previous_limit = self.bytes_per_second.replace(limit);
+        if previous_limit.to_bits() != limit.to_bits() {
             self.started_at.set(now);
             self.bytes.set(0);
         }
+
         let min_elapsed =
             Duration::try_from_secs_f64(self.bytes.get() as f64 / limit).unwrap_or(Duration::MAX);
         min_elapsed.saturating_sub(now.since(self.started_at.get()))

@@ -13,6 +13,11 @@ use record::{
 use std::sync::Arc;
 use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, Offset, Timestamp};
 
+/// The value of `acks` with which a write waits for all in-sync replicas.
+pub(super) const ACKS_ALL: i16 = -1;
+/// The value of `acks` with which a write waits only for the leader.
+const ACKS_LEADER: i16 = 1;
+
 /// Specifies who requests the disk sync for records appended with acks=all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CommitRequester {
@@ -45,20 +50,19 @@ impl AppendOutcome {
         epoch: LeaderEpoch,
         state: &LockedPartitionState,
     ) -> AppendOutcome {
-        let (high_watermark, is_buffered) = (
-            state.replica.high_watermark(),
-            state.log.has_buffered_batches(),
-        );
-        let awaited = AwaitedOffset {
-            end: append_info.last_offset.plus(1),
-            epoch,
+        let high_watermark = state.replica.high_watermark();
+        let end = append_info.last_offset.plus(1);
+        let required_offset = if end > high_watermark {
+            Some(AwaitedOffset { end, epoch })
+        } else {
+            None
         };
-        let has_earlier_uncommitted = append_info.first_offset > high_watermark;
+
         AppendOutcome {
             append_info,
-            required_offset: (awaited.end > high_watermark).then_some(awaited),
-            has_earlier_uncommitted,
-            is_buffered,
+            required_offset,
+            has_earlier_uncommitted: append_info.first_offset > high_watermark,
+            is_buffered: state.log.has_buffered_batches(),
         }
     }
 }
@@ -164,7 +168,7 @@ impl Partition {
         batch: &ValidBatch<'_>,
         now: Timestamp,
     ) -> Result<AppendOutcome, ApiError> {
-        self.append_for_producer(batch, -1, CommitRequester::Append, None, now)
+        self.append_for_producer(batch, ACKS_ALL, CommitRequester::Append, None, now)
     }
 
     /// Like [`Partition::append_produced`] with acks=1, but may buffer the batch because more batches are about to
@@ -176,7 +180,13 @@ impl Partition {
         new: Option<TxnVerificationGuard>,
         now: Timestamp,
     ) -> Result<AppendOutcome, ApiError> {
-        self.append_for_producer(batch, 1, CommitRequester::CallerWithBuffering, new, now)
+        self.append_for_producer(
+            batch,
+            ACKS_LEADER,
+            CommitRequester::CallerWithBuffering,
+            new,
+            now,
+        )
     }
 
     /// Writes the buffered batches to the log's file.
@@ -187,13 +197,15 @@ impl Partition {
     pub fn write_buffered(&self) -> Result<(), ApiError> {
         let mut state = self.lock();
         state.check_exists()?;
+
         let written = match state.log.offline_error() {
             Some(error) => Err(error.clone()),
             None => state.log.write_buffered(),
         };
         drop(state);
+
         written.map_err(|error| {
-            self.dir_context.load().committer.report_failure(&error);
+            self.report_disk_failure(&error);
             offline_error(&error)
         })
     }
@@ -206,13 +218,14 @@ impl Partition {
         new: Option<TxnVerificationGuard>,
         now: Timestamp,
     ) -> Result<AppendOutcome, ApiError> {
-        self.dir_context
-            .load()
-            .disk_space
-            .claim(self.disk_writer(DiskWriter::Producer), batch.header().size)?;
-        let check = |log: &Log| match batch.header().is_transactional() {
-            true => log.producers().check_transaction(batch.header(), new),
-            false => Ok(()),
+        self.claim_space(self.disk_writer(DiskWriter::Producer), batch.header().size)?;
+
+        let check = |log: &Log| {
+            if batch.header().is_transactional() {
+                log.producers().check_transaction(batch.header(), new)
+            } else {
+                Ok(())
+            }
         };
         self.append(batch, acks, requester, check, now)
     }
@@ -229,31 +242,25 @@ impl Partition {
         raised: bool,
         now: Timestamp,
     ) -> Result<Option<AwaitedOffset>, ApiError> {
-        let TransactionEnd {
-            transaction: (id, epoch),
-            coordinator_epoch,
-            ..
-        } = end;
+        let (id, epoch) = end.transaction;
         let bytes = end_batch(end, now);
         self.claim_internal_space(DiskWriter::TransactionMarker, bytes.len())?;
+        let batch = validate_internal_batch(&bytes)?;
+
+        // The check runs under the partition's lock, and prevents the append of a repeated marker by failing.
         let mut is_repeated = false;
         let check = |log: &Log| {
-            is_repeated = !log
-                .producers()
-                .check_marker(id, epoch, coordinator_epoch, raised)?;
-            if is_repeated {
-                Err(ProducerStateError::NoTransaction { id })
-            } else {
-                Ok(())
+            let is_needed =
+                log.producers()
+                    .check_marker(id, epoch, end.coordinator_epoch, raised)?;
+            if !is_needed {
+                is_repeated = true;
+                return Err(ProducerStateError::NoTransaction { id });
             }
+            Ok(())
         };
-        match self.append(
-            &validate_internal_batch(&bytes)?,
-            -1,
-            CommitRequester::Caller,
-            check,
-            now,
-        ) {
+
+        match self.append(&batch, ACKS_ALL, CommitRequester::Caller, check, now) {
             Ok(written) => Ok(written.required_offset),
             Err(_) if is_repeated => Ok(self.uncommitted_end_offset()),
             // A mirrored log has no records of local transactions. An error would make the coordinator retry forever.
@@ -268,7 +275,7 @@ impl Partition {
         let state = self.lock();
         let awaited = AwaitedOffset {
             end: state.log.log_end(),
-            epoch: state.replica.leader_and_epoch().1,
+            epoch: state.replica.leader_epoch(),
         };
         (awaited.end > state.replica.high_watermark()).then_some(awaited)
     }
@@ -303,73 +310,52 @@ impl Partition {
         let config = self.config.load();
         let mut state = self.lock();
         check(&state)?;
-        if acks == -1 {
+        if acks == ACKS_ALL {
             state.replica.check_min_isr()?;
         }
-        if batch.size() as u64 > config.segment_bytes {
-            let reason = format!(
-                "batch size of {} bytes exceeds segment.bytes ({})",
-                batch.size(),
-                config.segment_bytes
-            );
-            return Err(ApiError::new(ErrorCode::RecordListTooLarge, reason));
-        }
+        check_fits_in_segment(batch, config.segment_bytes)?;
+
         // Request the check before writing, so that it also reveals a write that hangs on the disk.
         self.request_isr_check(&mut state);
-        let (_, epoch) = state.replica.leader_and_epoch();
-        // Buffer the batch only with `fsync` durability. With `pagecache` durability, a record counts toward the high
-        // watermark as soon as it is appended, so it must be written to the file immediately.
-        let appended = match (acks == -1 || requester == CommitRequester::CallerWithBuffering)
-            && state.replica.requires_fsync()
-        {
-            true => state.log.append_buffered(now, batch, epoch),
-            false => state.log.append(now, batch, epoch),
-        };
-        let appended = match appended {
+
+        let epoch = state.replica.leader_epoch();
+        let appended = match state.write_batch(batch, acks, requester, epoch, now) {
             Ok(appended) => appended,
             Err(error) => {
                 drop(state);
                 if let AppendError::Offline(error) = &error {
-                    self.dir_context.load().committer.report_failure(error);
+                    self.report_disk_failure(error);
                 }
                 return Err(map_append_error(error));
             }
         };
+
         if appended.is_duplicate {
-            let epoch = state
+            let original_epoch = state
                 .log
                 .epochs()
                 .epoch_for_offset(appended.last_offset)
                 .unwrap_or(epoch);
-            return Ok(AppendOutcome::new(appended, epoch, &state));
+            return Ok(AppendOutcome::new(appended, original_epoch, &state));
         }
+
         let end = state.log.log_end();
         self.apply_flush_policy(&mut state, end.0 - appended.first_offset.0);
+
         // Do not notify the high watermark listener here, because it reads the high watermark itself after each of its
         // appends.
-        let mut woken = if state.replica.on_appended(end) {
-            state.take_ready_waiters()
-        } else {
-            Vec::new()
-        };
+        let mut woken = state.record_append(end);
         if !state.is_delaying_commit() {
             woken.extend(state.take_follower_waiters());
         }
-        let written = AppendOutcome::new(appended, epoch, &state);
-        let has_reader = state.report_append_to_consumers();
-        let is_waited_for = acks == -1 || !state.commit_waiters.is_empty() || has_reader;
-        let enqueue = match requester {
-            CommitRequester::Caller if acks == -1 => CommitQueueStatus::NotQueued,
-            _ => state.raise_commit_urgency(if is_waited_for {
-                CommitQueueStatus::Immediate
-            } else {
-                CommitQueueStatus::Deferred
-            }),
-        };
+
+        let outcome = AppendOutcome::new(appended, epoch, &state);
+        let enqueue = state.request_commit_after_append(acks, requester);
         drop(state);
+
         self.enqueue_commit(enqueue);
         wake_all(woken);
-        Ok(written)
+        Ok(outcome)
     }
 
     /// Appends a batch that the node itself produced and returns the new log end offset. Returns the same errors as a
@@ -380,15 +366,68 @@ impl Partition {
         now: Timestamp,
     ) -> Result<Offset, ApiError> {
         self.claim_internal_space(self.disk_writer(DiskWriter::Producer), bytes.len())?;
-        let written = self.append(
-            &validate_internal_batch(bytes)?,
-            -1,
-            CommitRequester::Append,
-            |_| Ok(()),
-            now,
-        )?;
+
+        let batch = validate_internal_batch(bytes)?;
+        let written = self.append(&batch, ACKS_ALL, CommitRequester::Append, |_| Ok(()), now)?;
         Ok(written.append_info.last_offset.plus(1))
     }
+}
+
+impl LockedPartitionState {
+    /// Appends a batch to the log. It may stay buffered if a commit or the caller writes it before it is acknowledged.
+    fn write_batch(
+        &mut self,
+        batch: &ValidBatch<'_>,
+        acks: i16,
+        requester: CommitRequester,
+        epoch: LeaderEpoch,
+        now: Timestamp,
+    ) -> Result<AppendInfo, AppendError> {
+        let is_written_later =
+            acks == ACKS_ALL || requester == CommitRequester::CallerWithBuffering;
+
+        // Buffer the batch only with `fsync` durability. With `pagecache` durability, a record counts toward the high
+        // watermark as soon as it is appended, so it must be written to the file immediately.
+        if is_written_later && self.replica.requires_fsync() {
+            self.log.append_buffered(now, batch, epoch)
+        } else {
+            self.log.append(now, batch, epoch)
+        }
+    }
+
+    /// Reports an append to the consumers, and returns the status with which to queue the partition for a disk sync.
+    /// The sync is urgent if a producer or a consumer waits for it.
+    fn request_commit_after_append(
+        &mut self,
+        acks: i16,
+        requester: CommitRequester,
+    ) -> CommitQueueStatus {
+        let has_consumer = self.report_append_to_consumers();
+
+        let is_left_to_caller = requester == CommitRequester::Caller && acks == ACKS_ALL;
+        if is_left_to_caller {
+            return CommitQueueStatus::NotQueued;
+        }
+
+        let is_waited_for = acks == ACKS_ALL || !self.commit_waiters.is_empty() || has_consumer;
+        if is_waited_for {
+            self.raise_commit_urgency(CommitQueueStatus::Immediate)
+        } else {
+            self.raise_commit_urgency(CommitQueueStatus::Deferred)
+        }
+    }
+}
+
+fn check_fits_in_segment(batch: &ValidBatch<'_>, segment_bytes: u64) -> Result<(), ApiError> {
+    if batch.size() as u64 > segment_bytes {
+        let reason = format!(
+            "batch size of {} bytes exceeds segment.bytes ({segment_bytes})",
+            batch.size()
+        );
+        return Err(ApiError::new(ErrorCode::RecordListTooLarge, reason));
+    }
+
+    Ok(())
 }
 
 pub(super) fn validate_internal_batch(bytes: &[u8]) -> Result<ValidBatch<'_>, ApiError> {

@@ -31,32 +31,65 @@ pub struct RemoteLogEnd<'a> {
 impl LockedPartitionState {
     /// Returns the batches that abort all open transactions, with the offsets that follow the log end offset.
     pub(super) fn abort_markers(&self, leader_epoch: LeaderEpoch, time: Timestamp) -> Vec<u8> {
-        let open = self
-            .log
-            .producers()
-            .iter()
-            .filter(|(_, producer)| producer.txn_first_offset.is_some());
         let mut markers = Vec::new();
-        for ((id, producer), offset) in open.zip(self.log.log_end().0..) {
+        let mut base_offset = self.log.log_end();
+
+        for (id, producer) in self.log.producers().iter() {
+            if producer.txn_first_offset.is_none() {
+                continue;
+            }
+
             let end = TransactionEnd {
                 transaction: (id, producer.epoch),
                 outcome: TransactionOutcome::Abort,
                 coordinator_epoch: producer.coordinator_epoch.max(0),
             };
             let batch = end_batch(end, time);
+
             let header =
                 BatchHeader::parse(&batch).expect("a new marker should have a valid header");
-            markers.extend(
-                BatchHeader {
-                    base_offset: Offset(offset),
-                    leader_epoch,
-                    ..header
-                }
-                .to_bytes(),
-            );
+            let header = BatchHeader {
+                base_offset,
+                leader_epoch,
+                ..header
+            };
+            markers.extend(header.to_bytes());
             markers.extend(&batch[BATCH_OVERHEAD..]);
+            base_offset = base_offset.plus(1);
         }
+
         markers
+    }
+
+    /// Returns whether the log is empty and must be reset before a restore can append at `start`.
+    fn needs_reset_for_restore(&self, start: Offset, remote: Option<RemoteLogEnd<'_>>) -> bool {
+        if self.log.size_bytes() > 0 {
+            return false;
+        }
+
+        // An empty log can end at the right offset without having the state of the remote segments.
+        let lacks_epochs =
+            remote.is_some() && self.log.epochs().epoch_for_offset(start.plus(-1)).is_none();
+        let log_end = self.log.log_end();
+        log_end < start || (log_end == start && lacks_epochs)
+    }
+
+    /// Returns whether all records are committed, and every follower in the maximal ISR has this log's offset range.
+    fn is_restore_replicated(&self) -> bool {
+        let log_start = self.log.log_start();
+        let log_end = self.log.log_end();
+        if self.replica.high_watermark() < log_end || self.replica.check_min_isr().is_err() {
+            return false;
+        }
+
+        // Restarting the log raises the high watermark before any follower has restarted its own.
+        self.replica
+            .maximal_isr()
+            .into_iter()
+            .filter_map(|node| self.replica.follower_offsets(node))
+            .all(|(follower_start, follower_end)| {
+                follower_start >= log_start && follower_end >= log_end
+            })
     }
 }
 
@@ -71,14 +104,13 @@ impl Partition {
         if state.log.active_segment_base() >= offset {
             return Ok(());
         }
-        self.dir_context
-            .load()
-            .disk_space
-            .claim(DiskWriter::TieredState, ROLL_BYTES)?;
+
+        self.claim_space(DiskWriter::TieredState, ROLL_BYTES)?;
         let rolled = state.log.roll();
         drop(state);
+
         rolled.map_err(|error| {
-            self.dir_context.load().committer.report_failure(&error);
+            self.report_disk_failure(&error);
             offline_error(&error)
         })
     }
@@ -109,41 +141,36 @@ impl Partition {
         remote: Option<RemoteLogEnd<'_>>,
         checkpoint_recovery_point: impl FnOnce() -> Result<(), ApiError>,
     ) -> Result<(), ApiError> {
-        let end = remote.map_or(log_start, |remote| remote.offset);
-        let needs_reset = |state: &LockedPartitionState| {
-            // An empty log can end at the right offset without having the state of the remote segments.
-            let lacks_epochs =
-                remote.is_some() && state.log.epochs().epoch_for_offset(end.plus(-1)).is_none();
-            state.log.size_bytes() == 0
-                && (state.log.log_end() < end || (state.log.log_end() == end && lacks_epochs))
-        };
+        let local_start = remote.map_or(log_start, |remote| remote.offset);
         let mut state = self.lock_for_restore(epoch)?;
-        if needs_reset(&state) && state.log.log_end() > Offset::ZERO {
+
+        // The lowered recovery point must be checkpointed before the reset, without the partition's lock.
+        if state.needs_reset_for_restore(local_start, remote) && state.log.log_end() > Offset::ZERO
+        {
             state.log.prepare_truncation(Offset::ZERO);
             drop(state);
             checkpoint_recovery_point()?;
             state = self.lock_for_restore(epoch)?;
         }
         state.awaits_remote_state = false;
-        if !needs_reset(&state) {
-            state.requested_log_start = state
-                .requested_log_start
-                .max(log_start.min(state.replica.high_watermark()));
+
+        if !state.needs_reset_for_restore(local_start, remote) {
+            let committed_start = log_start.min(state.replica.high_watermark());
+            state.requested_log_start = state.requested_log_start.max(committed_start);
             return Ok(());
         }
+
         state.check_prepared_for_truncation(Offset::ZERO)?;
         let state_bytes = remote.map_or(0, |remote| remote.epochs.len() + remote.producers.len());
-        self.dir_context
-            .load()
-            .disk_space
-            .claim(DiskWriter::TieredState, ROLL_BYTES + state_bytes)?;
+        self.claim_space(DiskWriter::TieredState, ROLL_BYTES + state_bytes)?;
+
         let done = match remote {
             Some(remote) => {
                 state
                     .log
-                    .reset_from_remote(end, log_start, remote.epochs, remote.producers)
+                    .reset_from_remote(local_start, log_start, remote.epochs, remote.producers)
             }
-            None => state.log.truncate_fully(end),
+            None => state.log.truncate_fully(local_start),
         };
         state.log.start_epoch(epoch);
         self.finish_truncation(state, done, replication::Replica::on_truncated_fully)
@@ -187,79 +214,71 @@ impl Partition {
         marker_epoch: LeaderEpoch,
     ) -> Result<RestorePartitionResponse<'static>, ApiError> {
         let state = self.lock_for_restore(epoch)?;
-        let (replica, start, end) = (&state.replica, state.log.log_start(), state.log.log_end());
-        // Restarting the log raises the high watermark before any follower has restarted its own.
-        let mut followers = replica
-            .maximal_isr()
-            .into_iter()
-            .filter_map(|node| replica.follower_offsets(node));
-        let markers = state
-            .log
-            .epochs()
-            .entries()
-            .iter()
-            .find(|entry| entry.epoch == marker_epoch);
+        let log_end = state.log.log_end();
+
+        let epochs = state.log.epochs().entries();
+        let markers_start = match epochs.iter().find(|entry| entry.epoch == marker_epoch) {
+            Some(entry) => entry.start,
+            None => log_end,
+        };
+
         Ok(RestorePartitionResponse {
-            log_start_offset: start.0,
-            log_end_offset: end.0,
-            high_watermark: replica.high_watermark().0,
-            recovery_offset: markers.map_or(end, |entry| entry.start).0,
-            is_replicated: replica.high_watermark() >= end
-                && replica.check_min_isr().is_ok()
-                && followers.all(|(its_start, its_end)| its_start >= start && its_end >= end),
+            log_start_offset: state.log.log_start().0,
+            log_end_offset: log_end.0,
+            high_watermark: state.replica.high_watermark().0,
+            recovery_offset: markers_start.0,
+            is_replicated: state.is_restore_replicated(),
             ..RestorePartitionResponse::default()
         })
     }
 
     fn lock_for_restore(&self, epoch: LeaderEpoch) -> Result<super::PartitionGuard<'_>, ApiError> {
         let state = self.lock();
-        state.check_exists()?;
-        if let Some(error) = state.log.offline_error() {
-            return Err(offline_error(error));
-        }
+        state.check_online()?;
+
         // A negative epoch would match any epoch.
         state
             .replica
             .check_leader_epoch(epoch.max(LeaderEpoch(0)))?;
-        match self.is_restoring() {
-            true => Ok(state),
-            false => Err(ApiError::new(
+
+        if !self.is_restoring() {
+            return Err(ApiError::new(
                 ErrorCode::InvalidRequest,
                 "the topic is not being restored",
-            )),
+            ));
         }
+        Ok(state)
     }
 
+    /// Validates restored batches, and appends those that end after the log end offset.
     fn append_restored_locked(
         self: &Arc<Self>,
         state: super::PartitionGuard<'_>,
         batches: &[u8],
         now: Timestamp,
     ) -> Result<(), ApiError> {
-        let (before, epoch) = (state.log.log_end(), state.replica.leader_and_epoch().1);
-        let headers = || {
-            Batches::new(batches)
-                .map_while(Result::ok)
-                .map(|batch| batch.header)
-        };
-        if complete_batches_len(batches) < batches.len()
-            || headers().any(|header| header.leader_epoch >= epoch)
-        {
+        let log_end = state.log.log_end();
+        let epoch = state.replica.leader_epoch();
+
+        let is_complete = complete_batches_len(batches) == batches.len();
+        let has_only_older_epochs =
+            batch_headers(batches).all(|header| header.leader_epoch < epoch);
+        if !is_complete || !has_only_older_epochs {
             let reason = "a restored batch is incomplete, or its leader epoch is not older than the partition's";
             return Err(ApiError::new(ErrorCode::InvalidRecord, reason));
         }
-        let skipped: usize = headers()
-            .take_while(|header| header.next_offset() <= before)
-            .map(|one| one.size)
+
+        let skipped_bytes: usize = batch_headers(batches)
+            .take_while(|header| header.next_offset() <= log_end)
+            .map(|header| header.size)
             .sum();
-        if skipped == batches.len() {
+        let new_batches = &batches[skipped_bytes..];
+        if new_batches.is_empty() {
             return Ok(());
         }
-        self.dir_context.load().disk_space.claim(
-            self.disk_writer(DiskWriter::Producer),
-            batches.len() - skipped,
-        )?;
-        self.append_with_offsets(state, &batches[skipped..], now)
+
+        self.claim_space(self.disk_writer(DiskWriter::Producer), new_batches.len())?;
+        self.append_with_offsets(state, new_batches, now)
     }
 
     /// Appends batches that have their offsets and leader epochs to a leader's log. The caller claims the disk space.
@@ -269,29 +288,37 @@ impl Partition {
         batches: &[u8],
         now: Timestamp,
     ) -> Result<(), ApiError> {
-        let (before, epoch) = (state.log.log_end(), state.replica.leader_and_epoch().1);
+        let before = state.log.log_end();
+        let epoch = state.replica.leader_epoch();
         self.request_isr_check(&mut state);
+
         // The leader's own epoch starts after the restored batches.
         state.log.remove_empty_epoch();
         let appended = append_batches(&mut state.log, now, batches, WriteMode::Immediate);
         if let Err(AppendError::Offline(error)) = &appended {
             drop(state);
-            self.dir_context.load().committer.report_failure(error);
+            self.report_disk_failure(error);
             return Err(offline_error(error));
         }
         state.log.start_epoch(epoch);
+
         let end = state.log.log_end();
         self.apply_flush_policy(&mut state, end.0 - before.0);
-        let mut woken = if state.replica.on_appended(end) {
-            state.take_ready_waiters()
-        } else {
-            Vec::new()
-        };
+
+        let mut woken = state.record_append(end);
         woken.extend(state.take_follower_waiters());
         let enqueue = state.raise_commit_urgency(CommitQueueStatus::Immediate);
         drop(state);
+
         self.enqueue_commit(enqueue);
         wake_all(woken);
         appended.map_err(map_append_error)
     }
+}
+
+/// Returns the headers of the complete batches at the start of `bytes`.
+fn batch_headers(bytes: &[u8]) -> impl Iterator<Item = BatchHeader> {
+    Batches::new(bytes)
+        .map_while(Result::ok)
+        .map(|batch| batch.header)
 }

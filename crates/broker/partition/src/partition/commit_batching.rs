@@ -31,9 +31,14 @@ impl Partition {
         let Some(batching) = &mut state.commit_batching else {
             return Vec::new();
         };
-        if batching.is_delaying() && batching.try_end_delay(self.now(), waiting) {
-            return state.take_follower_waiters();
+
+        if batching.is_delaying() {
+            let has_ended = batching.try_end_delay(self.now(), waiting);
+            if has_ended {
+                return state.take_follower_waiters();
+            }
         }
+
         if waiting == 1 {
             batching.on_first_request(self.now());
         }
@@ -48,40 +53,45 @@ impl Partition {
         state: &mut LockedPartitionState,
         waited: usize,
     ) {
-        let any_completed = state.commit_waiters.len() < waited;
-        if !any_completed || (state.commit_batching.is_none() && waited < 2) {
+        let still_waiting = state.commit_waiters.len();
+        if still_waiting >= waited {
             return;
         }
-        let now = self.now();
-        match &mut state.commit_batching {
-            None => state.commit_batching = Some(Box::new(CommitBatchingPolicy::new(now))),
-            Some(batching) => {
-                if let Some(until) = batching.on_commit(now, waited, state.commit_waiters.len()) {
-                    self.dir_context
-                        .load()
-                        .committer
-                        .set_timer(until, Arc::clone(self) as Arc<dyn GroupCommitMember>);
-                }
+
+        let Some(batching) = &mut state.commit_batching else {
+            // Only a partition on which several requests have waited concurrently needs a policy.
+            if waited > 1 {
+                state.commit_batching = Some(Box::new(CommitBatchingPolicy::new(self.now())));
             }
+            return;
+        };
+
+        if let Some(deadline) = batching.on_commit(self.now(), waited, still_waiting) {
+            let member = Arc::clone(self) as Arc<dyn GroupCommitMember>;
+            self.dir_context
+                .load()
+                .committer
+                .set_timer(deadline, member);
         }
     }
 
-    /// Ends the delay of a batched sync if its deadline has passed at time `at`.
-    pub(super) fn expire_commit_delay(self: &Arc<Self>, at: MonotonicTime) {
+    /// Ends the delay of a batched sync if its deadline has passed at time `now`.
+    pub(super) fn expire_commit_delay(self: &Arc<Self>, now: MonotonicTime) {
         let mut state = self.lock();
         let waiting = state.commit_waiters.len();
-        if !state
-            .commit_batching
-            .as_mut()
-            .is_some_and(|batching| batching.try_end_delay(at, waiting))
-        {
+        let Some(batching) = &mut state.commit_batching else {
+            return;
+        };
+
+        let has_ended = batching.try_end_delay(now, waiting);
+        if !has_ended {
             return;
         }
-        let (followers, enqueue) = (
-            state.take_follower_waiters(),
-            state.raise_commit_urgency(CommitQueueStatus::Immediate),
-        );
+
+        let followers = state.take_follower_waiters();
+        let enqueue = state.raise_commit_urgency(CommitQueueStatus::Immediate);
         drop(state);
+
         self.enqueue_commit(enqueue);
         wake_all(followers);
     }

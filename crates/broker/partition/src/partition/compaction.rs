@@ -25,24 +25,29 @@ impl LockedPartitionState {
     /// Returns the offset below which tombstones and markers may be removed, given the other replicas and a future log.
     fn tombstone_removal_bound(&self) -> Offset {
         let bound = self.replica.tombstone_removal_bound();
-        self.future_log_end
-            .as_deref()
-            .map_or(bound, |copied| bound.min(*copied))
+        match self.future_log_end.as_deref() {
+            Some(copied_end) => bound.min(*copied_end),
+            None => bound,
+        }
     }
 
     /// Returns the tombstone removal offset to report to followers, or `None` if compaction does not concern them.
     pub(super) fn reported_removal_offset(&self) -> Option<Offset> {
-        Some(self.log.tombstone_removal_offset())
-            .filter(|offset| self.log.config().is_compacted || offset.0 > 0)
+        let offset = self.log.tombstone_removal_offset();
+        let is_or_was_compacted = self.log.config().is_compacted || offset > Offset::ZERO;
+        is_or_was_compacted.then_some(offset)
     }
 
     /// Returns the time from which compaction computes the age of records, or `None` if it must wait for the leader.
     fn compaction_time(&self, now: MonotonicTime, wall: Timestamp) -> Option<Timestamp> {
+        if let Some(leader_time) = self.replica.leader_wall_time(now, wall) {
+            return Some(leader_time);
+        }
+
         // A follower that has not heard from its leader removes no tombstones. Without a minimum compaction lag, its
         // own clock therefore cannot make it remove anything early.
-        self.replica
-            .leader_wall_time(now, wall)
-            .or((self.log.config().min_compaction_lag_ms == 0).then_some(wall))
+        let has_min_lag = self.log.config().min_compaction_lag_ms != 0;
+        if has_min_lag { None } else { Some(wall) }
     }
 }
 
@@ -55,13 +60,16 @@ impl Partition {
         if state.has_unsynced_closed_segment() {
             self.dir_context.load().flusher.request_segment_flush();
         }
+
         let end = state.last_stable_offset().min(state.synced_end_offset());
+        let Some(rollback) = state.rollback_offset() else {
+            return end;
+        };
+
         // Compaction stays one record below, so that a truncation leaves a segment with the producer state. A tiered
         // log keeps that state anyway, and a backup needs its last record uploaded.
-        let margin = i64::from(!self.is_tiered());
-        state.rollback_offset().map_or(end, |rollback| {
-            end.min(rollback.max(Offset(margin)).plus(-margin))
-        })
+        let margin = if self.is_tiered() { 0 } else { 1 };
+        end.min(rollback.max(Offset(margin)).plus(-margin))
     }
 
     /// Returns whether compaction or tiered storage is waiting for a flush of this log.
@@ -75,31 +83,29 @@ impl Partition {
         if !self.config.load().is_compacted || self.is_uncleanable() {
             return None;
         }
+
         let mut state = self.lock();
-        let (now, bound) = (
-            state.compaction_time(self.now(), wall)?,
-            self.cleanable_end_offset(&state),
-        );
+        let now = state.compaction_time(self.now(), wall)?;
+        let bound = self.cleanable_end_offset(&state);
         if !state.is_open() {
-            None
-        } else {
-            state.log.cleanable_stats(now, bound).ok().flatten()
+            return None;
         }
+
+        state.log.cleanable_stats(now, bound).ok().flatten()
     }
 
     /// Returns a compaction plan, if there is anything to compact.
     pub(crate) fn plan_cleaning(&self, wall: Timestamp) -> Result<Option<CleaningPlan>, ReadError> {
         let mut state = self.lock();
-        let Some(now) = state
-            .compaction_time(self.now(), wall)
-            .filter(|_| state.is_open())
-        else {
+        let Some(now) = state.compaction_time(self.now(), wall) else {
             return Ok(None);
         };
-        let (bound, removal_bound) = (
-            self.cleanable_end_offset(&state),
-            state.tombstone_removal_bound(),
-        );
+        if !state.is_open() {
+            return Ok(None);
+        }
+
+        let bound = self.cleanable_end_offset(&state);
+        let removal_bound = state.tombstone_removal_bound();
         state.log.plan_cleaning(now, bound, removal_bound)
     }
 
@@ -187,26 +193,34 @@ impl Partition {
         if report.is_none() && !self.config.load().is_compacted {
             return Ok(true);
         }
+
         let mut state = self.lock();
         state.check_is_follower(epoch)?;
+
         let log_end = state.log.log_end();
         let is_empty = state.log.log_start() >= log_end && state.log.producers().is_empty();
-        if !state
-            .replica
-            .on_leader_compaction_state(self.now(), report, high_watermark, is_empty)
-        {
+        let is_log_usable =
+            state
+                .replica
+                .on_leader_compaction_state(self.now(), report, high_watermark, is_empty);
+        if !is_log_usable {
             return Ok(false);
         }
+
         // The records that are about to be copied have the same gaps as the leader's.
-        if let Some(report) = report.filter(|report| report.removal_offset > log_end)
-            && let Err(error) = state
-                .log
-                .raise_tombstone_removal_offset(report.removal_offset)
+        if let Some(report) = report
+            && report.removal_offset > log_end
         {
-            drop(state);
-            self.dir_context.load().committer.report_failure(&error);
-            return Err(offline_error(&error));
+            let raised = state
+                .log
+                .raise_tombstone_removal_offset(report.removal_offset);
+            if let Err(error) = raised {
+                drop(state);
+                self.report_disk_failure(&error);
+                return Err(offline_error(&error));
+            }
         }
+
         Ok(true)
     }
 

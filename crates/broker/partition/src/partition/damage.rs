@@ -110,8 +110,8 @@ impl VerificationRequests {
         is_wanted: impl Fn(VerificationExtent) -> bool,
     ) -> Option<(Weak<Partition>, VerificationExtent)> {
         let mut requests = self.0.lock();
-        let at = requests.iter().position(|(_, extent)| is_wanted(*extent))?;
-        Some(requests.remove(at))
+        let position = requests.iter().position(|(_, extent)| is_wanted(*extent))?;
+        Some(requests.remove(position))
     }
 }
 
@@ -134,8 +134,8 @@ impl LockedPartitionState {
         damage
             .corruptions
             .retain(|corruption| !is_closed && self.log.has_corruption(corruption));
-        damage.needs_rebuild &= !damage.corruptions.is_empty();
         if damage.corruptions.is_empty() {
+            damage.needs_rebuild = false;
             damage.repair_source = RepairSource::Expected;
         }
         &damage.corruptions
@@ -143,8 +143,9 @@ impl LockedPartitionState {
 
     /// Returns whether a read from `offset`, which covers `positions` of its segment, may have a known corrupt batch.
     pub(super) fn has_corruption_within(&mut self, offset: Offset, positions: &Range<u64>) -> bool {
-        let mut known = self.corruptions().iter();
-        known.any(|batch| batch.offset >= offset && positions.contains(&batch.position))
+        self.corruptions()
+            .iter()
+            .any(|batch| batch.offset >= offset && positions.contains(&batch.position))
     }
 
     /// Returns whether consumers continue after a missing segment instead of getting an error. They do only on a leader
@@ -196,13 +197,15 @@ impl Partition {
     /// Asks the scrubber to verify a part of the log. The request is dropped if too many are pending, because whatever
     /// caused it will cause it again.
     pub(crate) fn request_verification(self: &Arc<Self>, extent: VerificationExtent) {
-        let (context, this) = (self.dir_context.load(), Arc::downgrade(self));
-        let mut requests = context.verification_requests.0.lock();
+        let dir_context = self.dir_context.load();
+        let partition = Arc::downgrade(self);
+
+        let mut requests = dir_context.verification_requests.0.lock();
         let is_pending = requests
             .iter()
-            .any(|(other, pending)| other.ptr_eq(&this) && *pending == extent);
+            .any(|(other, pending)| other.ptr_eq(&partition) && *pending == extent);
         if !is_pending && requests.len() < MAX_VERIFICATION_REQUESTS {
-            requests.push((this, extent));
+            requests.push((partition, extent));
         }
     }
 
@@ -255,20 +258,23 @@ impl Partition {
     /// Records a corrupt batch. Returns false if it was already known or is no longer part of the log.
     pub(crate) fn record_corruption(&self, corruption: &Corruption) -> bool {
         let mut state = self.lock();
-        let known = state.corruptions();
-        let Err(at) = known.binary_search_by_key(&corruption.segment, |known| known.segment) else {
+        let recorded = state.corruptions();
+        let Err(position) =
+            recorded.binary_search_by_key(&corruption.segment, |other| other.segment)
+        else {
             return false;
         };
-        if known.len() >= MAX_CORRUPTIONS
-            || !state.is_open()
-            || !state.log.has_corruption(corruption)
-        {
+        if recorded.len() >= MAX_CORRUPTIONS {
             return false;
         }
+        if !state.is_open() || !state.log.has_corruption(corruption) {
+            return false;
+        }
+
         state
             .damage_mut()
             .corruptions
-            .insert(at, corruption.clone());
+            .insert(position, corruption.clone());
         true
     }
 
@@ -285,14 +291,16 @@ impl Partition {
         if !state.is_open() {
             return Ok(PatchOutcome::Mismatch);
         }
+
         let outcome = state.log.patch(corruption, fetched);
         if let Ok(PatchOutcome::Patched(_)) = &outcome {
             state
                 .damage_mut()
                 .corruptions
-                .retain(|known| known != corruption);
+                .retain(|recorded| recorded != corruption);
         }
         drop(state);
+
         match &outcome {
             // The scan stopped at this batch, so the rest of the segment has not been verified.
             Ok(PatchOutcome::Patched(1..)) => {
@@ -300,8 +308,9 @@ impl Partition {
             }
             Ok(PatchOutcome::Patched(0) | PatchOutcome::Mismatch | PatchOutcome::SourceCorrupt) => {
             }
-            Err(error) => self.dir_context.load().committer.report_failure(error),
+            Err(error) => self.report_disk_failure(error),
         }
+
         outcome
     }
 
@@ -323,7 +332,7 @@ impl Partition {
         let first = state.corruptions().first()?.clone();
 
         let is_requested = state.damage().is_some_and(|damage| damage.needs_rebuild);
-        let is_new_epoch = state.replica.leader_and_epoch().1 < epoch;
+        let is_new_epoch = state.replica.leader_epoch() < epoch;
         (is_requested && is_new_epoch).then(|| state.log.corruption_to_error(&first))
     }
 
@@ -414,8 +423,11 @@ impl Partition {
     /// Returns whether the log has, or had before retention deleted it, the record of `epoch` just below offset `end`.
     pub(crate) fn has_records_up_to(&self, (epoch, end): (LeaderEpoch, Offset)) -> bool {
         let log = &self.lock().log;
-        log.log_start() >= end
-            || log.log_end() >= end && log.epochs().epoch_for_offset(end.plus(-1)) == Some(epoch)
+        if log.log_start() >= end {
+            return true;
+        }
+
+        log.log_end() >= end && log.epochs().epoch_for_offset(end.plus(-1)) == Some(epoch)
     }
 
     /// Describes the log for the controller.
@@ -429,12 +441,16 @@ impl Partition {
             LogCondition::Intact
         };
 
-        let (log_end, entries) = (state.log.log_end(), state.log.epochs().entries());
-        let written = &entries[..entries.partition_point(|entry| entry.start < log_end)];
-        let latest = &written[written.len().saturating_sub(MAX_REPORTED_EPOCHS.into())..];
+        // Only the latest epochs that have records are reported.
+        let log_end = state.log.log_end();
+        let entries = state.log.epochs().entries();
+        let end = entries.partition_point(|entry| entry.start < log_end);
+        let start = end.saturating_sub(MAX_REPORTED_EPOCHS.into());
+        let latest = &entries[start..end];
+
         LogReport {
             partition: (topic_id, self.tp.partition.0),
-            leader_epoch: state.replica.leader_and_epoch().1,
+            leader_epoch: state.replica.leader_epoch(),
             condition,
             log_start: state.log.log_start(),
             log_end,

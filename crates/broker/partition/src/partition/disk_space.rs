@@ -22,8 +22,8 @@ pub(crate) fn may_use_reserve(topic: &str) -> bool {
 impl Partition {
     /// Returns the reason this replica does not replicate, or `None` if it is not a paused follower.
     pub fn pause_reason(&self) -> Option<ReplicaPauseReason> {
-        (self.is_replication_paused.load(Ordering::Relaxed) && !self.is_leader())
-            .then_some(ReplicaPauseReason::DiskFull)
+        let is_paused = self.is_replication_paused.load(Ordering::Relaxed) && !self.is_leader();
+        is_paused.then_some(ReplicaPauseReason::DiskFull)
     }
 
     /// Claims disk space for `bytes` of fetched records. Returns false, and pauses the replica, if they do not fit.
@@ -39,13 +39,12 @@ impl Partition {
 
     /// Ends the replica's pause if there is enough disk space again.
     pub fn resume_if_space_is_available(&self) {
-        if self.is_replication_paused.load(Ordering::Relaxed)
-            && self
-                .dir_context
-                .load()
-                .disk_space
-                .can_resume(self.disk_writer(DiskWriter::Follower))
-        {
+        if !self.is_replication_paused.load(Ordering::Relaxed) {
+            return;
+        }
+
+        let writer = self.disk_writer(DiskWriter::Follower);
+        if self.dir_context.load().disk_space.can_resume(writer) {
             self.is_replication_paused.store(false, Ordering::Relaxed);
         }
     }
@@ -82,7 +81,7 @@ impl Partition {
         writer: DiskWriter,
         bytes: usize,
     ) -> Result<(), ApiError> {
-        let claimed = self.dir_context.load().disk_space.claim(writer, bytes);
+        let claimed = self.claim_space(writer, bytes);
         claimed.map_err(|error| ApiError::new(ErrorCode::NotEnoughReplicas, error.message))
     }
 }

@@ -74,10 +74,12 @@ impl GroupCommitMember for Partition {
         if !self.uses_committer(committer) {
             return Ok(None);
         }
+
         state.commit_queue_status = CommitQueueStatus::NotQueued;
         if !state.is_open() {
             return Ok(None);
         }
+
         let is_low_priority = state.replica.is_catching_up();
         Ok(state.log.prepare_sync()?.map(|ticket| PendingLogSync {
             is_low_priority,
@@ -90,17 +92,20 @@ impl GroupCommitMember for Partition {
         let Some(up_to) = state.log.durable_end_offset(ticket) else {
             return;
         };
+
         let before = state.replica.high_watermark();
         self.report_sync_to_waiters(&state, up_to);
         state.replica.on_durable(up_to);
+
         let waited = state.commit_waiters.len();
-        let mut moved = state.high_watermark_wakeups(before);
+        let mut wakeups = state.high_watermark_wakeups(before);
         self.start_commit_delay(&mut state, waited);
-        moved
+        wakeups
             .waiters
             .extend(state.take_waiters(PartitionEvent::DurableOffsetAdvanced));
         drop(state);
-        moved.notify();
+
+        wakeups.notify();
         ticket.evict_from_cache();
     }
 

@@ -27,6 +27,14 @@ struct Sample {
     lag_records: i64,
 }
 
+/// The samples from which a follower's rates are computed.
+#[derive(Clone, Copy, Debug)]
+struct Samples {
+    previous_window_start: Sample,
+    current_window_start: Sample,
+    last_response: Sample,
+}
+
 #[derive(Debug)]
 struct Problem {
     state: ReplicaCondition,
@@ -39,8 +47,8 @@ pub(super) struct FetchProgress {
     problem: Option<Problem>,
     /// When records were last appended, or when tracking started.
     last_progress: MonotonicTime,
-    /// The samples at the start of the previous rate window, at the start of the current one, and at the last response.
-    samples: Option<[Sample; 3]>,
+    /// `None` until the first successful response.
+    samples: Option<Samples>,
 }
 
 impl FetchProgress {
@@ -52,30 +60,40 @@ impl FetchProgress {
         })
     }
 
+    /// Records a successful response of which `bytes` were appended, and clears any problem.
     fn on_success(&mut self, now: MonotonicTime, bytes: usize, lag_records: i64) {
         self.problem = None;
         if bytes > 0 {
             self.last_progress = now;
         }
-        let Some([previous, current, last]) = &mut self.samples else {
-            self.samples = Some(
-                [Sample {
-                    at: now,
-                    bytes: 0,
-                    lag_records,
-                }; 3],
-            );
+
+        let Some(samples) = &mut self.samples else {
+            let first = Sample {
+                at: now,
+                bytes: 0,
+                lag_records,
+            };
+            self.samples = Some(Samples {
+                previous_window_start: first,
+                current_window_start: first,
+                last_response: first,
+            });
             return;
         };
-        // Start a window only at a response with records. A throttled follower gets many empty responses in between.
-        let starts_window = bytes > 0 && now.since(current.at) >= RATE_WINDOW;
-        *last = Sample {
+
+        samples.last_response = Sample {
             at: now,
-            bytes: last.bytes.saturating_add_unsigned(bytes as u64),
+            bytes: samples
+                .last_response
+                .bytes
+                .saturating_add_unsigned(bytes as u64),
             lag_records,
         };
-        if starts_window {
-            (*previous, *current) = (*current, *last);
+
+        // Start a window only at a response with records. A throttled follower gets many empty responses in between.
+        if bytes > 0 && now.since(samples.current_window_start.at) >= RATE_WINDOW {
+            samples.previous_window_start = samples.current_window_start;
+            samples.current_window_start = samples.last_response;
         }
     }
 
@@ -86,11 +104,13 @@ impl FetchProgress {
         state: ReplicaCondition,
         detail: Arc<str>,
     ) -> bool {
-        let due_at = self
-            .problem
-            .as_ref()
-            .map_or(now.plus_millis(FIRST_LOG_DELAY_MS), |known| known.log_at);
-        let log_at = if due_at <= now {
+        let due_at = match &self.problem {
+            Some(problem) => problem.log_at,
+            None => now.plus_millis(FIRST_LOG_DELAY_MS),
+        };
+        let is_due = due_at <= now;
+
+        let log_at = if is_due {
             now.plus_millis(LOG_INTERVAL_MS)
         } else {
             due_at
@@ -100,30 +120,37 @@ impl FetchProgress {
             detail,
             log_at,
         });
-        due_at <= now
+
+        is_due
     }
 
+    /// Returns the follower's condition, and its rates since the start of the previous window.
     fn status(&self, now: MonotonicTime) -> ReplicaStatus {
-        let millis_since = |at| i64::try_from(now.since(at).as_millis()).unwrap_or(i64::MAX);
+        let millis_since = |time| i64::try_from(now.since(time).as_millis()).unwrap_or(i64::MAX);
         let mut progress = ReplicaProgress {
             idle_ms: millis_since(self.last_progress),
             ..ReplicaProgress::default()
         };
-        if let Some([first, _, last]) = self.samples {
+
+        if let Some(samples) = self.samples {
+            let first = samples.previous_window_start;
+            let last = samples.last_response;
             let elapsed_ms = millis_since(first.at).max(1);
+
             progress.lag_records = last.lag_records;
             progress.bytes_per_second =
                 (last.bytes - first.bytes).saturating_mul(1_000) / elapsed_ms;
             progress.lag_decrease_per_minute =
                 (first.lag_records - last.lag_records).saturating_mul(60_000) / elapsed_ms;
         }
+
+        let is_caught_up = self.samples.is_some() && progress.lag_records == 0;
         let (state, detail) = match &self.problem {
             Some(problem) => (problem.state, &*problem.detail),
-            None if self.samples.is_some() && progress.lag_records == 0 => {
-                (ReplicaCondition::CaughtUp, "")
-            }
+            None if is_caught_up => (ReplicaCondition::CaughtUp, ""),
             None => (ReplicaCondition::CatchingUp, ""),
         };
+
         ReplicaStatus {
             state,
             progress,
@@ -135,16 +162,20 @@ impl FetchProgress {
 impl LockedPartitionState {
     /// Starts, restarts or stops tracking after the leader or the ISR has changed.
     pub(super) fn update_fetch_progress(&mut self, now: MonotonicTime, has_new_leader: bool) {
-        let before = self.take_fetch_progress().filter(|_| !has_new_leader);
+        let mut previous = self.take_fetch_progress();
         if self.replica.is_leader() {
             return;
         }
-        let progress = match self.replica.is_in_isr() {
-            true => before.filter(|progress| progress.problem.is_some()),
-            false => before.or_else(|| Some(FetchProgress::new(now))),
-        };
-        if progress.is_some() {
-            self.rare_mut().fetch_progress = progress;
+        if has_new_leader {
+            previous = None;
+        }
+
+        let has_problem = previous
+            .as_ref()
+            .is_some_and(|progress| progress.problem.is_some());
+        if has_problem || !self.replica.is_in_isr() {
+            let progress = previous.unwrap_or_else(|| FetchProgress::new(now));
+            self.rare_mut().fetch_progress = Some(progress);
         }
     }
 
@@ -164,16 +195,18 @@ impl Partition {
         leader_high_watermark: Offset,
     ) {
         let mut state = self.lock();
-        let lag_records = leader_high_watermark
-            .0
-            .saturating_sub(state.log.log_end().0)
-            .max(0);
-        if lag_records == 0 && state.replica.is_in_isr() {
+        let log_end = state.log.log_end();
+        let lag_records = leader_high_watermark.0.saturating_sub(log_end.0).max(0);
+
+        let is_in_sync = lag_records == 0 && state.replica.is_in_isr();
+        if is_in_sync {
+            // A follower that is in sync and has no problem is not tracked.
             state.take_fetch_progress();
-        } else if let Some(progress) = state
-            .rare
-            .as_mut()
-            .and_then(|rare| rare.fetch_progress.as_mut())
+            return;
+        }
+
+        if let Some(rare) = &mut state.rare
+            && let Some(progress) = &mut rare.fetch_progress
         {
             progress.on_success(now, appended_bytes, lag_records);
         }
@@ -191,12 +224,15 @@ impl Partition {
         detail: Arc<str>,
     ) -> bool {
         let mut state = self.lock();
-        state.replica.leader_and_epoch().0 == leader
-            && state
-                .rare_mut()
-                .fetch_progress
-                .get_or_insert_with(|| FetchProgress::new(now))
-                .on_problem(now, cause, detail)
+        if state.replica.leader() != leader {
+            return false;
+        }
+
+        let progress = state
+            .rare_mut()
+            .fetch_progress
+            .get_or_insert_with(|| FetchProgress::new(now));
+        progress.on_problem(now, cause, detail)
     }
 
     /// Returns the follower's state and progress, or `None` if this replica is the leader or is in sync and has no

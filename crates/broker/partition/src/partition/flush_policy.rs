@@ -31,28 +31,45 @@ impl Partition {
         let Some(policy) = self.config.load().flush else {
             return;
         };
-        let (dir, member) = (self.dir_context.load(), || {
-            Arc::clone(self) as Arc<dyn GroupCommitMember>
-        });
+
         let progress = state.rare_mut().flush_progress.get_or_insert_default();
         progress.records += records;
+
         if progress.records >= policy.messages {
             progress.records = 0;
-            if state.commit_queue_status == CommitQueueStatus::NotQueued {
-                state.commit_queue_status = CommitQueueStatus::Deferred;
-                dir.committer.enqueue_background(member());
-            }
+            self.request_background_sync(state);
         } else if policy.interval_ms < i64::MAX {
-            let now = dir.committer.now();
-            let deadline = now.plus_millis(policy.interval_ms.min(MAX_FLUSH_INTERVAL_MS));
-            // A sync that is already scheduled before the deadline covers these records too.
-            if !progress
-                .scheduled_at
-                .is_some_and(|at| now < at && at <= deadline)
-            {
-                progress.scheduled_at = Some(deadline);
-                dir.committer.enqueue_at(deadline, member());
-            }
+            self.schedule_sync(progress, policy.interval_ms);
         }
+    }
+
+    /// Queues the partition for a sync that no request waits for, unless it is already queued.
+    fn request_background_sync(self: &Arc<Self>, state: &mut LockedPartitionState) {
+        if state.commit_queue_status != CommitQueueStatus::NotQueued {
+            return;
+        }
+
+        state.commit_queue_status = CommitQueueStatus::Deferred;
+        let member = Arc::clone(self) as Arc<dyn GroupCommitMember>;
+        self.dir_context.load().committer.enqueue_background(member);
+    }
+
+    /// Schedules a sync within `interval_ms`.
+    fn schedule_sync(self: &Arc<Self>, progress: &mut FlushProgress, interval_ms: i64) {
+        let dir_context = self.dir_context.load();
+        let now = dir_context.committer.now();
+        let deadline = now.plus_millis(interval_ms.min(MAX_FLUSH_INTERVAL_MS));
+
+        // A sync that is already scheduled before the deadline covers these records too.
+        if let Some(scheduled_at) = progress.scheduled_at
+            && now < scheduled_at
+            && scheduled_at <= deadline
+        {
+            return;
+        }
+
+        progress.scheduled_at = Some(deadline);
+        let member = Arc::clone(self) as Arc<dyn GroupCommitMember>;
+        dir_context.committer.enqueue_at(deadline, member);
     }
 }

@@ -3,7 +3,7 @@
 use super::{CommitQueueStatus, Partition, VerificationExtent, offline_error, wake_all};
 use log_dirs::GroupCommitMember;
 use partition_log::{AppendError, DiskError, Log, LogError, WriteMode};
-use record::{BatchError, BatchHeader, Batches};
+use record::{BatchError, Batches};
 use std::sync::Arc;
 use types::{ApiError, ErrorCode, LeaderEpoch, Offset, Timestamp};
 
@@ -27,21 +27,23 @@ impl Partition {
     /// Returns this replica's fetch position, if it is a follower.
     pub fn fetch_position(&self) -> Option<FetchPosition> {
         let state = self.lock();
-        if state.replica.is_leader() || !state.is_open() || state.log.offline_error().is_some() {
+        if state.replica.is_leader() || !state.is_online() {
             return None;
         }
+
         let log_end = state.log.log_end();
         let has_records = log_end > state.log.log_start();
-        let last = if has_records {
+        let last_epoch = if has_records {
             state.log.epochs().epoch_for_offset(Offset(log_end.0 - 1))
         } else {
             None
         };
+
         Some(FetchPosition {
             next: state.replica.fetch_offset(),
             log_end,
-            last_epoch: last.unwrap_or(LeaderEpoch::NONE),
-            leader_epoch: state.replica.leader_and_epoch().1,
+            last_epoch: last_epoch.unwrap_or(LeaderEpoch::NONE),
+            leader_epoch: state.replica.leader_epoch(),
             log_start: state.log.log_start(),
         })
     }
@@ -67,6 +69,7 @@ impl Partition {
     ) -> Result<bool, ApiError> {
         let mut state = self.lock();
         state.check_is_follower(epoch)?;
+
         let before = state.log.log_end();
         if !bytes.is_empty() {
             self.request_isr_check(&mut state);
@@ -83,36 +86,43 @@ impl Partition {
         let invalid = match append_batches(&mut state.log, now, plausible, mode) {
             Err(AppendError::Offline(error)) => {
                 drop(state);
-                self.dir_context.load().committer.report_failure(&error);
+                self.report_disk_failure(&error);
                 return Err(offline_error(&error));
             }
             Err(error) => Some(error.to_string()),
             Ok(()) => implausible,
         };
+
         let end = state.log.log_end();
         state.replica.on_appended(end);
         self.apply_flush_policy(&mut state, end.0 - before.0);
-        let woken = if state.replica.on_fetch_response(high_watermark) {
+
+        let has_advanced = state.replica.on_fetch_response(high_watermark);
+        let woken = if has_advanced {
             state.take_ready_waiters()
         } else {
             Vec::new()
         };
+
         // Request the deletion of the records below the leader's log start offset.
         let start = log_start.min(state.replica.high_watermark());
         state.requested_log_start = state.requested_log_start.max(start);
+
         // Normally the replica fetcher requests the disk sync. While the follower is catching up, request it here after
         // every append instead, because small, frequent syncs keep the disk available to other partitions.
-        let enqueues = state.replica.fetch_offset() == end
-            && state.raise_commit_urgency(CommitQueueStatus::Immediate)
-                == CommitQueueStatus::Immediate;
+        let enqueue = if state.replica.fetch_offset() == end {
+            state.raise_commit_urgency(CommitQueueStatus::Immediate)
+        } else {
+            CommitQueueStatus::NotQueued
+        };
         drop(state);
-        if enqueues {
-            self.dir_context
-                .load()
-                .committer
-                .enqueue_background(Arc::clone(self) as Arc<dyn GroupCommitMember>);
+
+        if enqueue == CommitQueueStatus::Immediate {
+            let member = Arc::clone(self) as Arc<dyn GroupCommitMember>;
+            self.dir_context.load().committer.enqueue_background(member);
         }
         wake_all(woken);
+
         match invalid {
             Some(reason) => {
                 let reason = format!("the leader sent an invalid batch at offset {end}: {reason}");
@@ -125,8 +135,8 @@ impl Partition {
     /// Prepares to truncate the log at the point where it diverges from the leader's log, and returns the truncation
     /// offset. After an unclean election, that offset may be below the log start offset.
     ///
-    /// `shared.0` is the latest leader epoch that both logs may contain, and `shared.1` is the end offset of that epoch
-    /// in the leader's log. The caller must write the recovery point checkpoint before it calls
+    /// `shared_epoch` is the latest leader epoch that both logs may contain, and `leader_end` is the end offset of that
+    /// epoch in the leader's log. The caller must write the recovery point checkpoint before it calls
     /// [`Partition::truncate_to`].
     ///
     /// # Errors
@@ -134,22 +144,28 @@ impl Partition {
     pub fn prepare_truncation(
         &self,
         epoch: LeaderEpoch,
-        shared: (LeaderEpoch, Offset),
+        (shared_epoch, leader_end): (LeaderEpoch, Offset),
     ) -> Result<Offset, ApiError> {
         let mut state = self.lock();
         state.check_may_truncate(epoch)?;
+
         let log_end = state.log.log_end();
-        let to = match state.log.epochs().end_offset_for(shared.0, log_end) {
-            Some((_, end)) => end.min(shared.1),
-            None => shared.1.min(log_end),
+        let local_end = match state.log.epochs().end_offset_for(shared_epoch, log_end) {
+            Some((_, end)) => end,
+            None => log_end,
         };
+        let to = local_end.min(leader_end);
         state.log.prepare_truncation(to);
+
         // That has invalidated any commit in flight. If the truncation is refused later, no other commit would cover
         // its records.
         if state.replica.has_unsynced_records() {
             let synced = state.log.sync_after_truncation().map_err(LogError::from);
-            self.finish_truncation(state, synced, |replica, end| _ = replica.on_durable(end))?;
+            self.finish_truncation(state, synced, |replica, end| {
+                replica.on_durable(end);
+            })?;
         }
+
         Ok(to)
     }
 
@@ -162,6 +178,7 @@ impl Partition {
         let mut state = self.lock();
         state.check_may_truncate(epoch)?;
         state.check_prepared_for_truncation(to)?;
+
         let corruption = state.log.find_corruption_before_truncation(to);
         if let Ok(Some(from)) = corruption {
             drop(state);
@@ -170,10 +187,13 @@ impl Partition {
                 format!("cannot truncate the log to offset {to} until a corrupt batch is repaired");
             return Err(ApiError::new(ErrorCode::CorruptMessage, reason));
         }
-        let (log_end, high_watermark) = (state.log.log_end(), state.replica.high_watermark());
+
+        let log_end = state.log.log_end();
+        let high_watermark = state.replica.high_watermark();
         if to < high_watermark && !state.is_mirrored {
             tracing::warn!(partition = %self.tp, %to, %high_watermark, "truncating committed records: an out-of-sync replica became the leader");
         }
+
         let done = corruption
             .and_then(|_| state.log.truncate_to(to))
             .and_then(|()| Ok(state.log.sync_after_truncation()?));
@@ -181,6 +201,7 @@ impl Partition {
             replica.on_truncated(end);
             replica.on_durable(end);
         })?;
+
         tracing::info!(partition = %self.tp, from = %log_end, %to, "truncated records that the leader does not have");
         Ok(())
     }
@@ -204,6 +225,8 @@ impl Partition {
         Ok(())
     }
 
+    /// Applies the result of a truncation and releases the lock. On success, `update_replica` is given the new log end
+    /// offset. A failure takes the log directory offline.
     pub(super) fn finish_truncation(
         &self,
         mut state: super::PartitionGuard<'_>,
@@ -213,20 +236,24 @@ impl Partition {
         if let Err(error) = done {
             let error = match error {
                 LogError::Disk(error) => error,
-                other => DiskError::context("truncate", self.tp.to_string().as_ref())(
-                    std::io::Error::other(other.to_string()),
-                ),
+                other => {
+                    let cause = std::io::Error::other(other.to_string());
+                    DiskError::context("truncate", self.tp.to_string().as_ref())(cause)
+                }
             };
+
             // A partly truncated log is inconsistent and may have no segment, so nothing may use it again.
             state.log.mark_offline(error.clone());
             drop(state);
-            self.dir_context.load().committer.report_failure(&error);
+            self.report_disk_failure(&error);
             return Err(offline_error(&error));
         }
+
         let end = state.log.log_end();
         state.future_log_end.take_if(|copied| **copied > end);
         state.requested_log_start = state.requested_log_start.min(end);
         update_replica(&mut state.replica, end);
+
         let woken = state.take_fetch_waiters();
         drop(state);
         wake_all(woken);
@@ -245,18 +272,18 @@ pub(super) fn append_batches(
     bytes: &[u8],
     mode: WriteMode,
 ) -> Result<(), AppendError> {
-    let is_empty = log.log_start() >= log.log_end();
-    let first = Batches::new(bytes)
-        .next()
-        .and_then(Result::ok)
-        .map(|batch| batch.header);
-    let contains_log_end = |first: &BatchHeader| {
-        first.base_offset < log.log_end() && first.next_offset() > log.log_end()
-    };
-    if let Some(first) = first.filter(|first| is_empty && contains_log_end(first)) {
-        log.rewind_below_log_start(first.base_offset)
-            .map_err(AppendError::Offline)?;
+    let log_end = log.log_end();
+    let is_empty = log.log_start() >= log_end;
+
+    if is_empty && let Some(Ok(first)) = Batches::new(bytes).next() {
+        let header = first.header;
+        let contains_log_end = header.base_offset < log_end && log_end < header.next_offset();
+        if contains_log_end {
+            log.rewind_below_log_start(header.base_offset)
+                .map_err(AppendError::Offline)?;
+        }
     }
+
     log.append_with_gaps(now, &bytes[..complete_batches_len(bytes)], mode)
 }
 
@@ -301,7 +328,10 @@ pub(super) fn split_at_implausible_batch(
         next_offset = header.next_offset();
     }
 
-    let confirmed_len = after_gap.filter(|position| *position > 0).unwrap_or(len);
+    let confirmed_len = match after_gap {
+        Some(position) if position > 0 => position,
+        Some(_) | None => len,
+    };
     (&bytes[..confirmed_len], None)
 }
 
@@ -339,23 +369,22 @@ pub(super) fn complete_batches_len(bytes: &[u8]) -> usize {
 impl super::LockedPartitionState {
     /// Checks that the log follows another one in leader epoch `epoch`: the leader's, or that of a mirror's source.
     fn check_may_truncate(&self, epoch: LeaderEpoch) -> Result<(), ApiError> {
-        match self.is_mirrored && self.replica.is_leader() {
-            true => self.check_can_serve(epoch),
-            false => self.check_is_follower(epoch),
+        if self.is_mirrored && self.replica.is_leader() {
+            self.check_can_serve(epoch)
+        } else {
+            self.check_is_follower(epoch)
         }
     }
 
     /// Checks that this replica is a follower in leader epoch `epoch`. This prevents a fetch response from an earlier
     /// epoch from being applied.
     pub(super) fn check_is_follower(&self, epoch: LeaderEpoch) -> Result<(), ApiError> {
-        self.check_exists()?;
-        if let Some(error) = self.log.offline_error() {
-            return Err(offline_error(error));
-        }
-        if self.replica.is_leader() || self.replica.leader_and_epoch().1 != epoch {
+        self.check_online()?;
+
+        if self.replica.is_leader() || self.replica.leader_epoch() != epoch {
             let reason = format!(
                 "the response is for leader epoch {epoch}, but the current epoch is {}",
-                self.replica.leader_and_epoch().1
+                self.replica.leader_epoch()
             );
             return Err(ApiError::new(ErrorCode::NotLeaderOrFollower, reason));
         }

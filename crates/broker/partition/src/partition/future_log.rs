@@ -5,7 +5,7 @@ use super::append::map_append_error;
 use super::follower::{
     append_batches, complete_batches_len, split_at_implausible_batch, truncate_to_plausible_batches,
 };
-use super::{LogDirContext, Partition, offline_error};
+use super::{LockedPartitionState, LogDirContext, Partition, offline_error};
 use log_dirs::{Committer, LogDirHandle};
 use partition_log::{
     AppendError, DiskError, Log, LogConfig, PartitionDirPath, ProducerStates, ReleasedFiles,
@@ -40,6 +40,16 @@ pub enum LogDirMoveError {
     StaleFutureLog,
     /// The destination log directory failed.
     Failed(DiskError),
+}
+
+/// The log directory to which a partition moves.
+pub(crate) struct MoveDestination<'a> {
+    pub(crate) context: Arc<LogDirContext>,
+    pub(crate) handle: &'a LogDirHandle,
+    /// The ID of the partition's topic.
+    pub(crate) topic_id: Uuid,
+    /// The log start offset that the directory's checkpoint stores for the partition.
+    pub(crate) log_start: Offset,
 }
 
 impl Partition {
@@ -86,129 +96,144 @@ impl Partition {
         bytes_max: usize,
     ) -> Result<BatchChunk, ApiError> {
         let mut state = self.lock();
-        state.check_exists()?;
-        if let Some(error) = state.log.offline_error() {
-            return Err(offline_error(error));
-        }
+        state.check_online()?;
+
         if from.is_some() && state.future_log_end.as_deref() != from.as_ref() {
             return Err(ApiError::new(
                 ErrorCode::OffsetOutOfRange,
                 "the log was truncated below the end of its future log",
             ));
         }
-        let at = from.unwrap_or(state.log.local_start());
-        let upper = state.replica.high_watermark();
+
+        let start = from.unwrap_or(state.log.local_start());
+        let high_watermark = state.replica.high_watermark();
         let slice = state
             .log
-            .read(at, upper.max(at), bytes_max, true)
+            .read(start, high_watermark.max(start), bytes_max, true)
             .map_err(|error| super::read::log_and_map_read_error(self, error))?;
         let mut bytes = state
             .log
             .read_slice(&slice)
             .map_err(|error| offline_error(&error))?;
 
-        if let Err(error) = truncate_to_plausible_batches(&mut bytes, at) {
+        if let Err(error) = truncate_to_plausible_batches(&mut bytes, start) {
             drop(state);
-            self.report_invalid_batch(at);
+            self.report_invalid_batch(start);
             return Err(error);
         }
 
-        let chunk = complete_batches(bytes, at, upper);
+        let chunk = complete_batches(bytes, start, high_watermark);
         state.future_log_end = Some(Box::new(chunk.end_offset));
         Ok(chunk)
     }
 
     /// Records that the future log has rejected the batch at `offset`, and asks the scrubber to verify that batch.
     pub(crate) fn on_corrupt_chunk(self: &Arc<Self>, offset: Offset) {
-        self.lock()
-            .future_log_end
-            .iter_mut()
-            .for_each(|end| **end = offset);
+        if let Some(end) = self.lock().future_log_end.as_deref_mut() {
+            *end = offset;
+        }
         self.report_invalid_batch(offset);
     }
 
-    /// Replaces the partition's log with `copy`, the future log in log directory `to`. The remaining records are copied
+    /// Replaces the partition's log with `copy`, the future log in `destination`. The remaining records are copied
     /// while the partition is locked.
     ///
     /// The `exchange` callback must durably swap the directories on disk: the future log's directory gets the
-    /// partition's name, and the old directory is renamed to something else. `log_start` is the log start offset stored
-    /// in the checkpoint of `to`.
+    /// partition's name, and the old directory is renamed to something else.
     ///
     /// Returns the old log's open files, and the number of milliseconds to keep those files before releasing them.
     pub(crate) fn swap_in_future_log(
         self: &Arc<Self>,
-        (dir_context, to): (Arc<LogDirContext>, &LogDirHandle),
+        destination: MoveDestination<'_>,
         mut copy: Log,
-        (topic_id, log_start): (Uuid, Offset),
         now: Timestamp,
         exchange: impl FnOnce(&Log) -> Result<PartitionDirPath, DiskError>,
     ) -> Result<(ReleasedFiles, i64), (LogDirMoveError, Box<Log>)> {
         let mut state = self.lock();
-        if !state.is_open()
-            || state.log.offline_error().is_some()
-            || state.future_log_end.as_deref() != Some(&copy.log_end())
-        {
-            return Err((LogDirMoveError::StaleFutureLog, Box::new(copy)));
+        if let Err(error) = state.catch_up_future_log(&mut copy, destination.log_start, now) {
+            return Err((error, Box::new(copy)));
         }
-        if state.log.log_start() != log_start {
-            return Err((LogDirMoveError::NotCaughtUp, Box::new(copy)));
-        }
-        let (end, log_end) = (copy.log_end(), state.log.log_end());
-        let rest = state
-            .log
-            .read(end, log_end, MAX_BYTES_COPIED_UNDER_LOCK, false);
-        let rest = rest
-            .ok()
-            .and_then(|slice| state.log.read_slice(&slice).ok())
-            .unwrap_or_default();
 
-        // The next chunk starts at a batch that is left out here, and reports it if it is corrupt.
-        let (rest, _) = split_at_implausible_batch(&rest, end, LeaderEpoch(i32::MAX));
-        if let Err(AppendError::Offline(error)) =
-            append_batches(&mut copy, now, rest, WriteMode::Immediate)
-        {
-            return Err((LogDirMoveError::Failed(error), Box::new(copy)));
-        }
-        if copy.log_end() != log_end {
-            state.future_log_end = Some(Box::new(copy.log_end()));
-            return Err((LogDirMoveError::NotCaughtUp, Box::new(copy)));
-        }
-        let inherited = copy.raise_tombstone_removal_offset(state.log.tombstone_removal_offset());
-        let synced = inherited
-            .and_then(|()| copy.prepare_sync())
-            .and_then(|ticket| {
-                partition_log::commit_pending_syncs(
-                    to.dir.disk().as_ref(),
-                    to.dir.path(),
-                    None,
-                    ticket.as_slice(),
-                )?;
-                to.wal.await_commit_and_check_failure()?;
-                exchange(&copy)
-            });
-        let dir = match synced {
+        let synced = sync_future_log(&mut copy, &state.log, destination.handle);
+        let dir = match synced.and_then(|()| exchange(&copy)) {
             Ok(dir) => dir,
             Err(error) => return Err((LogDirMoveError::Failed(error), Box::new(copy))),
         };
-        copy.promote_future_replica(&mut state.log, dir, Arc::clone(&to.wal), topic_id);
+
+        let log_end = state.log.log_end();
+        let wal = Arc::clone(&destination.handle.wal);
+        copy.promote_future_replica(&mut state.log, dir, wal, destination.topic_id);
         let mut old = std::mem::replace(&mut state.log, copy);
         state.future_log_end = None;
         state.commit_queue_status = super::CommitQueueStatus::NotQueued;
-        self.dir_context.store(dir_context);
+        self.dir_context.store(destination.context);
+
         let before = state.replica.high_watermark();
         state.replica.on_durable(log_end);
-        let mut moved = state.high_watermark_wakeups(before);
-        moved
+        let mut wakeups = state.high_watermark_wakeups(before);
+        wakeups
             .waiters
             .extend(state.take_waiters(super::PartitionEvent::DurableOffsetAdvanced));
-        let retired = (
-            old.release_for_deletion(),
-            old.config().file_delete_delay_ms,
-        );
+
+        let files = old.release_for_deletion();
+        let delay_ms = old.config().file_delete_delay_ms;
         drop(state);
-        moved.notify();
-        Ok(retired)
+
+        wakeups.notify();
+        Ok((files, delay_ms))
     }
+}
+
+impl LockedPartitionState {
+    /// Appends the remaining records to the future log `copy`. Succeeds only if it then ends where this log does, and
+    /// this log still starts at `log_start`.
+    fn catch_up_future_log(
+        &mut self,
+        copy: &mut Log,
+        log_start: Offset,
+        now: Timestamp,
+    ) -> Result<(), LogDirMoveError> {
+        let copied_end = copy.log_end();
+        if !self.is_online() || self.future_log_end.as_deref() != Some(&copied_end) {
+            return Err(LogDirMoveError::StaleFutureLog);
+        }
+        if self.log.log_start() != log_start {
+            return Err(LogDirMoveError::NotCaughtUp);
+        }
+
+        // A failed read leaves the future log behind, so the move continues with another chunk.
+        let log_end = self.log.log_end();
+        let rest = match self
+            .log
+            .read(copied_end, log_end, MAX_BYTES_COPIED_UNDER_LOCK, false)
+        {
+            Ok(slice) => self.log.read_slice(&slice).unwrap_or_default(),
+            Err(_) => Vec::new(),
+        };
+
+        // The next chunk starts at a batch that is left out here, and reports it if it is corrupt.
+        let (plausible, _) = split_at_implausible_batch(&rest, copied_end, LeaderEpoch(i32::MAX));
+        let appended = append_batches(copy, now, plausible, WriteMode::Immediate);
+        if let Err(AppendError::Offline(error)) = appended {
+            return Err(LogDirMoveError::Failed(error));
+        }
+
+        if copy.log_end() != log_end {
+            self.future_log_end = Some(Box::new(copy.log_end()));
+            return Err(LogDirMoveError::NotCaughtUp);
+        }
+        Ok(())
+    }
+}
+
+/// Gives the future log `copy` the tombstone removal offset of the `current` log, and makes all of it durable.
+fn sync_future_log(copy: &mut Log, current: &Log, handle: &LogDirHandle) -> Result<(), DiskError> {
+    copy.raise_tombstone_removal_offset(current.tombstone_removal_offset())?;
+
+    let ticket = copy.prepare_sync()?;
+    let disk = handle.dir.disk().as_ref();
+    partition_log::commit_pending_syncs(disk, handle.dir.path(), None, ticket.as_slice())?;
+    handle.wal.await_commit_and_check_failure()
 }
 
 /// Appends a chunk to a future log.
@@ -219,24 +244,25 @@ pub fn append_chunk(copy: &mut Log, now: Timestamp, chunk: &BatchChunk) -> Resul
     append_batches(copy, now, &chunk.bytes, WriteMode::Immediate).map_err(map_append_error)
 }
 
-/// Returns the complete batches in `bytes`. `at` is the offset from which the bytes were read, and `upper` is the
-/// offset up to which the log is committed.
-fn complete_batches(mut bytes: Vec<u8>, at: Offset, upper: Offset) -> BatchChunk {
+/// Returns the complete batches in `bytes`, which were read from offset `start`.
+fn complete_batches(mut bytes: Vec<u8>, start: Offset, high_watermark: Offset) -> BatchChunk {
     bytes.truncate(complete_batches_len(&bytes));
+
     let mut batches = Batches::new(&bytes).map_while(Result::ok);
     let Some(first) = batches.next().map(|batch| batch.header) else {
         return BatchChunk {
             bytes,
-            base_offset: at,
-            end_offset: at,
+            base_offset: start,
+            end_offset: start,
             is_last: true,
         };
     };
+
     let last = batches.last().map_or(first, |batch| batch.header);
     BatchChunk {
         base_offset: first.base_offset,
         end_offset: last.next_offset(),
-        is_last: last.next_offset() >= upper,
+        is_last: last.next_offset() >= high_watermark,
         bytes,
     }
 }

@@ -3,7 +3,7 @@
 //! The batches keep the source's leader epochs, and the log has no entry for the local epoch until the cutover. An
 //! epoch and an offset still identify one record, so the followers detect divergence as usual (KIP-101).
 
-use super::append::{CommitRequester, end_batch, validate_internal_batch};
+use super::append::{ACKS_ALL, CommitRequester, end_batch, validate_internal_batch};
 use super::follower::append_batches;
 use super::read::log_and_map_read_error;
 use super::{CommitQueueStatus, LockedPartitionState, Partition, offline_error, wake_all};
@@ -42,12 +42,18 @@ impl LockedPartitionState {
     /// Returns the largest epoch that is at most `epoch`, and its end offset. The local epochs of a mirrored partition
     /// have no records, so they end at the log end offset.
     pub(super) fn epoch_end(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
-        let (epochs, log_end) = (self.log.epochs(), self.log.log_end());
+        let epochs = self.log.epochs();
+        let log_end = self.log.log_end();
+        if let Some(epoch_end) = epochs.end_offset_for(epoch, log_end) {
+            return Some(epoch_end);
+        }
+
         let is_local =
-            self.is_mirrored && (0..=self.replica.leader_and_epoch().1.0).contains(&epoch.0);
-        epochs
-            .end_offset_for(epoch, log_end)
-            .or(is_local.then(|| (epochs.latest().unwrap_or(epoch), log_end)))
+            self.is_mirrored && (LeaderEpoch(0)..=self.replica.leader_epoch()).contains(&epoch);
+        if !is_local {
+            return None;
+        }
+        Some((epochs.latest().unwrap_or(epoch), log_end))
     }
 
     /// Works like [`Self::epoch_end`], but confirms a local epoch of a mirrored partition. A consumer learns such an
@@ -58,7 +64,7 @@ impl LockedPartitionState {
     ) -> Option<(LeaderEpoch, Offset)> {
         let (found, end) = self.epoch_end(epoch)?;
 
-        let (_, current) = self.replica.leader_and_epoch();
+        let current = self.replica.leader_epoch();
         let is_local = self.is_mirrored && !current.is_past_cluster_gap(epoch);
         Some((if is_local { epoch } else { found }, end))
     }
@@ -72,7 +78,7 @@ impl LockedPartitionState {
             return self.log.epochs().epoch_for_offset(end);
         }
 
-        let (_, current) = self.replica.leader_and_epoch();
+        let current = self.replica.leader_epoch();
         Some(current)
     }
 
@@ -85,12 +91,12 @@ impl LockedPartitionState {
         }
 
         if self.replica.is_leader() && !self.is_mirrored {
-            self.log.start_epoch(self.replica.leader_and_epoch().1);
+            self.log.start_epoch(self.replica.leader_epoch());
         } else {
             self.log.remove_empty_epoch();
             if !self.is_mirrored {
                 self.log
-                    .forget_producers_of_previous_cluster(self.replica.leader_and_epoch().1);
+                    .forget_producers_of_previous_cluster(self.replica.leader_epoch());
             }
         }
     }
@@ -98,10 +104,14 @@ impl LockedPartitionState {
     /// Returns the offset from which a failover may truncate the log. Later records must not replace earlier ones in
     /// compaction, or move to tiered storage.
     pub(super) fn rollback_offset(&self) -> Option<Offset> {
+        if !self.is_mirrored {
+            return None;
+        }
+
         let reported = self.rare.as_ref().and_then(|rare| rare.rollback_offset);
         let (offset, had_transactions) = reported.unwrap_or((Offset::ZERO, true));
-        (self.is_mirrored && (had_transactions || self.log.producers().has_transactions()))
-            .then_some(offset)
+        let is_transactional = had_transactions || self.log.producers().has_transactions();
+        is_transactional.then_some(offset)
     }
 
     pub(super) fn check_is_mirror_leader(&self, epoch: LeaderEpoch) -> Result<(), ApiError> {
@@ -122,10 +132,9 @@ impl Partition {
         if !state.is_mirrored {
             return Ok(());
         }
-        let (topic, mirror) = (
-            &self.tp.topic,
-            self.config.load().mirror.clone().unwrap_or_default(),
-        );
+
+        let topic = &self.tp.topic;
+        let mirror = self.config.load().mirror.clone().unwrap_or_default();
         let reason =
             format!("topic {topic} is read-only until mirror {mirror} is promoted or fails over");
         Err(ApiError::new(ErrorCode::PolicyViolation, reason))
@@ -138,20 +147,24 @@ impl Partition {
     pub fn mirrored_log(&self, epoch: LeaderEpoch) -> Result<MirroredLog, ApiError> {
         let state = self.lock();
         state.check_is_mirror_leader(epoch)?;
-        let first_local = state
-            .log
-            .epochs()
-            .entries()
+
+        // The markers of a cutover are the first records with an epoch of this cluster.
+        let high_watermark = state.replica.high_watermark();
+        let epochs = state.log.epochs().entries();
+        let first_local = epochs
             .iter()
             .find(|entry| !epoch.is_past_cluster_gap(entry.epoch));
-        let high_watermark = state.replica.high_watermark();
+        let mirrored_end = match first_local {
+            Some(entry) => entry.start.min(high_watermark),
+            None => high_watermark,
+        };
+
         Ok(MirroredLog {
             log_start: state.log.log_start(),
             local_start: state.log.local_start(),
             truncation_limit: state.truncation_limit(),
             log_end: state.log.log_end(),
-            mirrored_end: first_local
-                .map_or(high_watermark, |entry| entry.start.min(high_watermark)),
+            mirrored_end,
             cleaner_offset: state.log.cleaner_offset(),
             epochs: state.log.epochs().clone(),
             has_transactions: state.log.producers().has_transactions(),
@@ -162,10 +175,7 @@ impl Partition {
     /// Returns the size in bytes of the local batches, from the one that contains `from`.
     pub(crate) fn suffix_bytes(&self, from: Offset) -> Result<u64, ApiError> {
         let mut state = self.lock();
-        state.check_exists()?;
-        if let Some(error) = state.log.offline_error() {
-            return Err(offline_error(error));
-        }
+        state.check_online()?;
 
         let end = state.log.log_end();
         let first = state
@@ -187,34 +197,33 @@ impl Partition {
         bytes: &[u8],
         now: Timestamp,
     ) -> Result<(), ApiError> {
-        self.dir_context
-            .load()
-            .disk_space
-            .claim(DiskWriter::Producer, bytes.len())?;
+        self.claim_space(DiskWriter::Producer, bytes.len())?;
+
         let mut state = self.lock();
         state.check_is_mirror_leader(epoch)?;
         state.replica.check_min_isr()?;
         self.request_isr_check(&mut state);
+
         let before = state.log.log_end();
         let appended = append_batches(&mut state.log, now, bytes, WriteMode::Immediate);
         if let Err(AppendError::Offline(error)) = &appended {
             drop(state);
-            self.dir_context.load().committer.report_failure(error);
+            self.report_disk_failure(error);
             return Err(offline_error(error));
         }
+
         let end = state.log.log_end();
         self.apply_flush_policy(&mut state, end.0 - before.0);
-        let mut woken = if state.replica.on_appended(end) {
-            state.take_ready_waiters()
-        } else {
-            Vec::new()
-        };
+
+        let mut woken = state.record_append(end);
         woken.extend(state.take_follower_waiters());
         state.report_append_to_consumers();
         let enqueue = state.raise_commit_urgency(CommitQueueStatus::Immediate);
         drop(state);
+
         self.enqueue_commit(enqueue);
         wake_all(woken);
+
         appended.map_err(|error| {
             ApiError::new(
                 ErrorCode::CorruptMessage,
@@ -230,12 +239,7 @@ impl Partition {
         if state.check_is_mirror_leader(epoch).is_ok() && start > state.log.log_start() {
             state.requested_log_start = state.requested_log_start.max(start);
             drop(state);
-            drop(
-                self.dir_context
-                    .load()
-                    .flusher
-                    .request_log_start_checkpoint(),
-            );
+            self.request_log_start_checkpoint();
         }
     }
 
@@ -248,14 +252,16 @@ impl Partition {
     /// Returns the cleaner offset if the records before `end` predate a failback, and zero otherwise. A cutover and a
     /// failback each add a [`LeaderEpoch::CLUSTER_GAP`] between those records and the leader epoch `epoch`.
     pub(crate) fn cleaner_offset_before_failback(&self, epoch: LeaderEpoch, end: Offset) -> Offset {
-        let (state, before_failback) =
-            (self.lock(), LeaderEpoch(epoch.0 - LeaderEpoch::CLUSTER_GAP));
-        let retained = state
-            .log
-            .epochs()
-            .epoch_for_offset(end.plus(-1))
-            .filter(|_| state.log.config().is_compacted);
-        if retained.is_some_and(|retained| before_failback.is_past_cluster_gap(retained)) {
+        let state = self.lock();
+        if !state.log.config().is_compacted {
+            return Offset::ZERO;
+        }
+        let Some(last_retained_epoch) = state.log.epochs().epoch_for_offset(end.plus(-1)) else {
+            return Offset::ZERO;
+        };
+
+        let before_failback = LeaderEpoch(epoch.0 - LeaderEpoch::CLUSTER_GAP);
+        if before_failback.is_past_cluster_gap(last_retained_epoch) {
             state.log.cleaner_offset()
         } else {
             Offset::ZERO
@@ -265,22 +271,27 @@ impl Partition {
     /// Returns the transactions that have no marker in this log.
     pub fn open_transactions(&self) -> Vec<TransactionFragment> {
         let state = self.lock();
-        let open = state.log.producers().iter().filter_map(|(id, entry)| {
-            let first_offset = entry.txn_first_offset?.0;
-            let last_offset = entry
+
+        let mut transactions = Vec::new();
+        for (id, producer) in state.log.producers().iter() {
+            let Some(first_offset) = producer.txn_first_offset else {
+                continue;
+            };
+            let last_offset = producer
                 .batches
                 .back()
-                .map_or(first_offset, |batch| batch.last_offset.0);
-            let (producer_id, producer_epoch) = (id.0, entry.epoch.0);
-            Some(TransactionFragment {
-                producer_id,
-                producer_epoch,
-                first_offset,
-                last_offset,
+                .map_or(first_offset, |batch| batch.last_offset);
+
+            transactions.push(TransactionFragment {
+                producer_id: id.0,
+                producer_epoch: producer.epoch.0,
+                first_offset: first_offset.0,
+                last_offset: last_offset.0,
                 ..Default::default()
-            })
-        });
-        open.collect()
+            });
+        }
+
+        transactions
     }
 
     /// Ends all open transactions for a cutover. Those whose first offset is in `commits` commit, and the others abort.
@@ -294,28 +305,30 @@ impl Partition {
         now: Timestamp,
     ) -> Result<(), ApiError> {
         let state = self.lock();
-        let open = state.log.producers().iter().filter_map(|(id, entry)| {
-            let is_committed = commits.contains(&entry.txn_first_offset?.0);
-            let outcome = if is_committed {
+        let mut markers = Vec::new();
+        for (id, producer) in state.log.producers().iter() {
+            let Some(first_offset) = producer.txn_first_offset else {
+                continue;
+            };
+
+            let outcome = if commits.contains(&first_offset.0) {
                 TransactionOutcome::Commit
             } else {
                 TransactionOutcome::Abort
             };
-            let coordinator_epoch = entry.coordinator_epoch.max(0);
-            Some(end_batch(
-                TransactionEnd {
-                    transaction: (id, entry.epoch),
-                    coordinator_epoch,
-                    outcome,
-                },
-                now,
-            ))
-        });
-        let markers: Vec<Vec<u8>> = open.collect();
+            let end = TransactionEnd {
+                transaction: (id, producer.epoch),
+                coordinator_epoch: producer.coordinator_epoch.max(0),
+                outcome,
+            };
+            markers.push(end_batch(end, now));
+        }
         drop(state);
-        markers
-            .iter()
-            .try_for_each(|marker| self.append_in_cutover(epoch, marker, now))
+
+        for marker in &markers {
+            self.append_in_cutover(epoch, marker, now)?;
+        }
+        Ok(())
     }
 
     /// Appends a small batch of this cluster to a partition that is about to become writable.
@@ -332,7 +345,7 @@ impl Partition {
 
         let batch = validate_internal_batch(batch)?;
         let check = |state: &LockedPartitionState| state.check_is_mirror_leader(epoch);
-        self.append_if(&batch, -1, CommitRequester::Append, check, now)?;
+        self.append_if(&batch, ACKS_ALL, CommitRequester::Append, check, now)?;
         Ok(())
     }
 }

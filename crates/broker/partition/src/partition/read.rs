@@ -134,12 +134,10 @@ impl LockedPartitionState {
     /// Returns the last stable offset. An open transaction may have started below the log start offset.
     pub(super) fn last_stable_offset(&self) -> Offset {
         let high_watermark = self.replica.high_watermark();
-        self.log
-            .producers()
-            .first_unstable_offset(high_watermark)
-            .map_or(high_watermark, |first| {
-                first.max(self.log.log_start()).min(high_watermark)
-            })
+        match self.log.producers().first_unstable_offset(high_watermark) {
+            Some(first) => first.max(self.log.log_start()).min(high_watermark),
+            None => high_watermark,
+        }
     }
 
     fn visible_end_offset(&self, isolation: Isolation) -> Offset {
@@ -154,11 +152,9 @@ impl LockedPartitionState {
     /// directory is reported before any leadership error, because the directory failure is what cost the partition its
     /// leader.
     pub(super) fn check_can_serve(&self, epoch: LeaderEpoch) -> Result<(), ApiError> {
-        self.check_exists()?;
-        match self.log.offline_error() {
-            Some(error) => Err(offline_error(error)),
-            None => self.replica.check_leader_epoch(epoch),
-        }?;
+        self.check_online()?;
+        self.replica.check_leader_epoch(epoch)?;
+
         if self.is_awaiting_remote_state() {
             let reason = "the partition's local log is empty, and its remote log metadata has not been loaded yet";
             // Use KAFKA_STORAGE_ERROR, which Java consumers retry. They treat LEADER_NOT_AVAILABLE as fatal.
@@ -170,14 +166,12 @@ impl LockedPartitionState {
     /// Like [`LockedPartitionState::check_can_serve`], but also succeeds on a follower. Fails if the partition has no
     /// leader, because the next leader's log might not contain this replica's records.
     fn check_replica(&self, epoch: LeaderEpoch) -> Result<(), ApiError> {
-        if self.replica.leader_and_epoch().0 == NodeId::NONE {
+        if self.replica.leader() == NodeId::NONE {
             return self.check_can_serve(epoch);
         }
-        self.check_exists()?;
-        match self.log.offline_error() {
-            Some(error) => Err(offline_error(error)),
-            None => self.replica.check_epoch(epoch),
-        }
+
+        self.check_online()?;
+        self.replica.check_epoch(epoch)
     }
 
     /// Records that a follower fetched from `offset`, and therefore has all earlier records if the fetch acknowledges.
@@ -186,48 +180,46 @@ impl LockedPartitionState {
         fetch: FollowerFetch,
         offset: Offset,
     ) -> HighWatermarkWakeups {
-        let FollowerFetch {
-            identity,
-            time,
-            log_start,
-            mode,
-        } = fetch;
-        let Some((known_start, known_end)) = self.replica.follower_offsets(identity.node) else {
+        let node = fetch.identity.node;
+        let Some((old_start, old_end)) = self.replica.follower_offsets(node) else {
             return HighWatermarkWakeups::default();
         };
+
         // An acknowledgement has its own connection, so it can arrive after a later fetch.
-        let is_stale = mode.purpose == FetchPurpose::AcknowledgementOnly && offset <= known_end;
-        if is_stale || !self.replica.is_acknowledgement(mode) {
+        let is_acknowledgement_only = fetch.mode.purpose == FetchPurpose::AcknowledgementOnly;
+        let is_stale = is_acknowledgement_only && offset <= old_end;
+        if is_stale || !self.replica.is_acknowledgement(fetch.mode) {
             return HighWatermarkWakeups::default();
         }
-        let before = self.replica.high_watermark();
-        match mode.purpose {
-            FetchPurpose::AcknowledgementOnly => self
-                .replica
-                .on_follower_acknowledgement(time, identity, offset),
-            FetchPurpose::Standard | FetchPurpose::RecordsOnly => {
-                self.replica.on_follower_fetch(time, identity, offset)
-            }
-        };
-        let has_deleted = self.replica.on_follower_log_start(identity.node, log_start);
+
+        let old_high_watermark = self.replica.high_watermark();
+        if is_acknowledgement_only {
+            self.replica
+                .on_follower_acknowledgement(fetch.time, fetch.identity, offset);
+        } else {
+            self.replica
+                .on_follower_fetch(fetch.time, fetch.identity, offset);
+        }
+        let has_new_log_start = self.replica.on_follower_log_start(node, fetch.log_start);
+
         // The fetch may be a delayed one from a closed connection. The follower's session must then correct it. A fetch
         // that was ignored must wake nothing, because it would wake itself each time that it is retried.
-        let recorded = self.replica.follower_offsets(identity.node);
-        let has_regressed =
-            recorded.is_some_and(|(start, end)| end < known_end || start < known_start);
+        let recorded = self.replica.follower_offsets(node);
+        let has_regressed = recorded.is_some_and(|(start, end)| end < old_end || start < old_start);
         let sessions = if has_regressed {
             self.take_follower_waiters()
         } else {
             Vec::new()
         };
-        let mut moved = self.high_watermark_wakeups(before);
-        moved.waiters.extend(sessions);
-        if has_deleted {
-            moved
+
+        let mut wakeups = self.high_watermark_wakeups(old_high_watermark);
+        wakeups.waiters.extend(sessions);
+        if has_new_log_start {
+            wakeups
                 .waiters
                 .extend(self.take_waiters(PartitionEvent::Deleted));
         }
-        moved
+        wakeups
     }
 }
 
@@ -242,29 +234,36 @@ impl super::PartitionGuard<'_> {
         min_one_batch: bool,
     ) -> Result<(Offset, SegmentSlice), ApiError> {
         let mut from = offsets.start;
+
         loop {
-            match self.log.read(from, offsets.end, bytes_max, min_one_batch) {
+            let read = self.log.read(from, offsets.end, bytes_max, min_one_batch);
+
+            match read {
+                Ok(slice) => return Ok((from, slice)),
                 Err(ReadError::MissingSegment { end, .. })
                     if reader == Reader::Consumer && self.may_skip_missing_segments() =>
                 {
                     from = end;
                 }
                 Err(ReadError::Disk(error)) if error.is_not_found() => {
+                    // A suspended log fails the check, which ends the loop.
                     self.suspend(&error);
                     self.check_exists()?;
                 }
                 Err(error) => return Err(map_read_error(error)),
-                Ok(slice) => return Ok((from, slice)),
             }
         }
     }
 
+    /// Reads the requested records into `outcome`, or marks them as available only in tiered storage.
     fn read_into(
         &mut self,
         request: &ReadRequest,
         outcome: &mut ReadOutcome,
     ) -> Result<(), ApiError> {
-        if (self.log.log_start()..self.log.local_start()).contains(&request.offset) {
+        let is_remote_only =
+            (self.log.log_start()..self.log.local_start()).contains(&request.offset);
+        if is_remote_only {
             if request.follower.is_some() {
                 let reason = format!(
                     "offset {} is in tiered storage; fetch from the leader's local log start offset",
@@ -278,6 +277,7 @@ impl super::PartitionGuard<'_> {
                 return Ok(());
             }
         }
+
         // Only the leader knows whether such an offset exists. OFFSET_OUT_OF_RANGE would make a consumer with stale
         // metadata reset its position.
         if !self.replica.is_leader() && request.offset > self.log.log_end() {
@@ -287,14 +287,28 @@ impl super::PartitionGuard<'_> {
             );
             return Err(ApiError::new(ErrorCode::OffsetNotAvailable, reason));
         }
+
         let upper = self.visible_end_offset(request.isolation);
         // Most reads find nothing new, and need no file.
-        if (upper.max(self.log.log_start())..=self.log.log_end()).contains(&request.offset) {
-            outcome.aborted = (request.isolation == Isolation::ReadCommitted).then(Vec::new);
+        let is_at_end =
+            (upper.max(self.log.log_start())..=self.log.log_end()).contains(&request.offset);
+        if is_at_end {
+            if request.isolation == Isolation::ReadCommitted {
+                outcome.aborted = Some(Vec::new());
+            }
             return Ok(());
         }
 
-        let offsets = request.offset..upper;
+        self.read_local_into(request, request.offset..upper, outcome)
+    }
+
+    /// Reads the local batches within `offsets` into `outcome`.
+    fn read_local_into(
+        &mut self,
+        request: &ReadRequest,
+        offsets: Range<Offset>,
+        outcome: &mut ReadOutcome,
+    ) -> Result<(), ApiError> {
         let mut slice = if request.isolation == Isolation::ReadCommitted {
             let (slice, aborted) = self.read_committed(request, offsets)?;
             outcome.aborted = Some(aborted);
@@ -309,9 +323,8 @@ impl super::PartitionGuard<'_> {
             slice
         };
 
-        if request
-            .follower
-            .is_some_and(|fetch| fetch.mode.read_ahead.is_some())
+        if let Some(fetch) = request.follower
+            && fetch.mode.read_ahead.is_some()
         {
             match self.trim_for_read_ahead(&mut slice) {
                 Ok(end) => outcome.end = end,
@@ -421,8 +434,9 @@ impl LockedPartitionState {
         request: &ReadRequest,
         diverging: Option<(LeaderEpoch, Offset)>,
     ) -> ReadOutcome {
-        ReadOutcome {
-            high_watermark: self.replica.high_watermark(),
+        let high_watermark = self.replica.high_watermark();
+        let mut outcome = ReadOutcome {
+            high_watermark,
             last_stable_offset: self.last_stable_offset(),
             log_start: self.log.log_start(),
             slice: None,
@@ -430,20 +444,30 @@ impl LockedPartitionState {
             has_omitted_records: false,
             is_tiered: false,
             fetched: None,
-            has_unsynced_records: request.follower.is_none()
-                && self.replica.has_unsynced_records()
-                && (self.replica.high_watermark()..self.log.log_end()).contains(&request.offset),
+            has_unsynced_records: false,
             aborted: None,
             diverging,
-            can_join_isr: request
-                .follower
-                .is_some_and(|fetch| self.replica.can_join_isr(fetch.identity.node)),
+            can_join_isr: false,
             preferred_read_replica: None,
-            tombstone_removal_offset: request
-                .follower
-                .and_then(|_| self.reported_removal_offset()),
+            tombstone_removal_offset: None,
             is_idle: false,
+        };
+
+        if let Some(fetch) = request.follower {
+            outcome.can_join_isr = self.replica.can_join_isr(fetch.identity.node);
+            outcome.tombstone_removal_offset = self.reported_removal_offset();
+        } else {
+            let is_uncommitted = (high_watermark..self.log.log_end()).contains(&request.offset);
+            outcome.has_unsynced_records = is_uncommitted && self.replica.has_unsynced_records();
         }
+
+        outcome
+    }
+
+    /// Returns whether commit batching keeps the requested records from a follower for now.
+    fn is_read_delayed(&self, request: &ReadRequest) -> bool {
+        let is_new = (self.replica.high_watermark()..=self.log.log_end()).contains(&request.offset);
+        request.follower.is_some() && is_new && self.is_delaying_commit()
     }
 
     /// Applies `watch` after a successful read. Returns the status with which to queue the partition for a disk sync.
@@ -454,20 +478,26 @@ impl LockedPartitionState {
         outcome: &mut ReadOutcome,
     ) -> CommitQueueStatus {
         let follower = request.follower.map(|fetch| fetch.identity.node);
-        outcome.is_idle = request.offset >= self.visible_end_offset(request.isolation)
-            && !(outcome.has_unsynced_records || outcome.is_tiered)
+        let is_at_end = request.offset >= self.visible_end_offset(request.isolation);
+        let has_pending_records = outcome.has_unsynced_records || outcome.is_tiered;
+        outcome.is_idle = is_at_end
+            && !has_pending_records
             && follower.is_none_or(|node| self.replica.is_fully_caught_up(node));
+
         let is_waiting = outcome.len() < watch.bytes_wanted;
         if is_waiting || outcome.is_idle {
-            let event = follower.map_or(
-                PartitionEvent::RecordsVisible,
-                PartitionEvent::FollowerUpdate,
-            );
+            let event = match follower {
+                Some(node) => PartitionEvent::FollowerUpdate(node),
+                None => PartitionEvent::RecordsVisible,
+            };
             self.add_fetch_waiter(EventWaiter::new(watch.signal, event, Some(watch.token)));
         }
-        match is_waiting && follower.is_none() {
-            true => self.raise_commit_urgency(CommitQueueStatus::Immediate),
-            false => CommitQueueStatus::NotQueued,
+
+        let is_consumer_waiting = is_waiting && follower.is_none();
+        if is_consumer_waiting {
+            self.raise_commit_urgency(CommitQueueStatus::Immediate)
+        } else {
+            CommitQueueStatus::NotQueued
         }
     }
 
@@ -476,11 +506,13 @@ impl LockedPartitionState {
         let positions = slice.position..slice.position + slice.len as u64;
         let has_failed_before = slice.file.take_failed_read(positions.clone());
 
-        // A continuation sends the next records, not the same ones again.
-        let may_be_repeated = |fetch: &FollowerFetch| fetch.mode != FetchMode::CONTINUATION;
-        let Some(fetch) = request.follower.filter(may_be_repeated) else {
+        let Some(fetch) = request.follower else {
             return has_failed_before;
         };
+        // A continuation sends the next records, not the same ones again.
+        if fetch.mode == FetchMode::CONTINUATION {
+            return has_failed_before;
+        }
 
         let follower = fetch.identity.node;
         if self.has_corruption_within(request.offset, &positions) {
@@ -488,7 +520,8 @@ impl LockedPartitionState {
             return false;
         }
 
-        self.replica.on_records_sent(follower) || has_failed_before
+        let is_sent_repeatedly = self.replica.on_records_sent(follower);
+        is_sent_repeatedly || has_failed_before
     }
 
     /// Returns OFFSET_NOT_AVAILABLE until the high watermark reaches the start of the leader's epoch.
@@ -587,10 +620,18 @@ impl Partition {
     /// Returns a snapshot of the partition's state.
     pub fn view(&self, topic_id: Uuid) -> PartitionView {
         let state = self.lock();
-        let is_missing =
-            |offset: &Offset| state.log.missing_segments().any(|gap| gap.contains(offset));
-        let last_committed = Some(Offset(state.replica.high_watermark().0 - 1))
-            .filter(|last| *last >= state.log.log_start() && !is_missing(last));
+
+        let last_committed = Offset(state.replica.high_watermark().0 - 1);
+        let is_in_log = last_committed >= state.log.log_start()
+            && !state
+                .log
+                .missing_segments()
+                .any(|gap| gap.contains(&last_committed));
+        let committed_epoch = if is_in_log {
+            state.log.epochs().epoch_for_offset(last_committed)
+        } else {
+            None
+        };
 
         PartitionView {
             partition: self.tp.clone(),
@@ -598,13 +639,12 @@ impl Partition {
             log_start: state.log.log_start(),
             last_stable_offset: state.last_stable_offset(),
             high_watermark: state.replica.high_watermark(),
-            committed_epoch: last_committed
-                .and_then(|last| state.log.epochs().epoch_for_offset(last)),
+            committed_epoch,
             log_end: state.log.log_end(),
             synced_offset: state.log.synced_offset(),
             is_offline: state.log.offline_error().is_some(),
             is_local_leader: state.replica.is_leader(),
-            leader_epoch: state.replica.leader_and_epoch().1,
+            leader_epoch: state.replica.leader_epoch(),
             partition_epoch: state.replica.partition_epoch(),
             durable_end_offset: state.replica.durable_end_offset(),
             maximal_isr: state.replica.maximal_isr(),
@@ -615,7 +655,7 @@ impl Partition {
     /// the offsets that the caller wrote to may hold different records.
     pub fn high_watermark_in_epoch(&self, epoch: LeaderEpoch) -> Option<Offset> {
         let state = self.lock();
-        (state.replica.leader_and_epoch().1 == epoch).then(|| state.replica.high_watermark())
+        (state.replica.leader_epoch() == epoch).then(|| state.replica.high_watermark())
     }
 
     /// Returns the offset range that consumer groups can read.
@@ -626,10 +666,10 @@ impl Partition {
         let state = self.lock();
         state.check_can_serve(LeaderEpoch::NONE)?;
         self.check_not_restoring()?;
-        let (start, stable_end) = (state.log.log_start().0, state.last_stable_offset().0);
+
         Ok(consumer_lag::LogOffsets {
-            start,
-            stable_end,
+            start: state.log.log_start().0,
+            stable_end: state.last_stable_offset().0,
             end: state.replica.high_watermark().0,
         })
     }
@@ -652,44 +692,29 @@ impl Partition {
         watch: Option<ReadWatch<'_>>,
     ) -> Result<ReadOutcome, ApiError> {
         let mut state = self.lock();
-        match request.leader_only {
-            true => state.check_can_serve(request.current_leader_epoch)?,
-            false => state.check_replica(request.current_leader_epoch)?,
-        }
-        if request.follower.is_none() {
-            self.check_not_restoring()?;
-        }
-        if let Some(node) = request.follower.map(|fetch| fetch.identity.node)
-            && !state.replica.has_follower(node)
-        {
-            let reason = format!("replica {node} is not assigned to this partition");
-            return Err(ApiError::new(ErrorCode::NotLeaderOrFollower, reason));
-        }
-        let diverging = if request.last_fetched_epoch.0 >= 0 {
-            find_diverging_epoch(&state, request)?
-        } else {
-            None
-        };
+        self.check_can_read(&state, request)?;
+        let diverging = find_diverging_epoch(&state, request)?;
+
         // The fetch offset counts as follower progress only if the follower's log is a prefix of this one.
         let is_prefix = diverging.is_none() && request.offset <= state.log.log_end();
         let waited = state.commit_waiters.len();
-        let moved = match request.follower.filter(|_| is_prefix) {
-            Some(follower) => state.record_follower_fetch(follower, request.offset),
-            None => HighWatermarkWakeups::default(),
+        let wakeups = match request.follower {
+            Some(follower) if is_prefix => state.record_follower_fetch(follower, request.offset),
+            Some(_) | None => HighWatermarkWakeups::default(),
         };
         self.start_commit_delay(&mut state, waited);
-        let is_follower = request.follower.is_some();
-        let is_new =
-            (state.replica.high_watermark()..=state.log.log_end()).contains(&request.offset);
-        let is_delayed = is_follower && is_new && state.is_delaying_commit();
+
         let log_start = state.log.log_start();
         state.replica.on_log_start(log_start);
+
+        let is_delayed = state.is_read_delayed(request);
         let mut outcome = state.empty_outcome(request, diverging);
         let read = if diverging.is_some() || is_delayed {
             Ok(())
         } else {
             state.read_into(request, &mut outcome)
         };
+
         let is_suspicious = match (&read, &outcome.slice) {
             (Err(error), _) => matches!(
                 error.code,
@@ -698,27 +723,55 @@ impl Partition {
             (Ok(()), Some(slice)) => state.on_slice_read(request, slice),
             (Ok(()), None) => false,
         };
-        let enqueue = match watch.filter(|_| read.is_ok() && diverging.is_none()) {
-            Some(watch) => state.watch_after_read(request, watch, &mut outcome),
-            None => CommitQueueStatus::NotQueued,
+        let enqueue = match watch {
+            Some(watch) if read.is_ok() && diverging.is_none() => {
+                state.watch_after_read(request, watch, &mut outcome)
+            }
+            Some(_) | None => CommitQueueStatus::NotQueued,
         };
         drop(state);
+
         self.enqueue_commit(enqueue);
-        moved.notify();
+        wakeups.notify();
         if is_suspicious {
             self.request_verification(VerificationExtent::covering(request.offset, outcome.len()));
         }
         if is_delayed {
             self.expire_commit_delay(self.now());
         }
+
         read.map(|()| outcome)
+    }
+
+    /// Checks that this replica may serve the request's reader in the reader's leader epoch.
+    fn check_can_read(
+        &self,
+        state: &LockedPartitionState,
+        request: &ReadRequest,
+    ) -> Result<(), ApiError> {
+        if request.leader_only {
+            state.check_can_serve(request.current_leader_epoch)?;
+        } else {
+            state.check_replica(request.current_leader_epoch)?;
+        }
+
+        let Some(fetch) = request.follower else {
+            return self.check_not_restoring();
+        };
+
+        let node = fetch.identity.node;
+        if !state.replica.has_follower(node) {
+            let reason = format!("replica {node} is not assigned to this partition");
+            return Err(ApiError::new(ErrorCode::NotLeaderOrFollower, reason));
+        }
+        Ok(())
     }
 
     /// Returns the log end offset if some records still have to be synced. Returns `None` if the log is already as
     /// durable as the topic's durability setting requires.
     pub fn unsynced_end_offset(&self) -> Option<AwaitedOffset> {
         let state = self.lock();
-        let (_, epoch) = state.replica.leader_and_epoch();
+        let epoch = state.replica.leader_epoch();
         state.replica.has_unsynced_records().then(|| AwaitedOffset {
             end: state.log.log_end(),
             epoch,
@@ -745,10 +798,8 @@ impl Partition {
     /// Reads bytes for internal use, starting at the batch that contains `from`. The last batch may be partial.
     pub fn read_internal(&self, from: Offset, bytes_max: usize) -> Result<Vec<u8>, ApiError> {
         let mut state = self.lock();
-        state.check_exists()?;
-        if let Some(error) = state.log.offline_error() {
-            return Err(offline_error(error));
-        }
+        state.check_online()?;
+
         let end = state.log.log_end();
         let (_, slice) = state.read_log(Reader::Consumer, from..end, bytes_max, true)?;
         let mut bytes = state
@@ -801,11 +852,14 @@ impl Partition {
     pub fn earliest_offset(&self, epoch: LeaderEpoch) -> Result<FoundOffset, ApiError> {
         let state = self.lock();
         state.check_can_serve(epoch)?;
+
         let start = state.log.log_start();
         let first = state.log.epochs().entries().first();
-        let epoch = first
-            .filter(|entry| entry.start <= start)
-            .and_then(|_| state.log.epochs().epoch_for_offset(start));
+        let epoch = match first {
+            Some(entry) if entry.start <= start => state.log.epochs().epoch_for_offset(start),
+            Some(_) | None => None,
+        };
+
         Ok(FoundOffset {
             timestamp: Timestamp::NONE,
             offset: start.0,
@@ -823,6 +877,7 @@ impl Partition {
         let mut state = self.lock();
         state.check_can_serve(epoch)?;
         self.check_not_restoring()?;
+
         let found = state
             .log
             .max_timestamp()
@@ -841,6 +896,7 @@ impl Partition {
         let mut state = self.lock();
         state.check_can_serve(epoch)?;
         self.check_not_restoring()?;
+
         let found = state
             .log
             .offset_for_timestamp(time)
@@ -873,32 +929,33 @@ impl Partition {
     }
 }
 
-/// Returns where the reader's log diverges from this one, based on its last fetched epoch (KIP-595).
+/// Returns where the reader's log diverges from this one, based on its last fetched epoch (KIP-595). Returns `None` if
+/// it does not diverge, or if the request has no such epoch.
 fn find_diverging_epoch(
     state: &LockedPartitionState,
     request: &ReadRequest,
 ) -> Result<Option<(LeaderEpoch, Offset)>, ApiError> {
     let requested_epoch = request.last_fetched_epoch;
-    // A mirrored leader that has restarted its log has no record in common with a follower.
-    let is_restarted =
-        state.is_mirrored && request.follower.is_some() && state.log.epochs().latest().is_none();
+    if requested_epoch.0 < 0 {
+        return Ok(None);
+    }
+
     let epoch_end = match request.follower {
         Some(_) => state.epoch_end(requested_epoch),
         None => state.epoch_end_for_consumer(requested_epoch),
     };
+    let Some((epoch, end)) = epoch_end else {
+        let reason = format!(
+            "the request's last fetched epoch {requested_epoch} is not in this partition's leader epoch history"
+        );
+        return Err(ApiError::new(ErrorCode::OffsetOutOfRange, reason));
+    };
 
-    match epoch_end {
-        Some((epoch, end)) if is_restarted || epoch < requested_epoch || end < request.offset => {
-            Ok(Some((epoch, end)))
-        }
-        Some(_) => Ok(None),
-        None => {
-            let reason = format!(
-                "the request's last fetched epoch {requested_epoch} is not in this partition's leader epoch history"
-            );
-            Err(ApiError::new(ErrorCode::OffsetOutOfRange, reason))
-        }
-    }
+    // A mirrored leader that has restarted its log has no record in common with a follower.
+    let is_restarted =
+        state.is_mirrored && request.follower.is_some() && state.log.epochs().latest().is_none();
+    let has_diverged = is_restarted || epoch < requested_epoch || end < request.offset;
+    Ok(has_diverged.then_some((epoch, end)))
 }
 
 fn to_found_offset(found: partition_log::TimestampLookupResult) -> FoundOffset {

@@ -55,6 +55,7 @@ impl Partition {
         state.check_can_serve(LeaderEpoch::NONE)?;
         self.check_writable(&state)?;
         self.check_not_restoring()?;
+
         let config = self.config.load();
         if !config.delete && config.is_compacted {
             return Err(ApiError::new(
@@ -62,6 +63,7 @@ impl Partition {
                 "cannot delete records from a compacted topic unless its cleanup.policy also includes delete",
             ));
         }
+
         let high_watermark = state.replica.high_watermark();
         let target = before.unwrap_or(high_watermark);
         state.log.check_start(target, high_watermark)?;
@@ -81,25 +83,23 @@ impl Partition {
     ) -> Result<Option<Offset>, ApiError> {
         let mut state = self.lock();
         state.check_can_serve(LeaderEpoch::NONE)?;
-        let reached = state
-            .replica
-            .low_watermark(state.log.log_start())
-            .filter(|lowest| *lowest >= start);
-        if reached.is_none() {
-            state
-                .event_waiters
-                .push(EventWaiter::new(signal, PartitionEvent::Deleted, None));
+
+        if let Some(low_watermark) = state.replica.low_watermark(state.log.log_start())
+            && low_watermark >= start
+        {
+            return Ok(Some(low_watermark));
         }
-        Ok(reached)
+
+        let waiter = EventWaiter::new(signal, PartitionEvent::Deleted, None);
+        state.event_waiters.push(waiter);
+        Ok(None)
     }
 
     /// Returns whether a higher log start offset has been requested, such as the leader's, but has not taken effect
     /// yet.
     pub fn has_pending_log_start(&self) -> bool {
         let state = self.lock();
-        state.requested_log_start > state.log.log_start()
-            && state.log.offline_error().is_none()
-            && state.is_open()
+        state.requested_log_start > state.log.log_start() && state.is_online()
     }
 
     /// Applies the log start offset in `checkpoint`, which is now on disk, and drops the segments below it.
@@ -110,28 +110,36 @@ impl Partition {
     ) -> Option<DelayedDeletion> {
         let start = checkpoint.0.get(&self.tp).copied()?;
         let mut state = self.lock();
+
         // Ignore this checkpoint if the partition has moved to another log directory, because the new directory's
         // checkpoint applies instead.
-        if state.log.offline_error().is_some() || !state.is_open() || self.log_dir_index() != dir {
+        if !state.is_online() || self.log_dir_index() != dir {
             return None;
         }
-        let (high_watermark, before) = (state.replica.high_watermark(), state.log.log_start());
+
+        let high_watermark = state.replica.high_watermark();
+        let old_start = state.log.log_start();
         if let Err(api_error) = state.log.delete_records(start, high_watermark) {
             tracing::error!(partition = %self.tp, %api_error, "failed to advance the log start offset");
         }
         let dropped = state.drop_deleted();
-        let woken = if state.log.log_start() > before {
+
+        let woken = if state.log.log_start() > old_start {
             state.take_fetch_waiters()
         } else {
             Vec::new()
         };
         drop(state);
         wake_all(woken);
-        dropped.unwrap_or_else(|error| {
-            tracing::error!(partition = %self.tp, %error, "failed to remove deleted segments");
-            self.dir_context.load().committer.report_failure(&error);
-            None
-        })
+
+        match dropped {
+            Ok(deletion) => deletion,
+            Err(error) => {
+                tracing::error!(partition = %self.tp, %error, "failed to remove deleted segments");
+                self.report_disk_failure(&error);
+                None
+            }
+        }
     }
 
     /// Drops the state of producers that have been idle for `producer.id.expiration.ms`.
@@ -143,7 +151,7 @@ impl Partition {
     /// start offset.
     pub fn run_maintenance(&self, now: MonotonicTime, wall: Timestamp) -> Option<DelayedDeletion> {
         let mut state = self.lock();
-        if state.log.offline_error().is_some() || !state.is_open() {
+        if !state.is_online() {
             return None;
         }
         state.log.expire_producers(now);
@@ -159,16 +167,19 @@ impl Partition {
             Err(error) => {
                 tracing::error!(partition = %self.tp, %error, "failed to apply the retention policy to the log");
                 if let ReadError::Disk(error) = &error {
-                    self.dir_context.load().committer.report_failure(error);
+                    self.report_disk_failure(error);
                 }
                 return None;
             }
         };
-        let (log_start, config) = (state.log.log_start(), state.log.config());
-        let (retention_ms, retention_bytes) = (config.retention_ms, config.retention_bytes);
+
+        let log_start = state.log.log_start();
+        let retention_ms = state.log.config().retention_ms;
+        let retention_bytes = state.log.config().retention_bytes;
         let woken = state.take_fetch_waiters();
         drop(state);
         wake_all(woken);
+
         let segments = deletion
             .paths
             .iter()

@@ -59,7 +59,7 @@ impl<'p> PartitionGuard<'p> {
         }
 
         synced?;
-        Ok(self.is_open() && self.log.offline_error().is_none())
+        Ok(self.is_online())
     }
 
     /// Suspends the log, unless it is closed or already suspended.

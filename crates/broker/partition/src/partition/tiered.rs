@@ -3,7 +3,7 @@
 
 use super::{FoundOffset, LockedPartitionState, Partition, wake_all};
 use log_dirs::DiskWriter;
-use partition_log::{DiskError, LogError, ReadError, SegmentFiles};
+use partition_log::{DiskError, ReadError, SegmentFiles};
 use remote_log::{LeaderEpochHistory, LocalLog, LocalSegment, RemoteLog, TieringPolicy};
 use std::sync::Arc;
 use types::{ApiError, LeaderEpoch, Offset, Timestamp, Uuid};
@@ -35,7 +35,7 @@ impl LockedPartitionState {
     /// truncation, a remote segment with the removed records would still match, and prevent its own replacement.
     fn upload_epoch_history(&self) -> LeaderEpochHistory {
         let mut entries = self.epoch_history().entries().to_vec();
-        let (_, current) = self.replica.leader_and_epoch();
+        let current = self.replica.leader_epoch();
         let log_end = self.log.log_end();
 
         let is_open_ended = entries
@@ -103,23 +103,23 @@ impl Partition {
         let Some(remote_log_config) = config.remote_log else {
             return Ok(None);
         };
+
         let mut state = self.lock();
-        if !state.replica.is_leader() || !state.is_open() || state.log.offline_error().is_some() {
+        if !state.replica.is_leader() || !state.is_online() {
             return Ok(None);
         }
+
         // An upload cannot be undone, so upload only records that can no longer change: they must not be part of an
         // open transaction, and they must be on disk.
         let bound = self.cleanable_end_offset(&state);
-        let segments = state
-            .log
-            .closed_segments(bound)?
-            .into_iter()
-            .map(|one| LocalSegment {
-                first_offset: one.base_offset,
-                last_offset: one.last_offset,
-                bytes: one.bytes,
-                max_timestamp: one.max_timestamp,
-            });
+        let closed_segments = state.log.closed_segments(bound)?;
+        let segments = closed_segments.into_iter().map(|segment| LocalSegment {
+            first_offset: segment.base_offset,
+            last_offset: segment.last_offset,
+            bytes: segment.bytes,
+            max_timestamp: segment.max_timestamp,
+        });
+
         let local = LocalLog {
             segments: segments.collect(),
             log_start: state.log.log_start(),
@@ -127,6 +127,7 @@ impl Partition {
             bytes: state.log.size_bytes(),
             epoch_history: state.upload_epoch_history(),
         };
+
         let policy = TieringPolicy {
             delete_enabled: config.delete,
             retention_ms: config.retention_ms,
@@ -135,6 +136,7 @@ impl Partition {
             copy_lag_ms: remote_log_config.copy_lag_ms,
             copy_lag_bytes: remote_log_config.copy_lag_bytes,
         };
+
         Ok(Some((local, policy)))
     }
 
@@ -165,24 +167,13 @@ impl Partition {
         may_delete_local: bool,
     ) -> Option<Offset> {
         let mut state = self.lock();
-        let (start, local, epochs) = (
-            state.log.log_start(),
-            state.log.local_start(),
-            state.epoch_history(),
-        );
-        let readable = remote.readable_start_offset(start, local, &epochs);
-        let from = readable.min(deleted_end).max(start);
-        // Report missing remote metadata only on the leader. On a follower, the apparent gap may just mean that it has
-        // not learned the leader's log start offset yet.
-        let has_gap = from < readable && state.replica.is_leader();
-        if !std::mem::replace(&mut state.has_remote_gap, has_gap) && has_gap {
-            tracing::error!(
-                partition = %self.tp, %from, to = %readable,
-                "remote log metadata is missing for this offset range, so it cannot be read. Restore {}. Deleting \
-                 the range with DeleteRecords instead destroys its records and all earlier ones",
-                remote_log::METADATA_TOPIC
-            );
-        }
+        let old_start = state.log.log_start();
+        let local_start = state.log.local_start();
+        let epochs = state.epoch_history();
+
+        let readable_start = remote.readable_start_offset(old_start, local_start, &epochs);
+        let remote_start = readable_start.min(deleted_end).max(old_start);
+        self.report_remote_gap(&mut state, remote_start, readable_start);
 
         // No matching segment reaches past the start of a leader's own epoch. A mirror's leader has no such epoch.
         let has_own_epoch = state.replica.is_leader() && !state.is_mirrored;
@@ -192,17 +183,19 @@ impl Partition {
             state.replicated_end_offset()
         };
 
-        let coverage = remote.coverage_below(local, limit, &epochs);
-        state.log.set_tiered(from, coverage.end);
+        let coverage = remote.coverage_below(local_start, limit, &epochs);
+        state.log.set_tiered(remote_start, coverage.end);
         state.log.keep_uploaded_segments(!may_delete_local);
         state.are_remote_segments_known = true;
 
-        let overlapping = remote.covering_segments(local.plus(-1).max(start), &epochs);
-        state.rare_mut().remote_segment_ends =
-            overlapping.iter().map(|one| one.end_offset()).collect();
+        let overlapping = remote.covering_segments(local_start.plus(-1).max(old_start), &epochs);
+        state.rare_mut().remote_segment_ends = overlapping
+            .iter()
+            .map(|segment| segment.end_offset())
+            .collect();
 
         let new_start = state.log.log_start();
-        let woken = if new_start > start {
+        let woken = if new_start > old_start {
             state.replica.on_log_start_advanced(new_start);
             state.take_fetch_waiters()
         } else {
@@ -212,6 +205,23 @@ impl Partition {
         wake_all(woken);
 
         coverage.next_end
+    }
+
+    /// Records whether the offsets from `from` to `to` lack remote log metadata, and logs an error when that starts.
+    fn report_remote_gap(&self, state: &mut LockedPartitionState, from: Offset, to: Offset) {
+        // Report missing remote metadata only on the leader. On a follower, the apparent gap may just mean that it has
+        // not learned the leader's log start offset yet.
+        let has_gap = from < to && state.replica.is_leader();
+
+        if has_gap && !state.has_remote_gap {
+            tracing::error!(
+                partition = %self.tp, %from, %to,
+                "remote log metadata is missing for this offset range, so it cannot be read. Restore {}. Deleting \
+                 the range with DeleteRecords instead destroys its records and all earlier ones",
+                remote_log::METADATA_TOPIC
+            );
+        }
+        state.has_remote_gap = has_gap;
     }
 
     /// Requests that the log start offset advance to `start`, because retention of the combined local and remote log
@@ -239,12 +249,12 @@ impl Partition {
     pub fn latest_tiered_offset(&self, epoch: LeaderEpoch) -> Result<FoundOffset, ApiError> {
         let state = self.lock();
         state.check_can_serve(epoch)?;
-        let has_some = state.log.remote_end_offset() > state.log.log_start();
-        Ok(if has_some {
-            found_offset_at(&state, Offset(state.log.remote_end_offset().0 - 1))
-        } else {
-            OFFSET_NOT_FOUND
-        })
+
+        let remote_end = state.log.remote_end_offset();
+        if remote_end <= state.log.log_start() {
+            return Ok(OFFSET_NOT_FOUND);
+        }
+        Ok(found_offset_at(&state, Offset(remote_end.0 - 1)))
     }
 
     /// Returns the first offset not yet in tiered storage (KIP-1023), or -1 if the topic is not tiered or the remote
@@ -284,15 +294,14 @@ impl Partition {
         let mut state = self.lock();
         state.check_is_follower(epoch)?;
         state.check_prepared_for_truncation(Offset::ZERO)?;
+
         // State that is smaller than the deleted records needs no additional space.
         let state_bytes = epochs.len() + producers.len();
         if state_bytes as u64 > state.log.size_bytes() {
-            self.dir_context
-                .load()
-                .disk_space
-                .claim(DiskWriter::TieredState, state_bytes)?;
+            self.claim_space(DiskWriter::TieredState, state_bytes)?;
         }
-        let done: Result<(), LogError> = state
+
+        let done = state
             .log
             .reset_from_remote(offset, log_start, epochs, producers);
         self.finish_truncation(state, done, replication::Replica::on_truncated_fully)
@@ -338,19 +347,20 @@ impl Partition {
         }
 
         // An abort marker is less than twice the size of its producer's entry in the snapshot.
-        self.dir_context
-            .load()
-            .disk_space
-            .claim(DiskWriter::TieredState, epochs.len() + 3 * producers.len())?;
+        self.claim_space(DiskWriter::TieredState, epochs.len() + 3 * producers.len())?;
+
         state.awaits_remote_state = false;
         let done = state
             .log
             .reset_from_remote(offset, log_start, epochs, producers);
+
         state.update_log_epoch();
-        let markers = state.abort_markers(state.replica.leader_and_epoch().1, now);
+
+        let markers = state.abort_markers(state.replica.leader_epoch(), now);
         if done.is_err() || markers.is_empty() || state.is_mirrored {
             return self.finish_truncation(state, done, replication::Replica::on_truncated_fully);
         }
+
         state.replica.on_truncated_fully(offset);
         self.append_with_offsets(state, &markers, now)
     }

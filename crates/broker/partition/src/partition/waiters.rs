@@ -36,7 +36,10 @@ impl EventWaiter {
     }
 
     fn report_change(&mut self) {
-        if let Some(token) = self.token.take().filter(|_| !self.is_closed()) {
+        let token = self.token.take();
+        if let Some(token) = token
+            && !self.is_closed()
+        {
             self.signal.add_changed_token(token);
         }
     }
@@ -46,7 +49,7 @@ impl LockedPartitionState {
     /// Adds a waiter for a fetch. Removes the signal's previous waiter, and the waiters of closed signals.
     pub(super) fn add_fetch_waiter(&mut self, waiter: EventWaiter) {
         self.event_waiters
-            .retain(|known| !Arc::ptr_eq(&known.signal, &waiter.signal) && !known.is_closed());
+            .retain(|other| !Arc::ptr_eq(&other.signal, &waiter.signal) && !other.is_closed());
         self.event_waiters.push(waiter);
     }
 
@@ -117,19 +120,20 @@ impl Partition {
         group: &mut CommitGroup,
     ) -> Result<bool, ApiError> {
         let mut state = self.lock();
-        let committed = state.is_committed(awaited)?;
-        let (mut enqueue, mut followers) = (CommitQueueStatus::NotQueued, Vec::new());
-        if !committed {
-            state.commit_waiters.push((awaited, Arc::clone(signal)));
-            followers = self.on_commit_waiter_added(&mut state);
-            enqueue = state.raise_commit_urgency(CommitQueueStatus::Immediate);
+        if state.is_committed(awaited)? {
+            return Ok(true);
         }
+
+        state.commit_waiters.push((awaited, Arc::clone(signal)));
+        let followers = self.on_commit_waiter_added(&mut state);
+        let enqueue = state.raise_commit_urgency(CommitQueueStatus::Immediate);
         drop(state);
+
         if enqueue != CommitQueueStatus::NotQueued {
             group.add(self);
         }
         wake_all(followers);
-        Ok(committed)
+        Ok(false)
     }
 
     /// Returns whether the records cannot be committed before this replica has synced them.
@@ -174,19 +178,15 @@ impl Partition {
         group: &mut CommitGroup,
     ) -> bool {
         let mut state = self.lock();
-        if !state.replica.has_unsynced_records()
-            || !state.is_open()
-            || state.log.offline_error().is_some()
-        {
+        if !state.replica.has_unsynced_records() || !state.is_online() {
             return false;
         }
-        state.event_waiters.push(EventWaiter::new(
-            signal,
-            PartitionEvent::DurableOffsetAdvanced,
-            None,
-        ));
+
+        let waiter = EventWaiter::new(signal, PartitionEvent::DurableOffsetAdvanced, None);
+        state.event_waiters.push(waiter);
         let enqueue = state.raise_commit_urgency(CommitQueueStatus::Immediate);
         drop(state);
+
         if enqueue != CommitQueueStatus::NotQueued {
             group.add(self);
         }
@@ -198,10 +198,10 @@ impl Partition {
         let mut state = self.lock();
         state
             .event_waiters
-            .retain(|known| !Arc::ptr_eq(&known.signal, signal));
+            .retain(|waiter| !Arc::ptr_eq(&waiter.signal, signal));
         state
             .commit_waiters
-            .retain(|(_, known)| !Arc::ptr_eq(known, signal));
+            .retain(|(_, waiter)| !Arc::ptr_eq(waiter, signal));
     }
 }
 
@@ -217,14 +217,16 @@ impl CommitGroup {
     /// Adds a partition to the set. The caller must already have marked the partition as queued for a disk sync.
     pub(super) fn add(&mut self, partition: &Arc<Partition>) {
         let dir_context = partition.dir_context.load();
-        if self
+
+        let is_same_dir = self
             .committer
             .as_ref()
-            .is_none_or(|committer| !Arc::ptr_eq(committer, &dir_context.committer))
-        {
+            .is_some_and(|committer| Arc::ptr_eq(committer, &dir_context.committer));
+        if !is_same_dir {
             self.request_commit();
             self.committer = Some(Arc::clone(&dir_context.committer));
         }
+
         self.members
             .push(Arc::clone(partition) as Arc<dyn GroupCommitMember>);
     }

@@ -11,8 +11,12 @@ use types::{ApiError, ErrorCode};
 impl Fetcher {
     /// Records a problem of one partition. The next successful fetch of the partition clears it.
     pub(super) fn report_problem(&self, partition: &Partition, detail: &str) {
-        let (now, leader) = (self.deps.context.clock.monotonic(), self.leader);
-        if partition.on_fetch_problem(now, leader, ReplicaCondition::FetchFailed, detail.into()) {
+        let now = self.deps.context.clock.monotonic();
+        let leader = self.leader;
+
+        let should_log =
+            partition.on_fetch_problem(now, leader, ReplicaCondition::FetchFailed, detail.into());
+        if should_log {
             tracing::warn!(partition = %partition.tp, %leader, error = %detail, "cannot replicate the partition");
         }
     }
@@ -23,19 +27,17 @@ impl Fetcher {
         self.report_problem(partition, &format!("the leader returned {}", code.name()));
     }
 
-    /// Records a failure to append to or truncate a log. `None` means that the offset at which to resume is unknown.
-    pub(super) fn report_local_error(&self, partition: &Partition, error: Option<&ApiError>) {
-        let Some(error) = error else {
-            let detail = "failed to ask the leader for the offset at which to resume";
-            return self.report_problem(partition, detail);
-        };
+    /// Records a failure to append to or truncate a log.
+    pub(super) fn report_local_error(&self, partition: &Partition, error: &ApiError) {
         // A response that arrives after a leader change or topic deletion is not an error.
-        if !matches!(
+        let is_expected = matches!(
             error.code,
             ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition
-        ) {
+        );
+        if !is_expected {
             tracing::error!(partition = %partition.tp, %error, "replica fetch failed");
         }
+
         let now = self.deps.context.clock.monotonic();
         partition.on_fetch_problem(
             now,
@@ -75,23 +77,29 @@ impl Fetcher {
 
     /// Records a failed Fetch request on every partition in the session, and logs one line for all of them.
     pub(super) fn report_failed_request(&self, cause: ReplicaCondition, error: &dyn Display) {
-        let (now, leader) = (self.deps.context.clock.monotonic(), self.leader);
+        let now = self.deps.context.clock.monotonic();
+        let leader = self.leader;
         let detail: Arc<str> = match self.deps.context.broker_address(leader) {
             Some(address) => format!("{address}: {error}").into(),
             None => error.to_string().into(),
         };
-        let (mut partitions, mut is_due) = (0_usize, false);
-        for followed in self
-            .partitions
-            .values()
-            .filter(|followed| followed.session_position.is_some())
-        {
+
+        let mut partitions = 0_usize;
+        let mut should_log = false;
+        for followed in self.partitions.values() {
+            if followed.session_position.is_none() {
+                continue;
+            }
+
+            let is_due =
+                followed
+                    .partition
+                    .on_fetch_problem(now, leader, cause, Arc::clone(&detail));
+            should_log |= is_due;
             partitions += 1;
-            is_due |= followed
-                .partition
-                .on_fetch_problem(now, leader, cause, Arc::clone(&detail));
         }
-        if is_due {
+
+        if should_log {
             tracing::warn!(%leader, partitions, error = %detail, "cannot fetch from the leader");
         }
     }

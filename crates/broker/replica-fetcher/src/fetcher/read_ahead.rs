@@ -8,7 +8,6 @@
 //! the remaining responses. The leader forgets the series with the next ordinary fetch.
 
 use super::{FETCH_VERSION, FetchError, FetchOutcome, Fetcher, PartitionOutcome, throttle_delay};
-use crate::PartitionKey;
 use network::{PeerAddress, PeerRequest, PendingResponse};
 use parking_lot::Mutex;
 use partition::partition::{FetchPosition, Partition};
@@ -22,6 +21,7 @@ use replication::{
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use tokio::time::{Duration, Instant};
+use types::TopicIdPartition;
 
 /// The longest series, unless `replica.fetch.wait.max.ms` is less. The next fetch repeats the acknowledgements in case
 /// one was lost.
@@ -48,7 +48,7 @@ pub(super) struct Series {
     ends_at: Instant,
     is_ending: bool,
     /// The partitions with records that have not been acknowledged.
-    unacknowledged: BTreeSet<PartitionKey>,
+    unacknowledged: BTreeSet<TopicIdPartition>,
 }
 
 impl Fetcher {
@@ -187,11 +187,11 @@ impl Fetcher {
                 .await?;
             self.handle_series_outcomes(series, outcomes).await;
 
-            if !series
+            let has_next_arrived = series
                 .in_flight
                 .front()
-                .is_some_and(PendingResponse::has_arrived)
-            {
+                .is_some_and(PendingResponse::has_arrived);
+            if !has_next_arrived {
                 break;
             }
         }
@@ -204,7 +204,7 @@ impl Fetcher {
         series: &mut Series,
         outcomes: Vec<PartitionOutcome>,
     ) {
-        for (key, _, outcome) in &outcomes {
+        for PartitionOutcome { key, outcome, .. } in &outcomes {
             if matches!(outcome, FetchOutcome::Appended { .. }) {
                 series.unacknowledged.insert(*key);
             } else {

@@ -5,8 +5,8 @@
 
 use super::Fetcher;
 use super::truncate::EARLIEST_TIMESTAMP;
-use crate::PartitionKey;
 use node_context::DynamicConfig;
+use partition::keys::id_and_index;
 use partition::partition::Partition;
 use partition::truncation::{checkpoint_log_start, prepare_restart};
 use remote_log_runtime::{
@@ -15,7 +15,7 @@ use remote_log_runtime::{
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use types::{ApiError, LeaderEpoch, Offset};
+use types::{ApiError, LeaderEpoch, Offset, TopicIdPartition};
 
 /// The ListOffsets timestamp for the leader's first local offset.
 const EARLIEST_LOCAL_TIMESTAMP: i64 = -4;
@@ -67,10 +67,18 @@ impl Fetcher {
     /// Handles OFFSET_MOVED_TO_TIERED_STORAGE: starts the download, and stops fetching the partition until it ends.
     pub(super) async fn begin_remote_restart(
         &mut self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         partition: &Partition,
         leader_epoch: LeaderEpoch,
     ) {
+        // A replica without space for new records does not download the state that precedes them either.
+        let lacks_space = partition.is_empty() && !partition.claim_replication_space(0);
+        if lacks_space {
+            self.report_problem(partition, "the disk is nearly full");
+            self.back_off(key);
+            return;
+        }
+
         match self.start_download(key, partition, leader_epoch).await {
             Ok(restart) => {
                 self.pause(key, Duration::ZERO);
@@ -106,7 +114,7 @@ impl Fetcher {
             let restarted =
                 downloaded.and_then(|state| self.restart_log(&partition, &restart.point, &state));
             if let Err(error) = restarted {
-                self.report_local_error(&partition, Some(&error));
+                self.report_local_error(&partition, &error);
                 self.back_off(key);
             }
         }
@@ -114,7 +122,7 @@ impl Fetcher {
 
     async fn start_download(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         partition: &Partition,
         leader_epoch: LeaderEpoch,
     ) -> Result<PendingRestart, LookupError> {
@@ -155,7 +163,7 @@ impl Fetcher {
     async fn find_last_segment(
         &self,
         remote_logs: &RemoteLogManager,
-        key: PartitionKey,
+        key: TopicIdPartition,
         partition: &Partition,
     ) -> Result<RemoteSegmentRef, LookupError> {
         let context = &self.deps.context;
@@ -171,7 +179,7 @@ impl Fetcher {
         let first_needed = self.leader_offset(partition, timestamp).await?;
         let preceding = Offset(first_needed.0 - 1);
 
-        for (segment, epoch) in remote_logs.segments_containing(key, preceding) {
+        for (segment, epoch) in remote_logs.segments_containing(id_and_index(key), preceding) {
             let epoch_end = self.epoch_end(partition, epoch).await;
             let epoch_end = epoch_end.ok_or(LookupError::LeaderDidNotRespond)?;
 

@@ -1,8 +1,8 @@
 //! Builds the fetcher's requests: fetches, acknowledgements and nudges.
 
 use super::{FETCH_VERSION, Fetcher, throttle_delay};
+use crate::THROTTLED_FETCH_BYTES_MAX;
 use crate::disk_sync::{self, FollowerSyncMode};
-use crate::{PartitionKey, THROTTLED_FETCH_BYTES_MAX};
 use network::{PeerAddress, PeerRequest, PeerTransport};
 use partition::partition::FetchPosition;
 use protocol::custom_tagged_fields::FETCH_PURPOSE_TAG;
@@ -13,15 +13,16 @@ use protocol::wire::UnknownTags;
 use replication::{FetchMode, READ_AHEAD_DEPTH};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use types::TopicIdPartition;
 
 impl Fetcher {
     /// Returns the limit of a partition's records in the next response.
-    fn partition_bytes_max(&self, key: PartitionKey) -> i32 {
-        let bytes = match self
+    fn partition_bytes_max(&self, key: TopicIdPartition) -> i32 {
+        let partition = self
             .partitions
             .get(&key)
-            .map(|followed| &followed.partition)
-        {
+            .map(|followed| &followed.partition);
+        let bytes = match partition {
             Some(partition) if partition.pause_reason().is_some() => 0,
             Some(partition) if throttle_delay(&self.deps, partition).is_some() => {
                 THROTTLED_FETCH_BYTES_MAX
@@ -31,36 +32,33 @@ impl Fetcher {
         i32::try_from(bytes.min(self.partition_bytes_max)).unwrap_or(i32::MAX)
     }
 
+    /// Converts fetch positions to the topics of a request. Consecutive partitions of a topic share one entry.
     fn fetch_topics(
         &self,
-        positions: &[(PartitionKey, FetchPosition)],
+        positions: &[(TopicIdPartition, FetchPosition)],
     ) -> Vec<FetchTopic<'static>> {
         let mut topics: Vec<FetchTopic<'static>> = Vec::new();
-        for ((topic_id, index), position) in positions {
+        for (key, position) in positions {
             let partition = FetchPartition {
-                partition: *index,
+                partition: key.partition.0,
                 current_leader_epoch: position.leader_epoch.0,
                 fetch_offset: position.next.0,
                 last_fetched_epoch: position.last_epoch.0,
                 log_start_offset: position.log_start.0,
-                partition_max_bytes: self.partition_bytes_max((*topic_id, *index)),
+                partition_max_bytes: self.partition_bytes_max(*key),
                 ..FetchPartition::default()
             };
-            match topics
-                .last_mut()
-                .filter(|topic| topic.topic_id == *topic_id)
-            {
-                Some(topic) => topic.partitions.push(partition),
-                None => {
-                    let partitions = vec![partition];
-                    topics.push(FetchTopic {
-                        topic_id: *topic_id,
-                        partitions,
-                        ..FetchTopic::default()
-                    });
-                }
+
+            match topics.last_mut() {
+                Some(topic) if topic.topic_id == key.topic_id => topic.partitions.push(partition),
+                Some(_) | None => topics.push(FetchTopic {
+                    topic_id: key.topic_id,
+                    partitions: vec![partition],
+                    ..FetchTopic::default()
+                }),
             }
         }
+
         topics
     }
 
@@ -111,7 +109,7 @@ impl Fetcher {
     /// Returns the session's next request, which lists `to_fetch` and the forgotten partitions.
     pub(super) fn build_request(
         &mut self,
-        to_fetch: &[(PartitionKey, FetchPosition)],
+        to_fetch: &[(TopicIdPartition, FetchPosition)],
         mode: FetchMode,
     ) -> FetchRequest<'static> {
         let max_wait = if self.has_more_to_add {
@@ -126,13 +124,11 @@ impl Fetcher {
         let forgotten = std::mem::take(&mut self.forgotten_partitions);
         let is_incremental = self.session.epoch != 0;
         if is_incremental {
-            let topics = forgotten
-                .into_iter()
-                .map(|(topic_id, index)| ForgottenTopic {
-                    topic_id,
-                    partitions: vec![index],
-                    ..ForgottenTopic::default()
-                });
+            let topics = forgotten.into_iter().map(|key| ForgottenTopic {
+                topic_id: key.topic_id,
+                partitions: vec![key.partition.0],
+                ..ForgottenTopic::default()
+            });
             request.forgotten_topics_data = topics.collect();
         }
 
@@ -143,13 +139,13 @@ impl Fetcher {
     pub(super) async fn sync_and_acknowledge<'k>(
         &self,
         leader: &PeerAddress,
-        keys: impl Iterator<Item = &'k PartitionKey> + Clone,
+        keys: impl Iterator<Item = &'k TopicIdPartition> + Clone,
     ) {
         // This thread must stay free to send the fetch and receive its response.
         let unsynced = self.unsynced_partitions(keys.clone());
         disk_sync::wait_until_synced(&self.deps, &unsynced, FollowerSyncMode::CommittersOnly).await;
 
-        let with_position = |key: &PartitionKey| {
+        let with_position = |key: &TopicIdPartition| {
             let position = self.partitions.get(key)?.partition.fetch_position()?;
             Some((*key, position))
         };

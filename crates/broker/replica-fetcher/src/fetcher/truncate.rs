@@ -1,9 +1,8 @@
 //! Finds the offset at which a follower resumes fetching when the leader cannot serve the follower's log end offset.
 //! This happens if the logs have diverged, or if the leader has deleted those records.
-//! In this module, `None` and `Err(None)` mean that the leader did not respond. The fetcher then backs off.
+//! If the leader does not respond to a lookup, the fetcher backs off.
 
 use super::{FetchOutcome, Fetcher};
-use crate::PartitionKey;
 use partition::partition::{FetchPosition, Partition};
 use partition::truncation::{Truncation, TruncationTarget, truncate_all};
 use protocol::custom_tagged_fields::LEADER_COMPACTION_TAG;
@@ -16,21 +15,23 @@ use protocol::messages::offset_for_leader_epoch_request::{
 };
 use replication::LeaderCompactionState;
 use std::borrow::Cow;
-use types::{ApiError, ErrorCode, LeaderEpoch, Offset};
+use types::{ErrorCode, LeaderEpoch, Offset, TopicIdPartition};
 
 const LIST_OFFSETS_VERSION: i16 = 11;
 const EPOCHS_VERSION: i16 = 4;
 pub(super) const EARLIEST_TIMESTAMP: i64 = -2;
 const LATEST_TIMESTAMP: i64 = -1;
+/// The end offset of an epoch that the leader does not have.
+const UNDEFINED_EPOCH_END: Offset = Offset(-1);
 
 impl Fetcher {
     /// Truncates logs with shared checkpoints, and pauses the partitions for which that fails.
-    pub(super) fn truncate_logs(&mut self, truncations: Vec<(PartitionKey, Truncation)>) {
+    pub(super) fn truncate_logs(&mut self, truncations: Vec<(TopicIdPartition, Truncation)>) {
         let (keys, truncations): (Vec<_>, Vec<_>) = truncations.into_iter().unzip();
         let results = truncate_all(&self.deps.replica_manager, &truncations);
         for ((key, truncation), result) in keys.into_iter().zip(&truncations).zip(results) {
             if let Err(error) = result {
-                self.report_local_error(&truncation.partition, Some(&error));
+                self.report_local_error(&truncation.partition, &error);
                 self.back_off(key);
             }
         }
@@ -38,35 +39,46 @@ impl Fetcher {
 
     /// Handles OFFSET_OUT_OF_RANGE: asks the leader for its range of offsets, and returns the truncation that brings
     /// this log into it, if any.
-    pub(super) async fn out_of_range_target(
-        &self,
+    pub(super) async fn handle_out_of_range(
+        &mut self,
+        key: TopicIdPartition,
         partition: &Partition,
-    ) -> Result<Option<TruncationTarget>, Option<ApiError>> {
-        let start = self
-            .list_leader_offset(partition, EARLIEST_TIMESTAMP)
-            .await
-            .ok_or(None)?;
-        let end = self
-            .list_leader_offset(partition, LATEST_TIMESTAMP)
-            .await
-            .ok_or(None)?;
-
-        let Some(copied) = partition.fetch_position() else {
-            return Ok(None);
+    ) -> Option<TruncationTarget> {
+        let Some((leader_start, leader_end)) = self.leader_offset_range(partition).await else {
+            let detail = "failed to ask the leader for the offset at which to resume";
+            self.report_problem(partition, detail);
+            self.back_off(key);
+            return None;
         };
+        let local = partition.fetch_position()?;
 
         // The leader also rejects a last epoch that the partition has not had. It comes from a corrupt batch header,
         // unless recovered metadata has forgotten a mirror's cutover.
-        let is_mirrored = partition.configs().0.mirror.is_some();
-        if copied.last_epoch > copied.leader_epoch && !is_mirrored {
-            let target = TruncationTarget::Divergence(copied.leader_epoch, copied.log_end);
-            return Ok(Some(target));
+        let (config, _) = partition.configs();
+        let is_mirrored = config.mirror.is_some();
+        if local.last_epoch > local.leader_epoch && !is_mirrored {
+            return Some(TruncationTarget::Divergence(
+                local.leader_epoch,
+                local.log_end,
+            ));
         }
 
-        if copied.log_end > end {
-            return Ok(Some(TruncationTarget::Divergence(copied.last_epoch, end)));
+        if local.log_end > leader_end {
+            Some(TruncationTarget::Divergence(local.last_epoch, leader_end))
+        } else if local.log_end < leader_start {
+            Some(TruncationTarget::Restart(leader_start))
+        } else {
+            None
         }
-        Ok((copied.log_end < start).then_some(TruncationTarget::Restart(start)))
+    }
+
+    /// Asks the leader for its log start offset and its log end offset. Returns `None` if either lookup fails.
+    async fn leader_offset_range(&self, partition: &Partition) -> Option<(Offset, Offset)> {
+        let start = self
+            .list_leader_offset(partition, EARLIEST_TIMESTAMP)
+            .await?;
+        let end = self.list_leader_offset(partition, LATEST_TIMESTAMP).await?;
+        Some((start, end))
     }
 
     /// Returns whether this log may contain records below the leader's log start offset, `start`, that were never
@@ -76,7 +88,7 @@ impl Fetcher {
     /// until its log start offset catches up, and their producer state and open transactions would remain.
     pub(super) fn may_diverge_below_leader_start(
         &self,
-        key: PartitionKey,
+        key: TopicIdPartition,
         partition: &Partition,
         position: FetchPosition,
         start: Offset,
@@ -85,23 +97,22 @@ impl Fetcher {
         if position.last_epoch == position.leader_epoch || position.log_start >= start {
             return false;
         }
+
         // The leader deletes only committed records, and a replica in the ISR or ELR has all committed records. Such a
         // replica's records below `start` therefore match the leader's.
-        let is_electable = {
-            let image = self.deps.context.quorum.borrow_image();
-            let known = image
-                .topics()
-                .by_id(key.0)
-                .and_then(|topic| topic.partition(key.1));
-            known.is_some_and(|known| {
-                known
-                    .isr
-                    .iter()
-                    .chain(&known.elr)
-                    .any(|node| *node == self.deps.context.node_id)
-            })
+        !self.is_electable(key) && partition.checkpoints().high_watermark < start
+    }
+
+    /// Returns whether the metadata lists this node in the partition's ISR or ELR.
+    fn is_electable(&self, key: TopicIdPartition) -> bool {
+        let image = self.deps.context.quorum.borrow_image();
+        let topic = image.topics().by_id(key.topic_id);
+        let Some(registration) = topic.and_then(|topic| topic.partition(key.partition.0)) else {
+            return false;
         };
-        !is_electable && partition.checkpoints().high_watermark < start
+
+        let node = self.deps.context.node_id;
+        registration.isr.contains(&node) || registration.elr.contains(&node)
     }
 
     /// Passes the leader's compaction state to the partition. Returns an outcome if the response's records must not be
@@ -116,11 +127,11 @@ impl Fetcher {
             .unknown_tags
             .get(LEADER_COMPACTION_TAG)
             .and_then(LeaderCompactionState::from_bytes);
-        match partition.on_leader_compaction_state(
-            position.leader_epoch,
-            report,
-            Offset(data.high_watermark),
-        ) {
+        let high_watermark = Offset(data.high_watermark);
+
+        let is_log_usable =
+            partition.on_leader_compaction_state(position.leader_epoch, report, high_watermark);
+        match is_log_usable {
             Ok(true) => None,
             Ok(false) => {
                 tracing::warn!(
@@ -129,24 +140,26 @@ impl Fetcher {
                      partition again from the start"
                 );
                 self.deps.context.metrics.cleaner.replica_resets.add(1);
-                Some(FetchOutcome::MissedTombstones(Offset(
-                    data.log_start_offset,
-                )))
+
+                let leader_start = Offset(data.log_start_offset);
+                Some(FetchOutcome::MissedTombstones(leader_start))
             }
             Err(error) => {
-                self.report_local_error(partition, Some(&error));
+                self.report_local_error(partition, &error);
                 Some(FetchOutcome::Failed)
             }
         }
     }
 
-    /// Returns the end offset of an epoch in the leader's log, or -1 if the leader does not have it.
+    /// Returns the end offset of an epoch in the leader's log, or -1 if the leader does not have it. Returns `None` if
+    /// the leader does not respond.
     pub(super) async fn epoch_end(
         &self,
         partition: &Partition,
         epoch: LeaderEpoch,
     ) -> Option<Offset> {
         let address = self.deps.context.broker_address(self.leader)?;
+
         let requested = OffsetForLeaderPartition {
             partition: partition.tp.partition.0,
             current_leader_epoch: -1,
@@ -163,29 +176,34 @@ impl Fetcher {
             topics: vec![topic],
             ..OffsetForLeaderEpochRequest::default()
         };
-        let peers = &self.peers;
-        let end = peers.send_request(
+
+        let end = self.peers.send_request(
             &address,
             &request,
             EPOCHS_VERSION,
             self.request_timeout,
             |response| {
-                let one = response.topics.first()?.partitions.first()?;
-                let is_same =
-                    one.error_code == ErrorCode::None.code() && one.leader_epoch == epoch.0;
-                Some(Offset(if is_same { one.end_offset } else { -1 }))
+                let result = response.topics.first()?.partitions.first()?;
+                let has_epoch =
+                    result.error_code == ErrorCode::None.code() && result.leader_epoch == epoch.0;
+                if has_epoch {
+                    Some(Offset(result.end_offset))
+                } else {
+                    Some(UNDEFINED_EPOCH_END)
+                }
             },
         );
         end.await.ok().flatten()
     }
 
-    /// Looks up an offset in the leader's log with ListOffsets.
+    /// Looks up an offset in the leader's log with ListOffsets. Returns `None` if the leader does not provide it.
     pub(super) async fn list_leader_offset(
         &self,
         partition: &Partition,
         timestamp: i64,
     ) -> Option<Offset> {
         let address = self.deps.context.broker_address(self.leader)?;
+
         let requested = ListOffsetsPartition {
             partition_index: partition.tp.partition.0,
             current_leader_epoch: -1,
@@ -202,16 +220,16 @@ impl Fetcher {
             topics: vec![topic],
             ..Default::default()
         };
-        let peers = &self.peers;
-        let offset = peers.send_request(
+
+        let offset = self.peers.send_request(
             &address,
             &request,
             LIST_OFFSETS_VERSION,
             self.request_timeout,
             |response| {
-                let one = response.topics.first()?.partitions.first()?;
-                (one.error_code == ErrorCode::None.code() && one.offset >= 0)
-                    .then_some(Offset(one.offset))
+                let result = response.topics.first()?.partitions.first()?;
+                let is_found = result.error_code == ErrorCode::None.code() && result.offset >= 0;
+                is_found.then_some(Offset(result.offset))
             },
         );
         offset.await.ok().flatten()

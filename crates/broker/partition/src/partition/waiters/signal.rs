@@ -35,10 +35,10 @@ pub struct WakeupSignal {
 }
 
 impl WakeupSignal {
-    /// Creates a signal that invokes `calls` instead of waking a request. It is invoked with no lock held.
-    pub fn with_callback(calls: impl Fn() + Send + Sync + 'static) -> WakeupSignal {
+    /// Creates a signal that invokes `callback` instead of waking a request. It is invoked with no lock held.
+    pub fn with_callback(callback: impl Fn() + Send + Sync + 'static) -> WakeupSignal {
         WakeupSignal {
-            callback: Some(Box::new(calls)),
+            callback: Some(Box::new(callback)),
             ..WakeupSignal::default()
         }
     }
@@ -59,19 +59,24 @@ impl WakeupSignal {
 
     /// Delivers one notification.
     pub fn notify_one(&self) {
-        let less = |awaited: usize| Some(awaited.saturating_sub(1));
-        let before =
-            self.remaining_notifications
-                .fetch_update(Ordering::AcqRel, Ordering::Acquire, less);
-        if before.is_ok_and(|awaited| awaited <= 1) {
-            if let Some(clock) = &self.clock {
-                self.woken_at.store(clock.monotonic().0, Ordering::Relaxed);
-            }
+        let decrement = |remaining: usize| Some(remaining.saturating_sub(1));
+        let before = self.remaining_notifications.fetch_update(
+            Ordering::AcqRel,
+            Ordering::Acquire,
+            decrement,
+        );
+        let is_last = before.is_ok_and(|remaining| remaining <= 1);
+        if !is_last {
+            return;
+        }
 
-            match &self.callback {
-                Some(calls) => calls(),
-                None => self.notify.notify_one(),
-            }
+        if let Some(clock) = &self.clock {
+            self.woken_at.store(clock.monotonic().0, Ordering::Relaxed);
+        }
+
+        match &self.callback {
+            Some(callback) => callback(),
+            None => self.notify.notify_one(),
         }
     }
 

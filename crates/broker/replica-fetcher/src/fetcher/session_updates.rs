@@ -1,0 +1,146 @@
+//! Chooses the partitions that the next fetch lists: those whose position differs from the one in the fetch session.
+
+use super::{Fetcher, PartitionFetchState, throttle_delay};
+use crate::ReplicationContext;
+use partition::partition::FetchPosition;
+use replication::FetchPurpose;
+use std::collections::BTreeSet;
+use tokio::time::Instant;
+use types::TopicIdPartition;
+
+/// The number of partitions that one request may add to a session. The leader reads them all without yielding.
+const MAX_ADDED_PARTITIONS: usize = 10_000;
+/// The number of partitions that a Thalweg leader accepts in one request.
+const MAX_LISTED_PARTITIONS: usize = 200_000;
+
+/// The list of partitions for one fetch, while it is being built.
+struct SessionUpdates {
+    now: Instant,
+    is_pipelined: bool,
+    /// The partitions that are listed even if their position has not changed.
+    to_repeat: BTreeSet<TopicIdPartition>,
+    /// How many more partitions the request may add to the session.
+    additions_left: usize,
+    to_fetch: Vec<(TopicIdPartition, FetchPosition)>,
+}
+
+/// What a fetch does with a partition that may have changed.
+#[derive(PartialEq, Eq)]
+enum ChangeStatus {
+    /// Nothing remains to be done until the partition changes again.
+    Handled,
+    /// A later fetch must check the partition again.
+    Postponed,
+}
+
+impl Fetcher {
+    /// Returns the partitions to add to or update in the session, with their fetch positions.
+    pub(super) fn session_updates(
+        &mut self,
+        purpose: FetchPurpose,
+    ) -> Vec<(TopicIdPartition, FetchPosition)> {
+        let is_pipelined = purpose == FetchPurpose::RecordsOnly;
+
+        // A position that a pipelined fetch has listed acknowledges nothing until another fetch repeats it.
+        let to_repeat = if is_pipelined {
+            BTreeSet::new()
+        } else {
+            std::mem::take(&mut self.pipelined_partitions)
+        };
+        let additions_left = if self.session.is_denied {
+            MAX_LISTED_PARTITIONS
+        } else {
+            MAX_ADDED_PARTITIONS
+        };
+        let mut updates = SessionUpdates {
+            now: Instant::now(),
+            is_pipelined,
+            to_repeat,
+            additions_left,
+            to_fetch: Vec::new(),
+        };
+
+        self.has_more_to_add = false;
+        let mut changed = std::mem::take(&mut self.changed_partitions);
+        changed.retain(|key| self.handle_change(*key, &mut updates) == ChangeStatus::Postponed);
+        self.changed_partitions = changed;
+
+        let mut to_fetch = updates.to_fetch;
+        if is_pipelined {
+            self.pipelined_partitions
+                .extend(to_fetch.iter().map(|(key, _)| key));
+        }
+        if self.session.is_denied {
+            self.rotation.apply(&mut to_fetch, |(key, _)| key);
+        }
+
+        to_fetch
+    }
+
+    /// Adds a partition to `updates` if the session needs its position, or removes it from the session if it can no
+    /// longer be fetched. Postpones a partition that is paused or does not fit in the request.
+    fn handle_change(
+        &mut self,
+        key: TopicIdPartition,
+        updates: &mut SessionUpdates,
+    ) -> ChangeStatus {
+        let Some(followed) = self.partitions.get_mut(&key) else {
+            return ChangeStatus::Handled;
+        };
+        if followed.pending_restart.is_some() {
+            return ChangeStatus::Handled;
+        }
+
+        followed.update_pause(&self.deps, updates.now);
+        if followed.paused_until.is_some() {
+            return ChangeStatus::Postponed;
+        }
+
+        let is_in_session = followed.session_position.is_some();
+        if !is_in_session && updates.additions_left == 0 {
+            self.has_more_to_add = true;
+            return ChangeStatus::Postponed;
+        }
+
+        followed.partition.resume_if_space_is_available();
+        let Some(mut position) = followed.partition.fetch_position() else {
+            // This node is now the leader, or the log directory has failed.
+            if is_in_session {
+                followed.session_position = None;
+                self.forgotten_partitions.insert(key);
+            }
+            return ChangeStatus::Handled;
+        };
+        if updates.is_pipelined {
+            position.next = position.log_end;
+        }
+
+        let is_unchanged = followed.session_position == Some(position);
+        if is_unchanged && !updates.to_repeat.contains(&key) {
+            return ChangeStatus::Handled;
+        }
+
+        if !is_in_session {
+            updates.additions_left -= 1;
+        }
+        followed.session_position = Some(position);
+        self.forgotten_partitions.remove(&key);
+        updates.to_fetch.push((key, position));
+        ChangeStatus::Handled
+    }
+}
+
+impl PartitionFetchState {
+    /// Ends a pause that has expired, unless the replication throttle requires a longer one.
+    fn update_pause(&mut self, deps: &ReplicationContext, now: Instant) {
+        let has_expired = self.paused_until.is_some_and(|until| until <= now);
+        if !has_expired {
+            return;
+        }
+
+        self.paused_until = match throttle_delay(deps, &self.partition) {
+            Some(wait) if !wait.is_zero() => Some(now + wait),
+            Some(_) | None => None,
+        };
+    }
+}
