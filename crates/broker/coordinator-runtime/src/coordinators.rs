@@ -109,7 +109,7 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
         partitions: Arc<PartitionRegistry>,
         metrics: Arc<Metrics>,
         factory: StateMachineFactory<M>,
-        driver: &Arc<CoordinatorWaker>,
+        waker: &Arc<CoordinatorWaker>,
     ) -> Arc<Self> {
         Arc::new(Self {
             clock,
@@ -117,7 +117,7 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
             metrics,
             factory,
             shards: RwLock::new(BTreeMap::new()),
-            action_queue: Arc::new(PostCommitQueue::new(Arc::clone(driver))),
+            action_queue: Arc::new(PostCommitQueue::new(Arc::clone(waker))),
             load_queue: Mutex::default(),
             loaders: WorkerPool::default(),
         })
@@ -144,6 +144,15 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
         }
     }
 
+    fn host(&self, index: i32) -> Option<Arc<ShardRuntime<M>>> {
+        self.shards.read().get(&index).cloned()
+    }
+
+    /// Returns all shards, so that the caller can use them without holding the lock of the map.
+    fn hosts(&self) -> Vec<Arc<ShardRuntime<M>>> {
+        self.shards.read().values().cloned().collect()
+    }
+
     /// Submits a request to shard `index`.
     ///
     /// # Errors
@@ -157,7 +166,7 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
         self.check_and_submit(
             index,
             |_| Ok(()),
-            |machine, now, ticket, effects, ()| decide(machine, now, ticket, effects),
+            |machine, now, request_id, effects, ()| decide(machine, now, request_id, effects),
             None,
         )
     }
@@ -175,17 +184,15 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
         decide: impl FnOnce(&mut M, CurrentTime, PendingRequestId, &mut Effects<M>, T),
         signal: Option<Arc<WakeupSignal>>,
     ) -> Result<ReplyReceiver<M>, ApiError> {
-        let host = self.shards.read().get(&index).cloned();
-        let host = host.ok_or_else(|| {
-            ApiError::new(
-                ErrorCode::NotCoordinator,
-                format!("this node is not the leader of {}-{index}", M::TOPIC),
-            )
-        })?;
+        let Some(host) = self.host(index) else {
+            let reason = format!("this node is not the leader of {}-{index}", M::TOPIC);
+            return Err(ApiError::new(ErrorCode::NotCoordinator, reason));
+        };
+
         let reply = host.submit(self.now(), check, decide, signal)?;
-        self.action_queue
-            .waker()
-            .wake_no_later_than(host.next_deadline());
+
+        let waker = self.action_queue.waker();
+        waker.wake_no_later_than(host.next_deadline());
         Ok(reply)
     }
 
@@ -196,13 +203,14 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
         index: i32,
         decide: impl FnOnce(&mut M, CurrentTime, &mut Effects<M>),
     ) {
-        let host = self.shards.read().get(&index).cloned();
-        if let Some(host) = host {
-            host.run_operation(self.now(), decide);
-            self.action_queue
-                .waker()
-                .wake_no_later_than(host.next_deadline());
-        }
+        let Some(host) = self.host(index) else {
+            return;
+        };
+
+        host.run_operation(self.now(), decide);
+
+        let waker = self.action_queue.waker();
+        waker.wake_no_later_than(host.next_deadline());
     }
 
     /// Returns the indexes of the internal topic partitions for which this node is the coordinator.
@@ -212,47 +220,41 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
 
     /// Returns the partitions whose shards do not serve requests, each with the reason.
     pub(crate) fn shard_problems(&self) -> Vec<(TopicPartition, ReplicaCondition)> {
-        let hosts: Vec<Arc<ShardRuntime<M>>> = self.shards.read().values().cloned().collect();
+        let hosts = self.hosts();
         hosts.iter().filter_map(|host| host.problem()).collect()
     }
 
     /// Applies a metadata change to the coordinator. Call this after the change has been applied to this node's
     /// partitions.
     pub fn on_metadata_update(&self, image: &MetadataImage, changes: &MetadataChanges) {
-        if affects_shards(changes) {
-            let topics = changes.topic_layouts.iter().copied();
-            self.shards
-                .read()
-                .values()
-                .for_each(|host| host.queue_metadata(image, topics.clone()));
+        let is_relevant = affects_shards(changes);
+        if is_relevant {
+            for host in self.shards.read().values() {
+                host.queue_metadata(image, changes.topic_layouts.iter().copied());
+            }
         }
-        match image.topics().by_name(M::TOPIC) {
-            Some(topic) => {
-                for (index, registration) in changes.partitions_of(topic) {
-                    // Check leadership on the partition instead of in the metadata image. After a restart, the image
-                    // may still name this node as leader because of its previous registration.
-                    let partition = self
-                        .partitions
-                        .get(topic.id(), index)
-                        .filter(|partition| partition.is_leader());
-                    match partition {
-                        Some(partition) => {
-                            self.open_shard(index, registration.leader_epoch, partition, image)
-                        }
-                        None => self.close_shard(index),
+
+        if let Some(topic) = image.topics().by_name(M::TOPIC) {
+            for (index, registration) in changes.partitions_of(topic) {
+                // Check leadership on the partition instead of in the metadata image. After a restart, the image
+                // may still name this node as leader because of its previous registration.
+                match self.partitions.get(topic.id(), index) {
+                    Some(partition) if partition.is_leader() => {
+                        self.open_shard(index, registration.leader_epoch, partition, image);
                     }
+                    Some(_) | None => self.close_shard(index),
                 }
             }
-            None => self
-                .shard_indexes()
-                .into_iter()
-                .for_each(|index| self.close_shard(index)),
+        } else {
+            self.close_all_shards();
         }
-        if affects_shards(changes) {
+
+        if is_relevant {
             self.action_queue.waker().wake_now();
         }
     }
 
+    /// Creates the shard of a partition that this node leads, unless it already exists for this leader epoch.
     fn open_shard(
         &self,
         index: i32,
@@ -260,28 +262,31 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
         partition: Arc<Partition>,
         image: &MetadataImage,
     ) {
-        let known = self.shards.read().get(&index).cloned();
-        if known.is_some_and(|known| known.matches_partition(&partition, epoch)) {
+        if let Some(existing) = self.host(index)
+            && existing.matches_partition(&partition, epoch)
+        {
             return;
         }
         self.close_shard(index);
-        let (clock, metrics) = (Arc::clone(&self.clock), Arc::clone(&self.metrics));
+
         let host = ShardRuntime::new(
             Arc::clone(&partition),
             epoch,
-            clock,
-            metrics,
+            Arc::clone(&self.clock),
+            Arc::clone(&self.metrics),
             Arc::clone(&self.action_queue),
             image.clone(),
         );
         partition.set_listener(
             Arc::downgrade(&host) as Weak<dyn partition::partition::HighWatermarkListener>
         );
+
         // Load the shard right away if its partition is empty. There is nothing to replay, so requests can be served
         // immediately.
         if partition.is_empty() {
             host.load(&self.factory, self.now());
         }
+
         self.shards.write().insert(index, host);
         self.action_queue.waker().wake_now();
     }
@@ -295,23 +300,34 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
         }
     }
 
+    fn close_all_shards(&self) {
+        for index in self.shard_indexes() {
+            self.close_shard(index);
+        }
+    }
+
     /// Runs one iteration of the coordinator thread: queues shards for loading, applies metadata and fires expired
     /// timers. Returns when the next iteration is due.
     pub fn run_once(&self) -> Option<MonotonicTime> {
-        let hosts: Vec<Arc<ShardRuntime<M>>> = self.shards.read().values().cloned().collect();
-        let mut next: Option<MonotonicTime> = None;
-        for host in hosts {
-            if host.take_due_load() {
+        let mut next_deadline: Option<MonotonicTime> = None;
+        for host in self.hosts() {
+            let needs_load = host.take_due_load();
+            if needs_load {
                 let mut queue = self.load_queue.lock();
                 queue.retain(|queued| queued.strong_count() > 0);
                 queue.push_back(Arc::downgrade(&host));
             }
+
             host.apply_metadata(self.now());
             host.tick(self.now());
-            next = next.into_iter().chain(host.next_deadline()).min();
+            next_deadline = [next_deadline, host.next_deadline()]
+                .into_iter()
+                .flatten()
+                .min();
         }
+
         self.wake_loaders();
-        next
+        next_deadline
     }
 
     /// Loads the shard that has been queued the longest. Returns false if none is queued.
@@ -320,6 +336,7 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
             return false;
         };
         self.wake_loaders();
+
         if let Some(host) = queued.upgrade() {
             host.load(&self.factory, self.now());
             // The shard now has timers or a time for its next attempt, and metadata may have changed meanwhile.
@@ -343,47 +360,45 @@ impl<M: CoordinatorStateMachine> Coordinator<M> {
             .iter()
             .map(|(index, host)| (*index, Arc::clone(host)))
             .collect();
-        hosts
-            .into_iter()
-            .for_each(|(index, host)| host.with_state_machine(|machine| see(index, machine)));
+
+        for (index, host) in hosts {
+            host.with_state_machine(|machine| see(index, machine));
+        }
     }
 
     /// Calls `see` with the state machine of shard `index`. Does nothing if that shard is not on this node or is still
     /// loading.
     pub(crate) fn with_shard(&self, index: i32, see: impl FnOnce(&M)) {
-        let host = self.shards.read().get(&index).cloned();
-        if let Some(host) = host {
+        if let Some(host) = self.host(index) {
             host.with_state_machine(see);
         }
     }
 
     /// Updates the metrics and calls `see` with every state machine.
     fn collect_metrics(&self, mut see: impl FnMut(&M)) {
-        let hosts: Vec<Arc<ShardRuntime<M>>> = self.shards.read().values().cloned().collect();
-        let mut states = host::SHARD_STATE_NAMES.map(|state| (state, 0));
-        let mut waiting = 0;
-        for host in hosts {
+        let mut shards_by_state = host::SHARD_STATE_NAMES.map(|state| (state, 0));
+        let mut waiting_requests = 0;
+        for host in self.hosts() {
             let (state, requests) = host.collect_metrics(&mut see);
-            waiting += requests;
-            states
-                .iter_mut()
-                .filter(|(name, _)| *name == state)
-                .for_each(|(_, count)| *count += 1);
+            waiting_requests += requests;
+            for (name, count) in &mut shards_by_state {
+                if *name == state {
+                    *count += 1;
+                }
+            }
         }
+
         let metrics = M::coordinator_metrics(&self.metrics);
-        states
-            .into_iter()
-            .for_each(|(state, count)| metrics.partitions.set(state, count));
-        metrics
-            .waiting_requests
-            .set(i64::try_from(waiting).unwrap_or(i64::MAX));
+        for (state, count) in shards_by_state {
+            metrics.partitions.set(state, count);
+        }
+        let waiting_requests = i64::try_from(waiting_requests).unwrap_or(i64::MAX);
+        metrics.waiting_requests.set(waiting_requests);
     }
 
     /// Closes all shards on shutdown, failing every pending request.
     pub fn shut_down(&self) {
-        self.shard_indexes()
-            .into_iter()
-            .for_each(|index| self.close_shard(index));
+        self.close_all_shards();
     }
 }
 
@@ -406,13 +421,12 @@ pub fn is_transient_error(code: ErrorCode) -> bool {
 
 /// Returns the partition of an internal topic that `key` maps to.
 fn partition_for(image: &MetadataImage, topic: &str, key: &str) -> Result<i32, ApiError> {
-    let found = image.topics().by_name(topic);
-    let count = found.and_then(|topic| i32::try_from(topic.partition_count()).ok());
-    let count = count.ok_or_else(|| {
-        ApiError::new(
-            ErrorCode::NotCoordinator,
-            format!("{topic} does not exist yet"),
-        )
-    })?;
-    Ok(metadata::coordinator_partition(key, count))
+    if let Some(topic_image) = image.topics().by_name(topic)
+        && let Ok(count) = i32::try_from(topic_image.partition_count())
+    {
+        return Ok(metadata::coordinator_partition(key, count));
+    }
+
+    let reason = format!("{topic} does not exist yet");
+    Err(ApiError::new(ErrorCode::NotCoordinator, reason))
 }

@@ -7,7 +7,9 @@ pub mod coordinators;
 pub mod lag;
 pub mod share_partitions;
 
+mod deadline;
 mod error;
+
 use authorizer::Action;
 use coordinators::markers::{self, PendingTxnMarkers};
 use coordinators::{
@@ -80,19 +82,16 @@ impl Coordinators {
 
     /// Runs one iteration of the coordinator thread, and returns the time at which the next iteration is due.
     pub fn run_once(self: &Arc<Self>) -> Option<MonotonicTime> {
-        let next = [
+        let deadlines = [
             self.groups.run_once(),
             self.transactions.run_once(),
             self.share_states.run_once(),
+            self.share_partitions.run_once(self),
+            self.share_state_pruner.run_once(self),
         ];
-        let next = next
-            .into_iter()
-            .flatten()
-            .chain(self.share_partitions.run_once(self))
-            .chain(self.share_state_pruner.run_once(self))
-            .min();
         markers::run_once(self);
-        next
+
+        deadlines.into_iter().flatten().min()
     }
 
     /// Returns an unassigned producer ID from this broker's block, or `None` if it needs a new block.
@@ -115,25 +114,28 @@ impl Coordinators {
             broker_epoch: self.context.epoch.load(Ordering::Acquire),
             ..AllocateProducerIdsRequest::default()
         };
-        let later =
+        let retriable =
             |reason: Cow<'static, str>| ApiError::new(ErrorCode::CoordinatorLoadInProgress, reason);
-        let block = self
-            .context
-            .controller
+
+        let controller = &self.context.controller;
+        let response = controller
             .send_request(0, &request, CONTROLLER_TIMEOUT)
-            .await;
-        let block = block.map_err(|error| later(error.message))?;
-        if let Some(code) =
-            ErrorCode::from_code(block.error_code).filter(|code| *code != ErrorCode::None)
+            .await
+            .map_err(|error| retriable(error.message))?;
+        if let Some(code) = ErrorCode::from_code(response.error_code)
+            && code != ErrorCode::None
         {
-            return Err(later(
-                format!("the controller failed to allocate producer IDs: {code:?}").into(),
-            ));
+            let reason = format!("the controller failed to allocate producer IDs: {code:?}");
+            return Err(retriable(reason.into()));
         }
-        let first = block.producer_id_start;
-        let id = self
-            .producer_ids
-            .refill(first..first + i64::from(block.producer_id_len));
-        id.ok_or_else(|| later("the controller allocated an empty block of producer IDs".into()))
+
+        let first_id = response.producer_id_start;
+        let block = first_id..first_id + i64::from(response.producer_id_len);
+        match self.producer_ids.refill(block) {
+            Some(id) => Ok(id),
+            None => Err(retriable(
+                "the controller allocated an empty block of producer IDs".into(),
+            )),
+        }
     }
 }

@@ -75,25 +75,26 @@ impl SharePartitionManager {
         coordinators: &Arc<Coordinators>,
         key: &SharePartitionKey,
     ) -> Result<Arc<HostedSharePartition>, ApiError> {
-        let partition = coordinators
-            .replica_manager
-            .partition_by_id(key.topic, key.partition)?;
+        let manager = &coordinators.replica_manager;
+        let partition = manager.partition_by_id(key.topic, key.partition)?;
         let (leader, epoch) = partition.leader_and_epoch();
         if leader != coordinators.context.node_id {
             return Err(not_leader_error(leader));
         }
+
         let mut partitions = self.partitions.lock();
-        if let Some(known) = partitions
-            .get(key)
-            .filter(|known| known.matches_partition(&partition, epoch))
+        if let Some(cached) = partitions.get(key)
+            && cached.matches_partition(&partition, epoch)
         {
-            return Ok(Arc::clone(known));
+            return Ok(Arc::clone(cached));
         }
+
         let share_partition = Arc::new(HostedSharePartition::new(key.clone(), partition, epoch));
-        if let Some(before) = partitions.insert(key.clone(), Arc::clone(&share_partition)) {
-            before.close(&not_leader_error(NodeId::NONE));
+        if let Some(outdated) = partitions.insert(key.clone(), Arc::clone(&share_partition)) {
+            outdated.close(&not_leader_error(NodeId::NONE));
         }
         drop(partitions);
+
         tokio::task::spawn_local(hosted_partition::load_share_partition(
             Arc::clone(coordinators),
             Arc::clone(&share_partition),
@@ -104,13 +105,13 @@ impl SharePartitionManager {
     /// Evicts a share partition, so that it is reloaded on next use.
     pub fn evict(&self, share_partition: &Arc<HostedSharePartition>, reason: &ApiError) {
         let mut partitions = self.partitions.lock();
-        if partitions
-            .get(&share_partition.key)
-            .is_some_and(|known| Arc::ptr_eq(known, share_partition))
+        if let Some(cached) = partitions.get(&share_partition.key)
+            && Arc::ptr_eq(cached, share_partition)
         {
             partitions.remove(&share_partition.key);
         }
         drop(partitions);
+
         share_partition.close(reason);
     }
 
@@ -128,30 +129,48 @@ impl SharePartitionManager {
             Some(connection) => sessions.close_if_on_connection(group, member, connection),
             None => sessions.end(group, member),
         };
-        let is_last = !sessions.has_group(group);
+        let was_last_member = !sessions.has_group(group);
         drop(sessions);
+
         if ended.is_none() {
             return;
         }
-        let of_group: Vec<Arc<HostedSharePartition>> = {
-            let partitions = self.partitions.lock();
-            let from = SharePartitionKey {
-                group: Arc::clone(group),
-                topic: types::Uuid::ZERO,
-                partition: i32::MIN,
-            };
-            partitions
-                .range(from..)
-                .take_while(|(key, _)| key.group == *group)
-                .map(|(_, share_partition)| share_partition.clone())
-                .collect()
-        };
-        for share_partition in of_group {
+
+        for share_partition in self.partitions_of_group(group) {
             share_partition.release_member(coordinators, member);
-            if is_last {
+            if was_last_member {
                 self.evict_if_unused(coordinators, &share_partition);
             }
         }
+    }
+
+    /// Returns the cached share partitions of a group.
+    fn partitions_of_group(&self, group: &Arc<str>) -> Vec<Arc<HostedSharePartition>> {
+        let first_key = SharePartitionKey {
+            group: Arc::clone(group),
+            topic: types::Uuid::ZERO,
+            partition: i32::MIN,
+        };
+
+        let partitions = self.partitions.lock();
+        partitions
+            .range(first_key..)
+            .take_while(|(key, _)| key.group == *group)
+            .map(|(_, share_partition)| Arc::clone(share_partition))
+            .collect()
+    }
+
+    /// Returns the cached share partitions that match `predicate`, so that the caller can use them without the lock.
+    fn partitions_matching(
+        &self,
+        predicate: impl Fn(&HostedSharePartition) -> bool,
+    ) -> Vec<Arc<HostedSharePartition>> {
+        let partitions = self.partitions.lock();
+        partitions
+            .values()
+            .filter(|share_partition| predicate(share_partition))
+            .cloned()
+            .collect()
     }
 
     /// Evicts a share partition if its group has no members on this node. The cached state could otherwise become
@@ -162,84 +181,77 @@ impl SharePartitionManager {
         coordinators: &Coordinators,
         share_partition: &Arc<HostedSharePartition>,
     ) {
-        let limits = self
-            .settings(&coordinators.context.image(), &share_partition.key.group)
-            .limits;
-        let is_dying = share_partition.with_state(coordinators, |share| {
-            (!share.pending_dead_letters(&limits).is_empty(), false)
+        let limits = share_partition.settings(coordinators).limits;
+        let has_dead_letters = share_partition.with_state(coordinators, |share| {
+            let has_dead_letters = !share.pending_dead_letters(&limits).is_empty();
+            let wakes_waiters = false;
+            (has_dead_letters, wakes_waiters)
         });
-        if !matches!(is_dying, Ok(Some(true)))
-            && !self.sessions().has_group(&share_partition.key.group)
-        {
-            self.evict(
-                share_partition,
-                &ApiError::new(
-                    ErrorCode::UnknownTopicOrPartition,
-                    "the group has no members on this broker",
-                ),
-            );
+        if matches!(has_dead_letters, Ok(Some(true))) {
+            return;
+        }
+
+        let has_members = self.sessions().has_group(&share_partition.key.group);
+        if !has_members {
+            let reason = "the group has no members on this broker";
+            let error = ApiError::new(ErrorCode::UnknownTopicOrPartition, reason);
+            self.evict(share_partition, &error);
         }
     }
 
     /// Applies a metadata change, evicting the share partitions that this node no longer leads. Call this after the
     /// change has been applied to this node's topic partitions.
     pub fn on_metadata_update(&self, image: &MetadataImage, changes: &MetadataChanges) {
-        for (_, group) in changes
-            .configs
-            .iter()
-            .filter(|(kind, _)| *kind == settings::GROUP_CONFIGS)
-        {
-            if let Some(target) = self.settings(image, group).dead_letter_target
-                && let Some(reason) =
-                    dead_letters::topic_rejection_reason(&self.config, image, &target.topic)
-            {
-                tracing::warn!(%group, topic = %target.topic, "the group's dead-letter records will be lost: {reason}");
+        for (kind, group) in &changes.configs {
+            if *kind == settings::GROUP_CONFIGS {
+                self.warn_of_unusable_dead_letter_topic(image, group);
             }
         }
-        let is_off = changes.features && image.feature_level(metadata::SHARE_VERSION) == 0;
-        if changes.topics.is_empty() && !is_off {
+
+        let is_disabled = changes.features && image.feature_level(metadata::SHARE_VERSION) == 0;
+        if changes.topics.is_empty() && !is_disabled {
             return;
         }
-        let is_affected =
-            |key: &SharePartitionKey| is_off || changes.has_partition(key.topic, key.partition);
-        let affected: Vec<Arc<HostedSharePartition>> = self
-            .partitions
-            .lock()
-            .values()
-            .filter(|one| is_affected(&one.key))
-            .cloned()
-            .collect();
+
+        let affected = self.partitions_matching(|share_partition| {
+            let key = &share_partition.key;
+            is_disabled || changes.has_partition(key.topic, key.partition)
+        });
         for share_partition in affected {
-            if is_off || !share_partition.is_still_leader() {
+            if is_disabled || !share_partition.is_still_leader() {
                 self.evict(&share_partition, &not_leader_error(NodeId::NONE));
             }
+        }
+    }
+
+    fn warn_of_unusable_dead_letter_topic(&self, image: &MetadataImage, group: &str) {
+        let Some(target) = self.settings(image, group).dead_letter_target else {
+            return;
+        };
+
+        if let Some(reason) =
+            dead_letters::topic_rejection_reason(&self.config, image, &target.topic)
+        {
+            tracing::warn!(%group, topic = %target.topic, "the group's dead-letter records will be lost: {reason}");
         }
     }
 
     /// Releases expired acquisition locks. Returns the time at which the coordinator thread should call this again.
     pub fn run_once(&self, coordinators: &Arc<Coordinators>) -> Option<MonotonicTime> {
         let now = coordinators.context.clock.monotonic();
-        let due: Vec<Arc<HostedSharePartition>> = {
-            let partitions = self.partitions.lock();
-            partitions
-                .values()
-                .filter(|share_partition| {
-                    share_partition
-                        .next_lock_expiry()
-                        .is_some_and(|at| at <= now)
-                })
-                .cloned()
-                .collect()
-        };
-        due.iter()
-            .for_each(|share_partition| share_partition.release_expired_locks(coordinators, now));
-        let dead_letters_due = self.dead_letter_queue.write_due(coordinators);
-        self.partitions
-            .lock()
+        let due =
+            self.partitions_matching(|share_partition| share_partition.may_have_expired_locks(now));
+        for share_partition in &due {
+            share_partition.release_expired_locks(coordinators, now);
+        }
+
+        let next_dead_letter_write = self.dead_letter_queue.write_due(coordinators);
+
+        let partitions = self.partitions.lock();
+        let lock_expiries = partitions
             .values()
-            .filter_map(|share_partition| share_partition.next_lock_expiry())
-            .chain(dead_letters_due)
-            .min()
+            .filter_map(|share_partition| share_partition.next_lock_expiry());
+        lock_expiries.chain(next_dead_letter_write).min()
     }
 
     /// Allocates an ID for a connection on which a share session starts.

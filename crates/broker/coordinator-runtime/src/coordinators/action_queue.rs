@@ -40,13 +40,13 @@ impl<M: CoordinatorStateMachine> PostCommitQueue<M> {
         if actions.is_empty() {
             return;
         }
-        self.actions
-            .lock()
-            .extend(actions.into_iter().map(|action| QueuedAction {
-                index,
-                epoch,
-                action,
-            }));
+
+        let queued = actions.into_iter().map(|action| QueuedAction {
+            index,
+            epoch,
+            action,
+        });
+        self.actions.lock().extend(queued);
         self.waker.wake_now();
     }
 

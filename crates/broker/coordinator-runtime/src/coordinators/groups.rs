@@ -47,14 +47,19 @@ impl CoordinatorStateMachine for GroupShardState {
     }
 
     fn flush_metrics(&mut self, metrics: &Metrics) {
-        let (done, metrics) = (self.take_counters(), &metrics.groups);
-        metrics.classic_rebalances.add(done.classic_rebalances);
-        metrics.consumer_rebalances.add(done.consumer_rebalances);
-        metrics.streams_rebalances.add(done.streams_rebalances);
-        metrics.share_rebalances.add(done.share_rebalances);
-        metrics.offset_commits.add(done.offset_commits);
-        metrics.offset_expirations.add(done.offset_expirations);
-        metrics.offset_deletions.add(done.offset_deletions);
+        let counters = self.take_counters();
+        let metrics = &metrics.groups;
+
+        metrics.classic_rebalances.add(counters.classic_rebalances);
+        metrics
+            .consumer_rebalances
+            .add(counters.consumer_rebalances);
+        metrics.streams_rebalances.add(counters.streams_rebalances);
+        metrics.share_rebalances.add(counters.share_rebalances);
+
+        metrics.offset_commits.add(counters.offset_commits);
+        metrics.offset_expirations.add(counters.offset_expirations);
+        metrics.offset_deletions.add(counters.offset_deletions);
     }
 
     fn report_limits(&mut self, metrics: &Metrics) {
@@ -76,39 +81,38 @@ impl GroupCoordinator {
         metrics: Arc<Metrics>,
         settings: Settings,
         rng: SeededRng,
-        driver: &Arc<CoordinatorWaker>,
+        waker: &Arc<CoordinatorWaker>,
     ) -> Arc<Self> {
-        let (settings, rng) = (Arc::new(settings), Mutex::new(rng));
+        let settings = Arc::new(settings);
+        let rng = Mutex::new(rng);
         let factory = move |image: &MetadataImage| {
             let seed = rng.lock().next_u64();
             GroupShardState::new(Arc::clone(&settings), image.clone(), SeededRng::new(seed))
         };
-        Coordinator::new(clock, partitions, metrics, Box::new(factory), driver)
+
+        Coordinator::new(clock, partitions, metrics, Box::new(factory), waker)
     }
 
     /// Updates the group metrics. Scans every group.
     pub fn update_metrics(&self) {
         let counts = self.count_by_state();
         let metrics = &self.metrics.groups;
-        counts
-            .classic
-            .into_iter()
-            .for_each(|(state, count)| metrics.classic_groups.set(state, count));
-        counts
-            .consumer
-            .into_iter()
-            .for_each(|(state, count)| metrics.consumer_groups.set(state, count));
-        counts
-            .streams
-            .into_iter()
-            .for_each(|(state, count)| metrics.streams_groups.set(state, count));
-        counts
-            .share
-            .into_iter()
-            .for_each(|(state, count)| metrics.share_groups.set(state, count));
-        metrics
-            .offsets
-            .set(i64::try_from(counts.offsets).unwrap_or(i64::MAX));
+
+        for (state, count) in counts.classic {
+            metrics.classic_groups.set(state, count);
+        }
+        for (state, count) in counts.consumer {
+            metrics.consumer_groups.set(state, count);
+        }
+        for (state, count) in counts.streams {
+            metrics.streams_groups.set(state, count);
+        }
+        for (state, count) in counts.share {
+            metrics.share_groups.set(state, count);
+        }
+
+        let offsets = i64::try_from(counts.offsets).unwrap_or(i64::MAX);
+        metrics.offsets.set(offsets);
     }
 
     /// Returns the number of groups in each state. Scans every group.
@@ -121,57 +125,84 @@ impl GroupCoordinator {
 
 /// Extracts the group coordinator settings from the node config.
 pub fn group_settings(config: &NodeConfig) -> Settings {
-    let ms = |name: &str| i32::try_from(config.get_i64(name)).unwrap_or(i32::MAX);
-    let count = |name: &str| usize::try_from(config.get_i64(name)).unwrap_or(usize::MAX);
-    let bounded = |kind: &str, setting: &str| BoundedConfig {
-        default_ms: ms(&format!("group.{kind}.{setting}.ms")),
-        min_ms: ms(&format!("group.{kind}.min.{setting}.ms")),
-        max_ms: ms(&format!("group.{kind}.max.{setting}.ms")),
-    };
-    let text = |name: &str| config.value(name).unwrap_or_default().to_owned();
+    let retention_minutes = config.get_i64("offsets.retention.minutes");
+
     Settings {
         node_id: config.node_id,
-        classic_session_timeout_min_ms: ms("group.min.session.timeout.ms"),
-        classic_session_timeout_max_ms: ms("group.max.session.timeout.ms"),
-        classic_initial_rebalance_delay_ms: ms("group.initial.rebalance.delay.ms"),
-        classic_size_max: count("group.max.size"),
-        offset_metadata_max: count("offset.metadata.max.bytes"),
-        offsets_retention_ms: config
-            .get_i64("offsets.retention.minutes")
-            .saturating_mul(60_000),
+        classic_session_timeout_min_ms: get_i32(config, "group.min.session.timeout.ms"),
+        classic_session_timeout_max_ms: get_i32(config, "group.max.session.timeout.ms"),
+        classic_initial_rebalance_delay_ms: get_i32(config, "group.initial.rebalance.delay.ms"),
+        classic_size_max: get_usize(config, "group.max.size"),
+        offset_metadata_max: get_usize(config, "offset.metadata.max.bytes"),
+        offsets_retention_ms: retention_minutes.saturating_mul(60_000),
         offsets_retention_check_ms: config.get_i64("offsets.retention.check.interval.ms"),
-        consumer: ConsumerSettings {
-            session_timeout: bounded("consumer", "session.timeout"),
-            heartbeat_interval: bounded("consumer", "heartbeat.interval"),
-            assignment_interval: bounded("consumer", "assignment.interval"),
-            size_max: count("group.consumer.max.size"),
-            assignors: config::consumer_assignor_names(&text("group.consumer.assignors"))
-                .map(str::to_owned)
-                .collect(),
-            migration: MigrationPolicy::from_name(&text("group.consumer.migration.policy"))
-                .unwrap_or(MigrationPolicy::Bidirectional),
-            ..ConsumerSettings::default()
-        },
-        streams: StreamsSettings {
-            session_timeout: bounded("streams", "session.timeout"),
-            heartbeat_interval: bounded("streams", "heartbeat.interval"),
-            assignment_interval: bounded("streams", "assignment.interval"),
-            initial_rebalance_delay_ms: ms("group.streams.initial.rebalance.delay.ms"),
-            size_max: count("group.streams.max.size"),
-            standby_replicas: ms("group.streams.num.standby.replicas"),
-            standby_replicas_max: ms("group.streams.max.standby.replicas"),
-            rack_tags: config::list_items(&text("group.streams.rack.aware.assignment.tags"))
-                .map(str::to_owned)
-                .collect(),
-        },
-        share: ShareSettings {
-            session_timeout: bounded("share", "session.timeout"),
-            heartbeat_interval: bounded("share", "heartbeat.interval"),
-            assignment_interval: bounded("share", "assignment.interval"),
-            size_max: count("group.share.max.size"),
-            ..ShareSettings::default()
-        },
+        consumer: consumer_settings(config),
+        streams: streams_settings(config),
+        share: share_group_settings(config),
     }
+}
+
+fn consumer_settings(config: &NodeConfig) -> ConsumerSettings {
+    let assignors = config.value("group.consumer.assignors").unwrap_or_default();
+    let migration = config
+        .value("group.consumer.migration.policy")
+        .unwrap_or_default();
+
+    ConsumerSettings {
+        session_timeout: get_bounded(config, "consumer", "session.timeout"),
+        heartbeat_interval: get_bounded(config, "consumer", "heartbeat.interval"),
+        assignment_interval: get_bounded(config, "consumer", "assignment.interval"),
+        size_max: get_usize(config, "group.consumer.max.size"),
+        assignors: config::consumer_assignor_names(assignors)
+            .map(str::to_owned)
+            .collect(),
+        migration: MigrationPolicy::from_name(migration).unwrap_or(MigrationPolicy::Bidirectional),
+        ..ConsumerSettings::default()
+    }
+}
+
+fn streams_settings(config: &NodeConfig) -> StreamsSettings {
+    let rack_tags = config
+        .value("group.streams.rack.aware.assignment.tags")
+        .unwrap_or_default();
+
+    StreamsSettings {
+        session_timeout: get_bounded(config, "streams", "session.timeout"),
+        heartbeat_interval: get_bounded(config, "streams", "heartbeat.interval"),
+        assignment_interval: get_bounded(config, "streams", "assignment.interval"),
+        initial_rebalance_delay_ms: get_i32(config, "group.streams.initial.rebalance.delay.ms"),
+        size_max: get_usize(config, "group.streams.max.size"),
+        standby_replicas: get_i32(config, "group.streams.num.standby.replicas"),
+        standby_replicas_max: get_i32(config, "group.streams.max.standby.replicas"),
+        rack_tags: config::list_items(rack_tags).map(str::to_owned).collect(),
+    }
+}
+
+fn share_group_settings(config: &NodeConfig) -> ShareSettings {
+    ShareSettings {
+        session_timeout: get_bounded(config, "share", "session.timeout"),
+        heartbeat_interval: get_bounded(config, "share", "heartbeat.interval"),
+        assignment_interval: get_bounded(config, "share", "assignment.interval"),
+        size_max: get_usize(config, "group.share.max.size"),
+        ..ShareSettings::default()
+    }
+}
+
+/// Reads the default, the minimum and the maximum of a time setting for one `kind` of group.
+fn get_bounded(config: &NodeConfig, kind: &str, setting: &str) -> BoundedConfig {
+    BoundedConfig {
+        default_ms: get_i32(config, &format!("group.{kind}.{setting}.ms")),
+        min_ms: get_i32(config, &format!("group.{kind}.min.{setting}.ms")),
+        max_ms: get_i32(config, &format!("group.{kind}.max.{setting}.ms")),
+    }
+}
+
+fn get_i32(config: &NodeConfig, name: &str) -> i32 {
+    i32::try_from(config.get_i64(name)).unwrap_or(i32::MAX)
+}
+
+fn get_usize(config: &NodeConfig, name: &str) -> usize {
+    usize::try_from(config.get_i64(name)).unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]

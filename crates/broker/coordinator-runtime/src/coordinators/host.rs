@@ -3,8 +3,9 @@
 
 mod pending_high_watermark;
 
-use super::load::TemporaryFailure;
+use super::load::ReplayError;
 use super::{CoordinatorStateMachine, PostCommitQueue, ReplyReceiver, load};
+use crate::deadline::AtomicDeadline;
 use coordinator_core::{
     BatchKind, CurrentTime, Effects, PendingRequestId, Shard, StagedBatch, StateMachine,
 };
@@ -16,8 +17,7 @@ use protocol::replica_status::ReplicaCondition;
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Deref, DerefMut};
-use std::sync::Arc;
-use std::sync::atomic::{self, AtomicU64, Ordering};
+use std::sync::{Arc, atomic};
 use telemetry::Metrics;
 use tokio::sync::oneshot;
 use types::{ApiError, Clock, ErrorCode, LeaderEpoch, MonotonicTime, Offset, TopicPartition, Uuid};
@@ -94,8 +94,8 @@ pub(super) struct ShardRuntime<M: CoordinatorStateMachine> {
     /// never waits for the state machine. When both locks are needed, lock `inner` first.
     pending_metadata: Mutex<PendingMetadataUpdate>,
     action_queue: Arc<PostCommitQueue<M>>,
-    /// The shard's next deadline, readable without the lock; `u64::MAX` if there is none.
-    deadline: AtomicU64,
+    /// The shard's next deadline, readable without the lock.
+    deadline: AtomicDeadline,
     pending_high_watermark: PendingHighWatermark,
 }
 
@@ -156,11 +156,13 @@ impl<M: CoordinatorStateMachine> DerefMut for ShardGuard<'_, M> {
     }
 }
 
-fn send_replies<M: CoordinatorStateMachine>(released: ReadyReplies<M>) {
-    for (waiter, reply) in released {
+fn send_replies<M: CoordinatorStateMachine>(replies: ReadyReplies<M>) {
+    for (waiter, reply) in replies {
         // Ignore a send error, which means that the client has disconnected and needs no reply.
         drop(waiter.sender.send(reply));
-        waiter.signal.iter().for_each(|signal| signal.notify_one());
+        if let Some(signal) = &waiter.signal {
+            signal.notify_one();
+        }
     }
 }
 
@@ -171,6 +173,12 @@ impl<M: CoordinatorStateMachine> ShardRuntimeInner<M> {
             .into_values()
             .map(|waiter| (waiter, Err(error.clone())))
             .collect()
+    }
+
+    /// Doubles the reload backoff, within its limits.
+    fn increase_reload_backoff(&mut self) {
+        self.reload_backoff_ms =
+            (2 * self.reload_backoff_ms).clamp(RELOAD_BACKOFF_MS, MAX_RELOAD_BACKOFF_MS);
     }
 
     /// Flushes the state machine's counters to the metrics, drops the state machine, and changes the shard's state to
@@ -193,20 +201,21 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
         action_queue: Arc<PostCommitQueue<M>>,
         image: MetadataImage,
     ) -> Arc<Self> {
-        let (pending_requests, uncommitted_batches) = Default::default();
+        // The shard is due to be loaded immediately.
+        let load_at = Some(MonotonicTime(0));
         let inner = ShardRuntimeInner {
-            state: ShardState::Loading(Some(MonotonicTime(0))),
-            pending_requests,
+            state: ShardState::Loading(load_at),
+            pending_requests: BTreeMap::new(),
             next_request_id: 0,
-            uncommitted_batches,
+            uncommitted_batches: VecDeque::new(),
             reload_backoff_ms: 0,
         };
-        let deadline = AtomicU64::new(0);
         let pending_metadata = Mutex::new(PendingMetadataUpdate {
             image,
             topics: Vec::new(),
             is_new: false,
         });
+
         Arc::new(Self {
             partition,
             epoch,
@@ -216,7 +225,7 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
             inner: Mutex::new(inner),
             pending_metadata,
             action_queue,
-            deadline,
+            deadline: AtomicDeadline::new(load_at),
             pending_high_watermark: PendingHighWatermark::default(),
         })
     }
@@ -226,7 +235,7 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
     }
 
     pub(super) fn next_deadline(&self) -> Option<MonotonicTime> {
-        Some(MonotonicTime(self.deadline.load(Ordering::Acquire))).filter(|at| at.0 != u64::MAX)
+        self.deadline.get()
     }
 
     /// Locks the shard. The high watermark updates that arrive meanwhile are applied when the guard is dropped.
@@ -256,21 +265,21 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
                 };
                 shard.on_high_watermark(offset);
                 self.record_commit_latency(&mut inner.uncommitted_batches, offset);
-                let released = self.append_and_collect_replies(inner, now);
+
+                let replies = self.append_and_collect_replies(inner, now);
                 drop(guard);
-                send_replies::<M>(released);
+                send_replies::<M>(replies);
             }
         }
     }
 
     /// Discards the state machine, and loads it again after a backoff.
     fn schedule_reload(&self, inner: &mut ShardRuntimeInner<M>) {
-        inner.reload_backoff_ms =
-            (2 * inner.reload_backoff_ms).clamp(RELOAD_BACKOFF_MS, MAX_RELOAD_BACKOFF_MS);
+        inner.increase_reload_backoff();
         let reload_at = self.clock.monotonic().plus_millis(inner.reload_backoff_ms);
 
         inner.state = ShardState::Loading(Some(reload_at));
-        self.deadline.store(reload_at.0, Ordering::Release);
+        self.deadline.set(Some(reload_at));
         self.action_queue
             .waker()
             .wake_no_later_than(Some(reload_at));
@@ -281,25 +290,30 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
         // Check the deadline first, so that the coordinator thread does not wait for the lock of a busy shard.
         if self
             .next_deadline()
-            .is_none_or(|at| at > self.clock.monotonic())
+            .is_none_or(|deadline| deadline > self.clock.monotonic())
         {
             return false;
         }
+
         let mut inner = self.lock();
-        let is_due =
-            matches!(inner.state, ShardState::Loading(Some(at)) if at <= self.clock.monotonic());
-        if is_due {
-            inner.state = ShardState::Loading(None);
-            self.deadline.store(u64::MAX, Ordering::Release);
+        let ShardState::Loading(Some(load_at)) = inner.state else {
+            return false;
+        };
+        if load_at > self.clock.monotonic() {
+            return false;
         }
-        is_due
+
+        inner.state = ShardState::Loading(None);
+        self.deadline.set(None);
+        true
     }
 
     /// Queues a metadata change for [`ShardRuntime::apply_metadata`]. The layouts of `topics` have changed.
     pub(super) fn queue_metadata(&self, image: &MetadataImage, topics: impl Iterator<Item = Uuid>) {
-        let mut untold = self.pending_metadata.lock();
-        (untold.image, untold.is_new) = (image.clone(), true);
-        untold.topics.extend(topics);
+        let mut pending = self.pending_metadata.lock();
+        pending.image = image.clone();
+        pending.is_new = true;
+        pending.topics.extend(topics);
     }
 
     /// Applies the queued metadata changes to the state machine.
@@ -310,6 +324,7 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
         if !self.pending_metadata.lock().is_new {
             return;
         }
+
         self.run_operation(now, |machine, now, effects| {
             // Take the changes while holding the shard's lock. Otherwise a concurrent request could find no pending
             // changes and run before these have been applied.
@@ -323,56 +338,58 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
     pub(super) fn load(&self, factory: impl FnOnce(&MetadataImage) -> M, now: CurrentTime) {
         let (image, _) = self.pending_metadata.lock().take();
         let mut shard = Box::new(Shard::new(factory(&image)));
-        let mut failure = None;
-        match (
-            load::replay(&self.partition, &mut shard, &mut failure),
-            failure,
-        ) {
-            (Ok(log_end), _) => {
-                shard.finish_loading(now, log_end, self.committed_offset());
-                let elapsed = self.clock.monotonic().since(now.monotonic);
-                M::coordinator_metrics(&self.metrics)
-                    .load_seconds
-                    .observe(elapsed);
-                let mut inner = self.lock();
-                if matches!(inner.state, ShardState::Loading(_)) {
-                    // Read the high watermark again: updates were not delivered while the shard was loading.
-                    shard.on_high_watermark(self.committed_offset());
-                    inner.state = ShardState::Open(shard);
-                }
-                let released = self.append_and_collect_replies(&mut inner, now);
-                drop(inner);
-                send_replies::<M>(released);
+
+        match load::replay(&self.partition, &mut shard) {
+            Ok(log_end) => self.open(shard, log_end, now),
+            Err(ReplayError::CorruptBatch { offset, reason }) => {
+                self.reload_after_repair(offset, &reason);
             }
-            (Err(reason), Some(TemporaryFailure::CorruptBatch(offset))) => {
-                self.reload_after_repair(offset, &reason)
-            }
-            (Err(_), Some(TemporaryFailure::LogSuspended)) => {
+            Err(ReplayError::LogSuspended) => {
                 let mut inner = self.lock();
                 if matches!(inner.state, ShardState::Loading(_)) {
                     self.schedule_reload(&mut inner);
                 }
             }
-            (Err(reason), None) => {
+            Err(ReplayError::Permanent(reason)) => {
                 tracing::error!(partition = %self.partition.tp, %reason, "failed to load coordinator state");
                 self.close(&ApiError::new(ErrorCode::NotCoordinator, reason));
             }
         }
     }
 
+    /// Starts serving requests from a state machine that has replayed its log, unless the shard was closed meanwhile.
+    /// `now` is the time at which the load started.
+    fn open(&self, mut shard: Box<Shard<M>>, log_end: Offset, now: CurrentTime) {
+        shard.finish_loading(now, log_end, self.committed_offset());
+
+        let elapsed = self.clock.monotonic().since(now.monotonic);
+        let metrics = M::coordinator_metrics(&self.metrics);
+        metrics.load_seconds.observe(elapsed);
+
+        let mut inner = self.lock();
+        if matches!(inner.state, ShardState::Loading(_)) {
+            // Read the high watermark again: updates were not delivered while the shard was loading.
+            shard.on_high_watermark(self.committed_offset());
+            inner.state = ShardState::Open(shard);
+        }
+        self.append_and_reply(inner, now);
+    }
+
     /// Asks for the corrupt batch at `offset` to be repaired, and schedules another attempt to load the shard.
     fn reload_after_repair(&self, offset: Offset, reason: &dyn std::fmt::Display) {
         self.partition.report_invalid_batch(offset);
+
         let mut inner = self.lock();
         if inner.reload_backoff_ms < MAX_RELOAD_BACKOFF_MS {
             tracing::error!(partition = %self.partition.tp, %reason, "failed to load coordinator state; retrying until the corrupt batch is repaired");
         }
         inner.reload_backoff_ms =
             (2 * inner.reload_backoff_ms).clamp(MAX_RELOAD_BACKOFF_MS, MAX_REPAIR_BACKOFF_MS);
+
         if matches!(inner.state, ShardState::Loading(_)) {
             let reload_at = self.clock.monotonic().plus_millis(inner.reload_backoff_ms);
             inner.state = ShardState::Loading(Some(reload_at));
-            self.deadline.store(reload_at.0, Ordering::Release);
+            self.deadline.set(Some(reload_at));
         }
     }
 
@@ -385,35 +402,33 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
         signal: Option<Arc<WakeupSignal>>,
     ) -> Result<ReplyReceiver<M>, ApiError> {
         self.apply_metadata(now);
-        let (sender, receiver) = oneshot::channel();
+
         let mut inner = self.lock();
-        let ticket = PendingRequestId(inner.next_request_id);
-        match &mut inner.state {
-            ShardState::Open(shard) => {
-                let found = check(&self.partition)?;
-                shard.run_operation(|machine, effects| {
-                    decide(machine, now, ticket, effects, found);
-                    machine.report_limits(&self.metrics);
-                });
-            }
+        let request_id = PendingRequestId(inner.next_request_id);
+        let shard = match &mut inner.state {
+            ShardState::Open(shard) => shard,
             ShardState::Loading(_) => {
                 let reason = format!("{} is still loading", self.partition.tp);
                 return Err(ApiError::new(ErrorCode::CoordinatorLoadInProgress, reason));
             }
             ShardState::Closed => {
-                return Err(ApiError::new(
-                    ErrorCode::NotCoordinator,
-                    "the coordinator has shut down",
-                ));
+                let reason = "the coordinator has shut down";
+                return Err(ApiError::new(ErrorCode::NotCoordinator, reason));
             }
-        }
+        };
+
+        let checked = check(&self.partition)?;
+        shard.run_operation(|machine, effects| {
+            decide(machine, now, request_id, effects, checked);
+            machine.report_limits(&self.metrics);
+        });
+
+        let (sender, receiver) = oneshot::channel();
+        let waiter = ReplyWaiter { sender, signal };
         inner.next_request_id += 1;
-        inner
-            .pending_requests
-            .insert(ticket, ReplyWaiter { sender, signal });
-        let released = self.append_and_collect_replies(&mut inner, now);
-        drop(inner);
-        send_replies::<M>(released);
+        inner.pending_requests.insert(request_id, waiter);
+
+        self.append_and_reply(inner, now);
         Ok(receiver)
     }
 
@@ -426,34 +441,40 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
         let mut inner = self.lock();
         if let ShardState::Open(shard) = &mut inner.state {
             shard.run_operation(|machine, effects| decide(machine, now, effects));
-            let released = self.append_and_collect_replies(&mut inner, now);
-            drop(inner);
-            send_replies::<M>(released);
+            self.append_and_reply(inner, now);
         }
     }
 
     /// Fires expired timers. Timers are deferred while the partition has too few in-sync replicas or no disk space,
     /// because most timers write a record and each failed write forces the shard to reload.
     pub(super) fn tick(&self, now: CurrentTime) {
-        if self.next_deadline().is_none_or(|at| at > now.monotonic) {
+        if !self.deadline.is_due(now.monotonic) {
             return;
         }
+
         let mut inner = self.lock();
-        if let ShardState::Open(shard) = &mut inner.state {
-            if self.partition.check_min_isr().is_err()
-                || !self.partition.has_space_for_internal_append()
-            {
-                return self.deadline.store(
-                    now.monotonic.plus_millis(MIN_ISR_CHECK_MS).0,
-                    Ordering::Release,
-                );
-            }
-            shard.tick(now);
-            shard.run_operation(|machine, _| machine.log_timer_events());
-            let released = self.append_and_collect_replies(&mut inner, now);
-            drop(inner);
-            send_replies::<M>(released);
+        let ShardState::Open(shard) = &mut inner.state else {
+            return;
+        };
+
+        let can_append = self.partition.check_min_isr().is_ok()
+            && self.partition.has_space_for_internal_append();
+        if !can_append {
+            let recheck_at = now.monotonic.plus_millis(MIN_ISR_CHECK_MS);
+            self.deadline.set(Some(recheck_at));
+            return;
         }
+
+        shard.tick(now);
+        shard.run_operation(|machine, _| machine.log_timer_events());
+        self.append_and_reply(inner, now);
+    }
+
+    /// Appends the state machine's batches, unlocks the shard, and then sends the replies that are ready.
+    fn append_and_reply(&self, mut inner: ShardGuard<'_, M>, now: CurrentTime) {
+        let replies = self.append_and_collect_replies(&mut inner, now);
+        drop(inner);
+        send_replies::<M>(replies);
     }
 
     /// Appends the batches that the state machine has produced to the log, and collects the replies that are ready to
@@ -466,48 +487,43 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
         let ShardState::Open(shard) = &mut inner.state else {
             return Vec::new();
         };
+        let metrics = M::coordinator_metrics(&self.metrics);
+
         while let Some(batch) = shard.take_batch() {
             let started = self.clock.monotonic();
             let appended = self
                 .partition
                 .append_internal(&encode_batch::<M>(&batch, now), now.wall);
             let ended = self.clock.monotonic();
-            M::coordinator_metrics(&self.metrics)
-                .append_seconds
-                .observe(ended.since(started));
-            match appended {
-                Ok(log_end) => {
-                    shard.on_appended(log_end);
-                    inner.reload_backoff_ms = 0;
-                    if inner.uncommitted_batches.len() < MAX_LATENCY_TRACKED_BATCHES {
-                        inner.uncommitted_batches.push_back((log_end, ended));
-                    }
-                }
+            metrics.append_seconds.observe(ended.since(started));
+
+            let log_end = match appended {
+                Ok(log_end) => log_end,
                 Err(error) => return self.on_append_failure(inner, now, &error),
+            };
+            shard.on_appended(log_end);
+            inner.reload_backoff_ms = 0;
+            if inner.uncommitted_batches.len() < MAX_LATENCY_TRACKED_BATCHES {
+                inner.uncommitted_batches.push_back((log_end, ended));
             }
+
             let high_watermark = self.committed_offset();
             shard.on_high_watermark(high_watermark);
             self.record_commit_latency(&mut inner.uncommitted_batches, high_watermark);
         }
-        self.deadline.store(
-            shard.next_deadline().map_or(u64::MAX, |at| at.0),
-            Ordering::Release,
-        );
-        self.action_queue.push(
-            self.partition.tp.partition.0,
-            self.epoch,
-            shard.take_actions(),
-        );
-        let releases = shard.take_ready_responses();
-        let waiting = &mut inner.pending_requests;
-        releases
-            .into_iter()
-            .filter_map(|release| {
-                waiting
-                    .remove(&release.request_id)
-                    .map(|waiter| (waiter, release.reply))
-            })
-            .collect()
+
+        self.deadline.set(shard.next_deadline());
+        let index = self.partition.tp.partition.0;
+        self.action_queue
+            .push(index, self.epoch, shard.take_actions());
+
+        let mut replies = Vec::new();
+        for response in shard.take_ready_responses() {
+            if let Some(waiter) = inner.pending_requests.remove(&response.request_id) {
+                replies.push((waiter, response.reply));
+            }
+        }
+        replies
     }
 
     /// Returns the offset up to which this shard's records are known to be committed.
@@ -547,22 +563,18 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
         } else {
             tracing::error!(partition = %self.partition.tp, %error, "coordinator append failed; reloading its state");
         }
+
         let reload_at = now.monotonic.plus_millis(inner.reload_backoff_ms);
-        inner.reload_backoff_ms =
-            (2 * inner.reload_backoff_ms).clamp(RELOAD_BACKOFF_MS, MAX_RELOAD_BACKOFF_MS);
-        let is_over = error.code == ErrorCode::KafkaStorageError;
-        inner.unload_state_machine(
-            if is_over {
-                ShardState::Closed
-            } else {
-                ShardState::Loading(Some(reload_at))
-            },
-            &self.metrics,
-        );
-        self.deadline.store(
-            if is_over { u64::MAX } else { reload_at.0 },
-            Ordering::Release,
-        );
+        inner.increase_reload_backoff();
+
+        if error.code == ErrorCode::KafkaStorageError {
+            inner.unload_state_machine(ShardState::Closed, &self.metrics);
+            self.deadline.set(None);
+        } else {
+            inner.unload_state_machine(ShardState::Loading(Some(reload_at)), &self.metrics);
+            self.deadline.set(Some(reload_at));
+        }
+
         let code = match error.code {
             ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower => {
                 ErrorCode::NotCoordinator
@@ -582,15 +594,17 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
     /// Calls `see` with the state machine and flushes its counters to the metrics. Returns the shard's state (one of
     /// [`SHARD_STATE_NAMES`]) and the number of pending requests.
     pub(super) fn collect_metrics(&self, see: impl FnOnce(&M)) -> (&'static str, usize) {
+        let [loading, active, closed] = SHARD_STATE_NAMES;
+
         let mut inner = self.lock();
         let state = match &mut inner.state {
-            ShardState::Loading(_) => SHARD_STATE_NAMES[0],
+            ShardState::Loading(_) => loading,
             ShardState::Open(shard) => {
                 shard.run_operation(|machine, _| machine.flush_metrics(&self.metrics));
                 see(shard.state_machine());
-                SHARD_STATE_NAMES[1]
+                active
             }
-            ShardState::Closed => SHARD_STATE_NAMES[2],
+            ShardState::Closed => closed,
         };
         (state, inner.pending_requests.len())
     }
@@ -613,10 +627,11 @@ impl<M: CoordinatorStateMachine> ShardRuntime<M> {
     pub(super) fn close(&self, error: &ApiError) {
         let mut inner = self.lock();
         inner.unload_state_machine(ShardState::Closed, &self.metrics);
-        self.deadline.store(u64::MAX, Ordering::Release);
-        let released = inner.fail_pending(error);
+        self.deadline.set(None);
+        let replies = inner.fail_pending(error);
         drop(inner);
-        send_replies::<M>(released);
+
+        send_replies::<M>(replies);
     }
 }
 
@@ -636,6 +651,7 @@ impl<M: CoordinatorStateMachine> HighWatermarkListener for ShardRuntime<M> {
     }
 }
 
+/// Encodes a staged batch as a record batch, or as a control batch if it ends a transaction.
 fn encode_batch<M: CoordinatorStateMachine>(
     batch: &StagedBatch<M::Record>,
     now: CurrentTime,
@@ -650,6 +666,7 @@ fn encode_batch<M: CoordinatorStateMachine>(
         },
         BatchKind::End(end) => return end_batch(end, now.wall),
     };
+
     let mut builder = BatchBuilder::new(options);
     for record in &batch.records {
         let (key, value) = M::encode(record);

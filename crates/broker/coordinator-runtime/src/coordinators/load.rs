@@ -5,113 +5,147 @@ use crate::error::InternalTopicError;
 use coordinator_core::{RecordOrigin, Shard, TransactionOutcome};
 use partition::partition::Partition;
 use record::control::{ControlType, EndTxnMarker};
-use record::{BatchView, Batches, CompressionScratch};
+use record::{BatchHeader, BatchView, Batches, CompressionScratch, RecordView};
 use std::ops::ControlFlow;
-use types::{ErrorCode, Offset};
+use types::{ApiError, ErrorCode, Offset};
 
 /// The number of bytes per log read.
 const READ_BYTES: usize = 1 << 20;
 /// The maximum size of a coordinator record.
 const RECORD_BYTES_MAX: usize = 64 << 20;
 
-/// A reason why a replay has failed that the node removes by itself.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum TemporaryFailure {
-    /// The batch at this offset must be repaired.
-    CorruptBatch(Offset),
+/// The reason why a replay has failed.
+#[derive(Debug)]
+pub(super) enum ReplayError {
+    /// The batch at `offset` must be repaired, which the node does by itself.
+    CorruptBatch { offset: Offset, reason: String },
     /// The log is being reopened from disk.
     LogSuspended,
+    /// Another attempt would fail too.
+    Permanent(InternalTopicError),
 }
 
-/// Replays the entire log and returns the log end offset. If it fails for a temporary reason, sets `failure`.
+impl ReplayError {
+    /// Classifies the error of a log read at `offset`.
+    fn from_read(error: &ApiError, offset: Offset) -> Self {
+        match error.code {
+            ErrorCode::CorruptMessage => Self::CorruptBatch {
+                offset,
+                reason: error.to_string(),
+            },
+            ErrorCode::NotLeaderOrFollower => Self::LogSuspended,
+            _ => Self::Permanent(error.to_string().into()),
+        }
+    }
+}
+
+/// Replays the entire log and returns the log end offset.
 pub(super) fn replay<M: CoordinatorStateMachine>(
     partition: &Partition,
     shard: &mut Shard<M>,
-    failure: &mut Option<TemporaryFailure>,
-) -> Result<Offset, InternalTopicError> {
-    let end = partition.log_end();
-    let mut at = partition.log_start_offset();
+) -> Result<Offset, ReplayError> {
+    let log_end = partition.log_end();
+    let mut offset = partition.log_start_offset();
     let mut scratch = CompressionScratch::default();
-    while at < end {
+
+    while offset < log_end {
         let bytes = partition
-            .read_internal(at, READ_BYTES)
-            .map_err(|api_error| {
-                *failure = match api_error.code {
-                    ErrorCode::CorruptMessage => Some(TemporaryFailure::CorruptBatch(at)),
-                    ErrorCode::NotLeaderOrFollower => Some(TemporaryFailure::LogSuspended),
-                    _ => None,
-                };
-                api_error.to_string()
-            })?;
+            .read_internal(offset, READ_BYTES)
+            .map_err(|error| ReplayError::from_read(&error, offset))?;
         // The read can be empty before the log end offset if compaction has removed the last records.
         if bytes.is_empty() {
             break;
         }
-        let before = at;
+
+        let read_offset = offset;
         // The last batch of a read may be partial; the next iteration reads it in full.
         for batch in Batches::new(&bytes).map_while(Result::ok) {
-            batch.verify_crc().map_err(|error| {
-                *failure = Some(TemporaryFailure::CorruptBatch(at));
-                format!("at offset {at}: {error}")
-            })?;
-            if batch.header.last_offset() >= at {
-                replay_batch(&batch, &mut scratch, shard)
-                    .map_err(|error| format!("at offset {at}: {error}"))?;
+            if let Err(error) = batch.verify_crc() {
+                let reason = format!("at offset {offset}: {error}");
+                return Err(ReplayError::CorruptBatch { offset, reason });
             }
-            at = batch.header.next_offset();
+
+            if batch.header.last_offset() >= offset {
+                replay_batch(&batch, &mut scratch, shard).map_err(|error| {
+                    ReplayError::Permanent(format!("at offset {offset}: {error}").into())
+                })?;
+            }
+            offset = batch.header.next_offset();
         }
-        if at == before {
-            *failure = Some(TemporaryFailure::CorruptBatch(at));
-            return Err(format!("no complete batch at offset {at}").into());
+
+        if offset == read_offset {
+            let reason = format!("no complete batch at offset {offset}");
+            return Err(ReplayError::CorruptBatch { offset, reason });
         }
     }
-    Ok(end)
+
+    Ok(log_end)
 }
 
+/// Replays the records of a batch, and stops at the first one that cannot be decoded.
 fn replay_batch<M: CoordinatorStateMachine>(
     batch: &BatchView<'_>,
     scratch: &mut CompressionScratch,
     shard: &mut Shard<M>,
 ) -> Result<(), InternalTopicError> {
     let header = &batch.header;
-    let mut first_error = None;
-    let is_control = header.is_control();
-    let transaction = header
-        .is_transactional()
-        .then_some((header.producer_id, header.producer_epoch));
-    batch
-        .for_each_record(scratch, RECORD_BYTES_MAX, |record| {
-            let key = record.key.unwrap_or_default();
-            if is_control {
-                let outcome = match ControlType::from_key(key) {
-                    Some(ControlType::Commit) => TransactionOutcome::Commit,
-                    Some(ControlType::Abort) => TransactionOutcome::Abort,
-                    _ => return ControlFlow::Continue(()),
-                };
-                if EndTxnMarker::decode(record.value.unwrap_or_default()).is_some() {
-                    shard.load_transaction_end(header.producer_id, outcome);
-                }
-                return ControlFlow::Continue(());
-            }
-            match M::decode(key, record.value) {
-                Ok(Some(decoded)) => shard.replay_record(
-                    &decoded,
-                    RecordOrigin::Replayed {
-                        offset: record.offset,
-                        transaction,
-                    },
-                ),
-                Ok(None) => {}
-                Err(reason) => {
-                    first_error = Some(format!(
-                        "invalid record at offset {}: {reason}",
-                        record.offset
-                    ));
-                    return ControlFlow::Break(());
-                }
-            }
-            ControlFlow::Continue(())
-        })
-        .map_err(|error| error.to_string())?;
-    first_error.map_or(Ok(()), |error| Err(error.into()))
+    let mut result = Ok(());
+
+    let visited = batch.for_each_record(scratch, RECORD_BYTES_MAX, |record| {
+        if header.is_control() {
+            replay_control_record(header, record, shard);
+        } else if let Err(error) = replay_data_record(header, record, shard) {
+            result = Err(error);
+            return ControlFlow::Break(());
+        }
+        ControlFlow::Continue(())
+    });
+
+    visited.map_err(|error| error.to_string())?;
+    result
+}
+
+/// Ends the batch's transaction if `record` is a valid commit or abort marker. Ignores other control records.
+fn replay_control_record<M: CoordinatorStateMachine>(
+    header: &BatchHeader,
+    record: &RecordView<'_>,
+    shard: &mut Shard<M>,
+) {
+    let outcome = match ControlType::from_key(record.key.unwrap_or_default()) {
+        Some(ControlType::Commit) => TransactionOutcome::Commit,
+        Some(ControlType::Abort) => TransactionOutcome::Abort,
+        _ => return,
+    };
+
+    if EndTxnMarker::decode(record.value.unwrap_or_default()).is_some() {
+        shard.load_transaction_end(header.producer_id, outcome);
+    }
+}
+
+/// Decodes a record and applies it. Ignores a record that belongs to another state machine.
+fn replay_data_record<M: CoordinatorStateMachine>(
+    header: &BatchHeader,
+    record: &RecordView<'_>,
+    shard: &mut Shard<M>,
+) -> Result<(), InternalTopicError> {
+    let offset = record.offset;
+    let decoded = M::decode(record.key.unwrap_or_default(), record.value)
+        .map_err(|reason| format!("invalid record at offset {offset}: {reason}"))?;
+    let Some(decoded) = decoded else {
+        return Ok(());
+    };
+
+    let transaction = if header.is_transactional() {
+        Some((header.producer_id, header.producer_epoch))
+    } else {
+        None
+    };
+    shard.replay_record(
+        &decoded,
+        RecordOrigin::Replayed {
+            offset,
+            transaction,
+        },
+    );
+    Ok(())
 }

@@ -9,7 +9,7 @@ use super::QueuedAction;
 use crate::Coordinators;
 use coordinator_core::{ProducerIdAndEpoch, TransactionEnd, TransactionOutcome};
 use group_coordinator::GroupShardState;
-use network::{PeerAddress, PeerRequest};
+use network::{PeerError, PeerRequest, ResponseBody};
 use parking_lot::Mutex;
 use partition::partition::{CommitGroup, Partition, WakeupSignal};
 use protocol::messages::write_txn_markers_request::{
@@ -24,10 +24,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot::error::TryRecvError;
 use txn_coordinator::{Partitions, TransactionShardState, TransactionalId};
-use types::{ApiError, AwaitedOffset, ErrorCode, NodeId};
+use types::{ApiError, AwaitedOffset, ErrorCode, NodeId, ProducerId};
 
 /// The WriteTxnMarkers version sent to other nodes: the first that carries a marker's `transaction.version` (KIP-1228).
 const WRITE_MARKERS_VERSION: i16 = 2;
+/// The first `transaction.version` in which a marker bumps the producer epoch (KIP-890).
+const EPOCH_BUMP_TRANSACTION_VERSION: i16 = 2;
 
 /// A transaction marker for one partition.
 pub struct TxnMarker {
@@ -48,9 +50,31 @@ enum UncommittedMarker {
     Groups(super::ReplyReceiver<GroupShardState>),
 }
 
+impl UncommittedMarker {
+    /// Returns the result of the write, or `None` while it is pending.
+    fn poll(&mut self, signal: &Arc<WakeupSignal>, group: &mut CommitGroup) -> Option<ErrorCode> {
+        match self {
+            Self::Partition(partition, awaited) => {
+                match partition.wait_committed(*awaited, signal, group) {
+                    Ok(false) => None,
+                    Ok(true) => Some(ErrorCode::None),
+                    Err(error) => Some(error.code),
+                }
+            }
+            Self::Groups(reply) => match reply.try_recv() {
+                Err(TryRecvError::Empty) => None,
+                Ok(Ok(_)) => Some(ErrorCode::None),
+                Ok(Err(error)) => Some(error.code),
+                Err(TryRecvError::Closed) => Some(ErrorCode::NotLeaderOrFollower),
+            },
+        }
+    }
+}
+
 /// Markers being written to this node's partitions.
 pub struct LocalMarkerWrites {
-    open: Vec<(usize, UncommittedMarker)>,
+    /// The pending markers, each with its position in `codes`.
+    uncommitted: Vec<(usize, UncommittedMarker)>,
     /// The result for each marker, in order.
     codes: Vec<ErrorCode>,
 }
@@ -63,88 +87,84 @@ impl LocalMarkerWrites {
         markers: &[TxnMarker],
         signal: &Arc<WakeupSignal>,
     ) -> LocalMarkerWrites {
-        let mut writing = LocalMarkerWrites {
-            open: Vec::new(),
-            codes: vec![ErrorCode::None; markers.len()],
-        };
-        for (at, marker) in markers.iter().enumerate() {
+        let mut uncommitted = Vec::new();
+        let mut codes = vec![ErrorCode::None; markers.len()];
+
+        for (position, marker) in markers.iter().enumerate() {
             match write_marker(coordinators, marker, signal) {
-                Ok(Some(waits)) => writing.open.push((at, waits)),
+                Ok(Some(pending)) => uncommitted.push((position, pending)),
                 Ok(None) => {}
-                Err(error) => writing.codes[at] = error.code,
+                Err(error) => codes[position] = error.code,
             }
         }
-        writing
+
+        LocalMarkerWrites { uncommitted, codes }
     }
 
     /// Returns whether every marker has been committed or has failed. If some are still pending, `signal` is notified
     /// when their state may have changed.
     pub fn poll_complete(&mut self, signal: &Arc<WakeupSignal>, group: &mut CommitGroup) -> bool {
-        signal.wake_after_notifications(self.open.len());
-        let codes = &mut self.codes;
-        self.open.retain_mut(|(at, waits)| {
-            let outcome = match waits {
-                UncommittedMarker::Partition(partition, awaited) => {
-                    match partition.wait_committed(*awaited, signal, group) {
-                        Ok(false) => return true,
-                        Ok(true) => Ok(()),
-                        Err(error) => Err(error.code),
-                    }
-                }
-                UncommittedMarker::Groups(reply) => match reply.try_recv() {
-                    Err(TryRecvError::Empty) => return true,
-                    Ok(outcome) => outcome.map(drop).map_err(|error| error.code),
-                    Err(TryRecvError::Closed) => Err(ErrorCode::NotLeaderOrFollower),
-                },
+        signal.wake_after_notifications(self.uncommitted.len());
+
+        self.uncommitted.retain_mut(|(position, marker)| {
+            let Some(code) = marker.poll(signal, group) else {
+                return true;
             };
-            codes[*at] = outcome.err().unwrap_or(ErrorCode::None);
+
+            self.codes[*position] = code;
             signal.notify_one();
             false
         });
-        self.open.is_empty()
+
+        self.uncommitted.is_empty()
     }
 
     /// Returns the result for each marker, in order; REQUEST_TIMED_OUT for those still pending.
     pub fn into_error_codes(mut self) -> Vec<ErrorCode> {
-        self.open
-            .iter()
-            .for_each(|(at, _)| self.codes[*at] = ErrorCode::RequestTimedOut);
+        for (position, _) in &self.uncommitted {
+            self.codes[*position] = ErrorCode::RequestTimedOut;
+        }
         self.codes
     }
 }
 
+/// Appends a marker to a partition that this node leads. Returns `None` if there is nothing to wait for.
 fn write_marker(
     coordinators: &Coordinators,
     marker: &TxnMarker,
     signal: &Arc<WakeupSignal>,
 ) -> Result<Option<UncommittedMarker>, ApiError> {
-    let TxnMarker {
-        end,
-        is_epoch_bumped,
-        topic,
-        partition,
-    } = marker;
-    if **topic != *<GroupShardState as super::CoordinatorStateMachine>::TOPIC {
-        let partition = coordinators
-            .replica_manager
-            .partition_by_name(topic, *partition)?;
-        let awaited = partition.append_marker(
-            *end,
-            *is_epoch_bumped,
-            coordinators.context.clock.wall_time(),
-        )?;
-        return Ok(awaited.map(|awaited| UncommittedMarker::Partition(partition, awaited)));
+    if &*marker.topic == <GroupShardState as super::CoordinatorStateMachine>::TOPIC {
+        let reply = submit_group_marker(coordinators, marker, signal)?;
+        return Ok(Some(UncommittedMarker::Groups(reply)));
     }
-    let reply = coordinators.groups.check_and_submit(
-        *partition,
-        |partition| partition.needs_txn_marker(*end, *is_epoch_bumped),
-        |groups, _, ticket, effects, is_needed| match is_needed {
-            true => groups.write_marker(ticket, *end, effects),
-            false => effects.reply(ticket, Ok(group_coordinator::Reply::Done)),
+
+    let manager = &coordinators.replica_manager;
+    let partition = manager.partition_by_name(&marker.topic, marker.partition)?;
+    let now = coordinators.context.clock.wall_time();
+
+    let awaited = partition.append_marker(marker.end, marker.is_epoch_bumped, now)?;
+    Ok(awaited.map(|awaited| UncommittedMarker::Partition(partition, awaited)))
+}
+
+/// Passes a marker for `__consumer_offsets` to the group coordinator, which writes it if the partition needs it.
+fn submit_group_marker(
+    coordinators: &Coordinators,
+    marker: &TxnMarker,
+    signal: &Arc<WakeupSignal>,
+) -> Result<super::ReplyReceiver<GroupShardState>, ApiError> {
+    coordinators.groups.check_and_submit(
+        marker.partition,
+        |partition| partition.needs_txn_marker(marker.end, marker.is_epoch_bumped),
+        |groups, _, request_id, effects, is_needed| {
+            if is_needed {
+                groups.write_marker(request_id, marker.end, effects);
+            } else {
+                effects.reply(request_id, Ok(group_coordinator::Reply::Done));
+            }
         },
         Some(Arc::clone(signal)),
-    );
-    Ok(Some(UncommittedMarker::Groups(reply?)))
+    )
 }
 
 /// Identifies the transaction whose markers are being written, and the transaction coordinator shard that receives the
@@ -161,40 +181,42 @@ impl MarkerTransaction {
     fn report_marker_results(
         &self,
         coordinators: &Coordinators,
-        outcome: impl Iterator<Item = (Box<str>, i32, ErrorCode)>,
+        results: impl Iterator<Item = (Box<str>, i32, ErrorCode)>,
     ) {
-        let (mut written, mut failed) = (Partitions::new(), Partitions::new());
-        for (topic, partition, code) in outcome {
-            tracing::debug!(transactional_id = %telemetry::truncate_and_escape(&self.id), %topic, partition, ?code, "transaction marker write finished");
-            let list = match code {
-                ErrorCode::None => &mut written,
-                // Treat the marker as written. The partition has already seen a newer epoch of this producer, so the
-                // transaction is no longer open in that partition.
-                ErrorCode::InvalidProducerEpoch => {
-                    tracing::warn!(transactional_id = %telemetry::truncate_and_escape(&self.id), %topic, partition, "the transaction had already ended in this partition before its marker arrived");
-                    &mut written
-                }
-                // These errors are expected while a partition's leader changes.
-                ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition => &mut failed,
-                _ => {
-                    tracing::warn!(transactional_id = %telemetry::truncate_and_escape(&self.id), %topic, partition, error = %code.name(), "failed to write a transaction marker; retrying");
-                    &mut failed
-                }
+        let mut written = Partitions::new();
+        let mut failed = Partitions::new();
+        for (topic, partition, code) in results {
+            self.log_result(&topic, partition, code);
+
+            // After INVALID_PRODUCER_EPOCH, treat the marker as written. The partition has already seen a newer epoch
+            // of this producer, so the transaction is no longer open in that partition.
+            let partitions = match code {
+                ErrorCode::None | ErrorCode::InvalidProducerEpoch => &mut written,
+                _ => &mut failed,
             };
-            list.entry(topic).or_default().insert(partition);
+            partitions.entry(topic).or_default().insert(partition);
         }
-        coordinators
-            .transactions
-            .run_operation(self.index, |transactions, now, effects| {
-                transactions.on_markers_written(
-                    now,
-                    &self.id,
-                    self.transaction,
-                    &written,
-                    &failed,
-                    effects,
-                );
-            });
+
+        let coordinator = &coordinators.transactions;
+        coordinator.run_operation(self.index, |shard, now, effects| {
+            shard.on_markers_written(now, &self.id, self.transaction, &written, &failed, effects);
+        });
+    }
+
+    fn log_result(&self, topic: &str, partition: i32, code: ErrorCode) {
+        tracing::debug!(transactional_id = %telemetry::truncate_and_escape(&self.id), %topic, partition, ?code, "transaction marker write finished");
+
+        match code {
+            ErrorCode::None => {}
+            ErrorCode::InvalidProducerEpoch => {
+                tracing::warn!(transactional_id = %telemetry::truncate_and_escape(&self.id), %topic, partition, "the transaction had already ended in this partition before its marker arrived");
+            }
+            // These errors are expected while a partition's leader changes.
+            ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition => {}
+            _ => {
+                tracing::warn!(transactional_id = %telemetry::truncate_and_escape(&self.id), %topic, partition, error = %code.name(), "failed to write a transaction marker; retrying");
+            }
+        }
     }
 }
 
@@ -209,6 +231,30 @@ struct InFlightTxnMarkers {
     needs_poll: Arc<AtomicBool>,
 }
 
+impl InFlightTxnMarkers {
+    /// Returns whether every marker has been committed or has failed. Checks them only if their state may have changed.
+    fn poll_complete(&mut self, group: &mut CommitGroup) -> bool {
+        let needs_poll = self.needs_poll.swap(false, Ordering::AcqRel);
+        if !needs_poll {
+            return false;
+        }
+
+        self.writes.poll_complete(&self.signal, group)
+    }
+
+    /// Reports the result of each marker to the transaction coordinator.
+    fn report(self, coordinators: &Coordinators) {
+        let codes = self.writes.into_error_codes();
+        let results = self
+            .partitions
+            .into_iter()
+            .zip(codes)
+            .map(|((topic, partition), code)| (topic, partition, code));
+        self.transaction
+            .report_marker_results(coordinators, results);
+    }
+}
+
 /// The transactions whose markers are in flight.
 #[derive(Default)]
 pub struct PendingTxnMarkers(Mutex<Vec<InFlightTxnMarkers>>);
@@ -220,106 +266,130 @@ type RemoteMarkersByLeader = BTreeMap<NodeId, Vec<(MarkerTransaction, WritableTx
 /// Starts the marker writes that the transaction coordinator has requested, and reports completed writes back to it.
 /// Called once per iteration of the coordinator thread.
 pub fn run_once(coordinators: &Arc<Coordinators>) {
-    let mut open = coordinators.pending_markers.0.lock();
-    let mut elsewhere = RemoteMarkersByLeader::new();
+    let mut in_flight = coordinators.pending_markers.0.lock();
+    let mut remote_markers = RemoteMarkersByLeader::new();
     for action in coordinators.transactions.take_actions() {
-        open.extend(dispatch_markers(coordinators, action, &mut elsewhere));
+        if let Some(local_markers) = dispatch_markers(coordinators, action, &mut remote_markers) {
+            in_flight.push(local_markers);
+        }
     }
+
+    // The markers share one disk sync, which is requested when `group` is dropped.
     let mut group = CommitGroup::default();
-    let is_done = |in_flight: &mut InFlightTxnMarkers| {
-        in_flight.needs_poll.swap(false, Ordering::AcqRel)
-            && in_flight
-                .writes
-                .poll_complete(&in_flight.signal, &mut group)
-    };
-    let done: Vec<InFlightTxnMarkers> = open.extract_if(.., is_done).collect();
-    drop((open, group));
-    for InFlightTxnMarkers {
-        transaction,
-        partitions,
-        writes,
-        ..
-    } in done
-    {
-        let codes = writes.into_error_codes().into_iter();
-        transaction.report_marker_results(
-            coordinators,
-            partitions
-                .into_iter()
-                .zip(codes)
-                .map(|((topic, index), code)| (topic, index, code)),
-        );
+    let completed: Vec<InFlightTxnMarkers> = in_flight
+        .extract_if(.., |markers| markers.poll_complete(&mut group))
+        .collect();
+    drop(in_flight);
+    drop(group);
+
+    for markers in completed {
+        markers.report(coordinators);
     }
-    elsewhere
-        .into_iter()
-        .for_each(|(node, markers)| send_markers(coordinators, node, markers));
+    for (leader, markers) in remote_markers {
+        send_markers(coordinators, leader, markers);
+    }
 }
 
 /// Writes one transaction's markers to the partitions that this node leads. Markers for partitions led by other nodes
-/// are added to `elsewhere`.
+/// are added to `remote_markers`.
 fn dispatch_markers(
     coordinators: &Arc<Coordinators>,
     action: QueuedAction<TransactionShardState>,
-    elsewhere: &mut RemoteMarkersByLeader,
+    remote_markers: &mut RemoteMarkersByLeader,
 ) -> Option<InFlightTxnMarkers> {
-    let QueuedAction {
-        index,
-        epoch,
-        action: markers,
-    } = action;
-    let txn = MarkerTransaction {
-        index,
+    let markers = action.action;
+    let transaction = MarkerTransaction {
+        index: action.index,
         id: markers.id,
         transaction: markers.transaction,
     };
     let end = TransactionEnd {
         transaction: markers.transaction,
         outcome: markers.outcome,
-        coordinator_epoch: epoch.0,
+        coordinator_epoch: action.epoch.0,
     };
-    let image = coordinators.context.image();
-    let mut local = Vec::new();
-    let mut settled = Vec::new();
-    let mut others: BTreeMap<NodeId, BTreeMap<Box<str>, Vec<i32>>> = BTreeMap::new();
-    for (topic, partitions) in markers.partitions {
-        let found = image.topics().by_name(&topic);
-        for partition in partitions {
-            match found
-                .and_then(|found| found.partition(partition))
-                .map(|partition| partition.leader)
-            {
-                // Treat the marker as written, because the partition was deleted along with its data.
-                None if is_deleted(coordinators, &topic, partition) => {
-                    settled.push((topic.clone(), partition, ErrorCode::None))
-                }
-                None => {
-                    settled.push((topic.clone(), partition, ErrorCode::UnknownTopicOrPartition))
-                }
-                Some(NodeId::NONE) => {
-                    settled.push((topic.clone(), partition, ErrorCode::LeaderNotAvailable))
-                }
-                Some(leader) if leader == coordinators.context.node_id => {
-                    local.push((topic.clone(), partition))
-                }
-                Some(leader) => others
-                    .entry(leader)
-                    .or_default()
-                    .entry(topic.clone())
-                    .or_default()
-                    .push(partition),
+    let routes = MarkerRoutes::new(coordinators, markers.partitions);
+
+    for (leader, topics) in routes.remote {
+        let marker = build_writable_marker(end, markers.version, topics);
+        let for_leader = remote_markers.entry(leader).or_default();
+        for_leader.push((transaction.clone(), marker));
+    }
+
+    if !routes.without_leader.is_empty() {
+        transaction.report_marker_results(coordinators, routes.without_leader.into_iter());
+    }
+
+    if routes.local.is_empty() {
+        return None;
+    }
+    let is_epoch_bumped = markers.version >= EPOCH_BUMP_TRANSACTION_VERSION;
+    Some(write_local(
+        coordinators,
+        transaction,
+        end,
+        is_epoch_bumped,
+        routes.local,
+    ))
+}
+
+/// The partitions of one transaction, grouped by where their markers must be written.
+#[derive(Default)]
+struct MarkerRoutes {
+    /// The partitions that this node leads.
+    local: Vec<(Box<str>, i32)>,
+    /// The partitions that other nodes lead, by leader and topic.
+    remote: BTreeMap<NodeId, BTreeMap<Box<str>, Vec<i32>>>,
+    /// The partitions that are offline or do not exist, each with the result to report.
+    without_leader: Vec<(Box<str>, i32, ErrorCode)>,
+}
+
+impl MarkerRoutes {
+    /// Groups `partitions` by their leaders in the published metadata.
+    fn new(coordinators: &Coordinators, partitions: Partitions) -> Self {
+        let image = coordinators.context.image();
+
+        let mut routes = Self::default();
+        for (topic, indexes) in partitions {
+            let topic_image = image.topics().by_name(&topic);
+            for index in indexes {
+                let registration = topic_image.and_then(|topic_image| topic_image.partition(index));
+                let leader = registration.map(|registration| registration.leader);
+                routes.add(coordinators, topic.clone(), index, leader);
             }
         }
+        routes
     }
-    for (node, topics) in others {
-        elsewhere.entry(node).or_default().push((
-            txn.clone(),
-            build_writable_marker(end, markers.version, topics),
-        ));
+
+    /// Adds one partition. `leader` is `None` if the partition is missing from the published metadata.
+    fn add(
+        &mut self,
+        coordinators: &Coordinators,
+        topic: Box<str>,
+        index: i32,
+        leader: Option<NodeId>,
+    ) {
+        let Some(leader) = leader else {
+            let code = if is_deleted(coordinators, &topic, index) {
+                // Treat the marker as written, because the partition was deleted along with its data.
+                ErrorCode::None
+            } else {
+                ErrorCode::UnknownTopicOrPartition
+            };
+            self.without_leader.push((topic, index, code));
+            return;
+        };
+
+        if leader == NodeId::NONE {
+            self.without_leader
+                .push((topic, index, ErrorCode::LeaderNotAvailable));
+        } else if leader == coordinators.context.node_id {
+            self.local.push((topic, index));
+        } else {
+            let topics = self.remote.entry(leader).or_default();
+            topics.entry(topic).or_default().push(index);
+        }
     }
-    if !settled.is_empty() {
-        txn.report_marker_results(coordinators, settled.into_iter());
-    }
-    (!local.is_empty()).then(|| write_local(coordinators, txn, end, markers.version >= 2, local))
 }
 
 /// Returns whether a partition that is missing from the published metadata has been deleted.
@@ -328,15 +398,14 @@ fn dispatch_markers(
 /// metadata. That can happen when a single metadata change both creates the partition and makes this node the
 /// transaction coordinator.
 fn is_deleted(coordinators: &Coordinators, topic: &str, partition: i32) -> bool {
-    coordinators
-        .context
-        .quorum
-        .committed_image()
-        .topics()
-        .by_name(topic)
-        .is_none_or(|topic| topic.partition(partition).is_none())
+    let image = coordinators.context.quorum.committed_image();
+    match image.topics().by_name(topic) {
+        Some(topic) => topic.partition(partition).is_none(),
+        None => true,
+    }
 }
 
+/// Appends one transaction's markers to partitions that this node leads. Their progress wakes the coordinator thread.
 fn write_local(
     coordinators: &Arc<Coordinators>,
     transaction: MarkerTransaction,
@@ -345,18 +414,26 @@ fn write_local(
     partitions: Vec<(Box<str>, i32)>,
 ) -> InFlightTxnMarkers {
     let needs_poll = Arc::new(AtomicBool::new(true));
-    let (due, driver) = (Arc::clone(&needs_poll), Arc::clone(&coordinators.waker));
-    let signal = Arc::new(WakeupSignal::with_callback(move || {
-        due.store(true, Ordering::Release);
-        driver.wake_now();
-    }));
-    let markers = partitions.iter().map(|(topic, partition)| TxnMarker {
-        end,
-        is_epoch_bumped,
-        topic: topic.clone(),
-        partition: *partition,
-    });
-    let writes = LocalMarkerWrites::start(coordinators, &markers.collect::<Vec<_>>(), &signal);
+    let signal = {
+        let needs_poll = Arc::clone(&needs_poll);
+        let waker = Arc::clone(&coordinators.waker);
+        Arc::new(WakeupSignal::with_callback(move || {
+            needs_poll.store(true, Ordering::Release);
+            waker.wake_now();
+        }))
+    };
+
+    let markers: Vec<TxnMarker> = partitions
+        .iter()
+        .map(|(topic, partition)| TxnMarker {
+            end,
+            is_epoch_bumped,
+            topic: topic.clone(),
+            partition: *partition,
+        })
+        .collect();
+    let writes = LocalMarkerWrites::start(coordinators, &markers, &signal);
+
     InFlightTxnMarkers {
         transaction,
         partitions,
@@ -378,9 +455,11 @@ fn build_writable_marker(
             partition_indexes,
             ..WritableTxnMarkerTopic::default()
         });
+
+    let (producer_id, producer_epoch) = end.transaction;
     WritableTxnMarker {
-        producer_id: end.transaction.0.0,
-        producer_epoch: end.transaction.1.0,
+        producer_id: producer_id.0,
+        producer_epoch: producer_epoch.0,
         transaction_result: end.outcome == TransactionOutcome::Commit,
         topics: topics.collect(),
         coordinator_epoch: end.coordinator_epoch,
@@ -392,98 +471,110 @@ fn build_writable_marker(
 /// Sends WriteTxnMarkers to another node for the partitions that it leads.
 fn send_markers(
     coordinators: &Arc<Coordinators>,
-    node: NodeId,
+    leader: NodeId,
     markers: Vec<(MarkerTransaction, WritableTxnMarker<'static>)>,
 ) {
+    let context = &coordinators.context;
     let (transactions, markers): (Vec<MarkerTransaction>, Vec<_>) = markers.into_iter().unzip();
-    let requested: Vec<Vec<(Box<str>, i32)>> = markers.iter().map(marker_partitions).collect();
-    let result = {
-        let coordinators = Arc::downgrade(coordinators);
-        move |response: Option<WriteTxnMarkersResponse<'_>>| {
-            report_results(&coordinators, transactions, requested, response.as_ref())
-        }
+    let batch = RemoteMarkerBatch {
+        coordinators: Arc::downgrade(coordinators),
+        transactions,
+        partitions: markers.iter().map(marker_partitions).collect(),
     };
-    let image = coordinators.context.image();
-    let address = image
-        .broker(node)
-        .and_then(|other| other.endpoint(&coordinators.context.inter_broker_listener));
+
+    let Some(address) = context.broker_address(leader) else {
+        return batch.report_results(None);
+    };
+
     let request = WriteTxnMarkersRequest {
         markers,
         ..WriteTxnMarkersRequest::default()
     };
     // The receiving node waits for the markers to be replicated.
-    let timeout = Duration::from_millis(
-        coordinators
-            .context
-            .config
-            .get_i64("request.timeout.ms")
-            .max(1)
-            .unsigned_abs(),
-    );
-    let outbound = PeerRequest::new(&request, WRITE_MARKERS_VERSION, timeout).ok();
-    let (Some((host, port)), Some(outbound)) = (address, outbound) else {
-        return result(None);
+    let timeout_ms = context.config.get_i64("request.timeout.ms").max(1);
+    let timeout = Duration::from_millis(timeout_ms.unsigned_abs());
+    let Ok(outbound) = PeerRequest::new(&request, WRITE_MARKERS_VERSION, timeout) else {
+        return batch.report_results(None);
     };
-    let address = PeerAddress {
-        host: host.to_owned(),
-        port,
-    };
-    coordinators.context.peers.markers.send(
-        &address,
-        outbound,
-        Box::new(move |outcome| match outcome {
-            Ok(body) => {
-                result(WriteTxnMarkersResponse::decode(&mut Reader::new(&body), WRITE_MARKERS_VERSION).ok());
-            }
-            Err(error) => {
-                tracing::warn!(leader = %node, %error, "failed to send transaction markers; retrying");
-                result(None);
-            }
-        }),
-    );
+
+    let on_response = Box::new(move |outcome| batch.on_response(leader, outcome));
+    context.peers.markers.send(&address, outbound, on_response);
 }
 
 fn marker_partitions(marker: &WritableTxnMarker<'_>) -> Vec<(Box<str>, i32)> {
-    let topics = marker.topics.iter();
-    topics
-        .flat_map(|topic| {
-            topic
-                .partition_indexes
-                .iter()
-                .map(|index| (Box::from(&*topic.name), *index))
-        })
-        .collect()
+    let mut partitions = Vec::new();
+    for topic in &marker.topics {
+        for index in &topic.partition_indexes {
+            partitions.push((Box::from(&*topic.name), *index));
+        }
+    }
+    partitions
 }
 
-/// Reports another node's result for each partition. A partition missing from the response counts as failed.
-fn report_results(
-    coordinators: &Weak<Coordinators>,
+/// The markers of one WriteTxnMarkers request, whose results must be reported to the transaction coordinator.
+struct RemoteMarkerBatch {
+    coordinators: Weak<Coordinators>,
     transactions: Vec<MarkerTransaction>,
-    requested: Vec<Vec<(Box<str>, i32)>>,
-    response: Option<&WriteTxnMarkersResponse<'_>>,
-) {
-    let Some(coordinators) = coordinators.upgrade() else {
-        return;
-    };
-    for (transactions, requested) in transactions.into_iter().zip(requested) {
-        let results = response.iter().flat_map(|response| &response.markers);
-        let results = results
-            .filter(|marker| marker.producer_id == transactions.transaction.0.0)
-            .flat_map(|marker| &marker.topics);
-        let codes: BTreeMap<(&str, i32), i16> = results
-            .flat_map(|topic| {
-                topic
-                    .partitions
-                    .iter()
-                    .map(|one| ((&*topic.name, one.partition_index), one.error_code))
-            })
-            .collect();
-        let outcome = requested.into_iter().map(|(topic, index)| {
-            let code = codes
-                .get(&(&*topic, index))
-                .and_then(|code| ErrorCode::from_code(*code));
-            (topic, index, code.unwrap_or(ErrorCode::NetworkException))
-        });
-        transactions.report_marker_results(&coordinators, outcome);
+    /// The partitions of each transaction, in the order of `transactions`.
+    partitions: Vec<Vec<(Box<str>, i32)>>,
+}
+
+impl RemoteMarkerBatch {
+    fn on_response(self, leader: NodeId, outcome: Result<ResponseBody, PeerError>) {
+        match outcome {
+            Ok(body) => {
+                let response =
+                    WriteTxnMarkersResponse::decode(&mut Reader::new(&body), WRITE_MARKERS_VERSION)
+                        .ok();
+                self.report_results(response.as_ref());
+            }
+            Err(error) => {
+                tracing::warn!(%leader, %error, "failed to send transaction markers; retrying");
+                self.report_results(None);
+            }
+        }
     }
+
+    /// Reports another node's result for each partition. A partition missing from the response counts as failed.
+    fn report_results(self, response: Option<&WriteTxnMarkersResponse<'_>>) {
+        let Some(coordinators) = self.coordinators.upgrade() else {
+            return;
+        };
+
+        for (transaction, partitions) in self.transactions.into_iter().zip(self.partitions) {
+            let (producer_id, _) = transaction.transaction;
+            let codes = match response {
+                Some(response) => error_codes_of(response, producer_id),
+                None => BTreeMap::new(),
+            };
+
+            let results = partitions.into_iter().map(|(topic, index)| {
+                let code = codes.get(&(&*topic, index)).copied();
+                (topic, index, code.unwrap_or(ErrorCode::NetworkException))
+            });
+            transaction.report_marker_results(&coordinators, results);
+        }
+    }
+}
+
+/// Returns the result for each topic and partition of one producer. An unknown code counts as NETWORK_EXCEPTION.
+fn error_codes_of<'r>(
+    response: &'r WriteTxnMarkersResponse<'_>,
+    producer_id: ProducerId,
+) -> BTreeMap<(&'r str, i32), ErrorCode> {
+    let topics = response
+        .markers
+        .iter()
+        .filter(|marker| marker.producer_id == producer_id.0)
+        .flat_map(|marker| &marker.topics);
+
+    let mut codes = BTreeMap::new();
+    for topic in topics {
+        for partition in &topic.partitions {
+            let code =
+                ErrorCode::from_code(partition.error_code).unwrap_or(ErrorCode::NetworkException);
+            codes.insert((&*topic.name, partition.partition_index), code);
+        }
+    }
+    codes
 }

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use share_coordinator::ShareStates;
 use share_coordinator::coordinator::Reply;
 use tokio::sync::oneshot::error::TryRecvError;
-use types::{MonotonicTime, Offset};
+use types::{ApiError, MonotonicTime, Offset};
 
 /// The interval between checks of the log length (`share.coordinator.state.topic.prune.interval.ms` in Kafka).
 const PRUNE_INTERVAL_MS: i64 = 5 * 60 * 1000;
@@ -39,34 +39,47 @@ impl ShareStatePruner {
         if indexes.is_empty() {
             return None;
         }
+
         let now = coordinators.context.clock.monotonic();
-        let mut state = self.0.lock();
-        state
-            .pending
+        let next_interval = now.plus_millis(PRUNE_INTERVAL_MS);
+        let mut schedule = self.0.lock();
+        schedule.finish_committed_prunes(coordinators);
+
+        let mut next_check = schedule.next_check.unwrap_or(next_interval);
+        if next_check <= now {
+            next_check = next_interval;
+            for index in indexes {
+                if let Some(prune) = start_prune(coordinators, index) {
+                    schedule.pending.push(prune);
+                }
+            }
+        }
+        schedule.next_check = Some(next_check);
+
+        if schedule.pending.is_empty() {
+            Some(next_check)
+        } else {
+            Some(next_check.min(now.plus_millis(COMMIT_POLL_INTERVAL_MS)))
+        }
+    }
+}
+
+impl PruneSchedule {
+    /// Deletes the old records of each shard whose rewritten state has been committed.
+    fn finish_committed_prunes(&mut self, coordinators: &Coordinators) {
+        self.pending
             .retain_mut(|prune| match prune.write_result.try_recv() {
                 Err(TryRecvError::Empty) => true,
                 Ok(Ok(_)) => {
-                    delete_pruned_records(coordinators, prune);
+                    if let Err(error) = delete_pruned_records(coordinators, prune) {
+                        let topic = ShareStates::TOPIC;
+                        tracing::warn!(%error, "failed to prune {topic}-{}", prune.index);
+                    }
                     false
                 }
                 // The shard has moved to another node, and the new leader will prune the log.
                 Ok(Err(_)) | Err(TryRecvError::Closed) => false,
             });
-        let due = state
-            .next_check
-            .unwrap_or_else(|| now.plus_millis(PRUNE_INTERVAL_MS));
-        state.next_check = Some(due);
-        if due <= now {
-            state.next_check = Some(now.plus_millis(PRUNE_INTERVAL_MS));
-            let new_prunes: Vec<PendingPrune> = indexes
-                .into_iter()
-                .filter_map(|index| start_prune(coordinators, index))
-                .collect();
-            state.pending.extend(new_prunes);
-        }
-        let committed =
-            (!state.pending.is_empty()).then(|| now.plus_millis(COMMIT_POLL_INTERVAL_MS));
-        state.next_check.into_iter().chain(committed).min()
     }
 }
 
@@ -76,12 +89,16 @@ fn start_prune(coordinators: &Coordinators, index: i32) -> Option<PendingPrune> 
     let submitted = coordinators.share_states.check_and_submit(
         index,
         |partition| Ok(partition.log_end()),
-        |states, now, ticket, effects, end| {
-            prune_offset = states.snapshot_all(now, effects).then_some(end);
-            effects.reply(ticket, Ok(Reply::Done));
+        |states, now, request_id, effects, log_end| {
+            let has_snapshot = states.snapshot_all(now, effects);
+            if has_snapshot {
+                prune_offset = Some(log_end);
+            }
+            effects.reply(request_id, Ok(Reply::Done));
         },
         None,
     );
+
     let write_result = submitted.ok()?;
     Some(PendingPrune {
         index,
@@ -90,24 +107,16 @@ fn start_prune(coordinators: &Coordinators, index: i32) -> Option<PendingPrune> 
     })
 }
 
-fn delete_pruned_records(coordinators: &Coordinators, prune: &PendingPrune) {
-    let deleted = coordinators
-        .replica_manager
-        .partition_by_name(ShareStates::TOPIC, prune.index)
-        .and_then(|partition| {
-            partition.delete_records(Some(prune.end))?;
-            Ok(partition.log_dir_index())
-        });
-    match deleted {
-        // Do not wait for the new log start offset to be persisted. If any old records remain, the next prune deletes
-        // them.
-        Ok(dir) => drop(
-            coordinators.replica_manager.log_dirs[dir]
-                .flusher
-                .request_log_start_checkpoint(),
-        ),
-        Err(error) => {
-            tracing::warn!(%error, "failed to prune {}-{}", ShareStates::TOPIC, prune.index)
-        }
-    }
+fn delete_pruned_records(
+    coordinators: &Coordinators,
+    prune: &PendingPrune,
+) -> Result<(), ApiError> {
+    let manager = &coordinators.replica_manager;
+    let partition = manager.partition_by_name(ShareStates::TOPIC, prune.index)?;
+    partition.delete_records(Some(prune.end))?;
+
+    // Do not wait for the new log start offset to be persisted. If any old records remain, the next prune deletes them.
+    let flusher = &manager.log_dirs[partition.log_dir_index()].flusher;
+    drop(flusher.request_log_start_checkpoint());
+    Ok(())
 }

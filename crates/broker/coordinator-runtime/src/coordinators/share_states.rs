@@ -52,10 +52,10 @@ impl ShareCoordinator {
         partitions: Arc<PartitionRegistry>,
         metrics: Arc<Metrics>,
         settings: Settings,
-        driver: &Arc<CoordinatorWaker>,
+        waker: &Arc<CoordinatorWaker>,
     ) -> Arc<Self> {
         let factory = move |image: &MetadataImage| ShareStates::new(settings, image.clone());
-        Coordinator::new(clock, partitions, metrics, Box::new(factory), driver)
+        Coordinator::new(clock, partitions, metrics, Box::new(factory), waker)
     }
 
     /// Updates the shard metrics.

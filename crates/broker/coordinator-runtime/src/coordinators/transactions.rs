@@ -39,10 +39,12 @@ impl CoordinatorStateMachine for TransactionShardState {
     }
 
     fn flush_metrics(&mut self, metrics: &Metrics) {
-        let (done, metrics) = (self.take_counters(), &metrics.transactions);
-        metrics.commits.add(done.commits);
-        metrics.aborts.add(done.aborts);
-        metrics.timeouts.add(done.timeouts);
+        let counters = self.take_counters();
+        let metrics = &metrics.transactions;
+
+        metrics.commits.add(counters.commits);
+        metrics.aborts.add(counters.aborts);
+        metrics.timeouts.add(counters.timeouts);
     }
 
     fn log_timer_events(&mut self) {
@@ -68,12 +70,12 @@ impl TransactionCoordinator {
         partitions: Arc<PartitionRegistry>,
         metrics: Arc<Metrics>,
         settings: Settings,
-        driver: &Arc<CoordinatorWaker>,
+        waker: &Arc<CoordinatorWaker>,
     ) -> Arc<Self> {
         let factory = move |image: &MetadataImage| {
             TransactionShardState::new(settings, image.feature_level(TRANSACTION_VERSION))
         };
-        Coordinator::new(clock, partitions, metrics, Box::new(factory), driver)
+        Coordinator::new(clock, partitions, metrics, Box::new(factory), waker)
     }
 
     /// Returns the number of transactional IDs in each state. Scans all of them.

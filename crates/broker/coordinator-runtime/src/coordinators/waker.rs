@@ -51,13 +51,16 @@ impl CoordinatorWaker {
             // From here to the end of the iteration, every new deadline triggers another iteration.
             self.next_wakeup.store(u64::MAX, Ordering::Release);
             self.state.lock().has_work = false;
-            let next = round();
+            let deadline = round();
+
             let now = clock.monotonic();
-            let at = next.map_or(now.plus(MAX_SLEEP), |next| next.min(now.plus(MAX_SLEEP)));
-            self.next_wakeup.store(at.0, Ordering::Release);
+            let latest = now.plus(MAX_SLEEP);
+            let wake_at = deadline.unwrap_or(latest).min(latest);
+            self.next_wakeup.store(wake_at.0, Ordering::Release);
+
             let mut state = self.state.lock();
             if !state.has_work && !state.is_closing {
-                let _timed_out = self.wakeup.wait_for(&mut state, at.since(now));
+                let _timed_out = self.wakeup.wait_for(&mut state, wake_at.since(now));
             }
             if state.is_closing {
                 return;

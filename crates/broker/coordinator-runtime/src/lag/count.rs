@@ -14,10 +14,12 @@ use protocol::custom_tagged_fields::GROUP_LAG;
 use protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
-use protocol::messages::list_offsets_response::ListOffsetsResponse;
+use protocol::messages::list_offsets_response::{
+    ListOffsetsPartitionResponse, ListOffsetsResponse,
+};
 use protocol::wire::{Decode, Reader, UnknownTags};
 use share_coordinator::SharePartitionKey;
-use share_coordinator::coordinator::Reply as Said;
+use share_coordinator::coordinator::Reply;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,13 +64,19 @@ pub fn matching_groups(
     coordinators: &Coordinators,
     filter: impl Fn(&str) -> bool,
 ) -> Vec<(Arc<str>, GroupLagView)> {
-    let mut found = Vec::new();
+    let mut matches = Vec::new();
     coordinators.groups.for_each_shard(|_, groups| {
-        let filter = groups.group_ids().filter(|id| filter(id));
-        found.extend(filter.filter_map(|id| Some((Arc::clone(id), groups.lag_view(id)?))));
+        for id in groups.group_ids() {
+            if filter(id)
+                && let Some(view) = groups.lag_view(id)
+            {
+                matches.push((Arc::clone(id), view));
+            }
+        }
     });
-    found.sort_by(|(one, _), (other, _)| one.cmp(other));
-    found
+
+    matches.sort_by(|(left, _), (right, _)| left.cmp(right));
+    matches
 }
 
 /// Returns a group that this node coordinates, and the member assigned to each partition.
@@ -78,21 +86,22 @@ pub(super) fn group_and_partition_owners(
 ) -> Option<(GroupLagView, PartitionOwners)> {
     let index =
         GroupCoordinator::partition_for(&coordinators.context.quorum.borrow_image(), id).ok()?;
-    let mut found = None;
+
+    let mut group = None;
     coordinators.groups.with_shard(index, |groups| {
-        found = groups
-            .lag_view(id)
-            .map(|reading| (reading, groups.partition_owners(id)))
+        if let Some(view) = groups.lag_view(id) {
+            group = Some((view, groups.partition_owners(id)));
+        }
     });
-    found
+    group
 }
 
 /// Returns the partitions that a group consumes, with their lag not yet computed.
 pub fn consumed_partitions<'a>(
     id: &'a Arc<str>,
-    reading: &'a GroupLagView,
+    view: &'a GroupLagView,
 ) -> impl Iterator<Item = GroupPartitionLag> + 'a {
-    reading.topics.iter().flat_map(move |topic| {
+    view.topics.iter().flat_map(move |topic| {
         topic
             .partitions
             .iter()
@@ -102,7 +111,7 @@ pub fn consumed_partitions<'a>(
                 id: topic.id,
                 partition: *partition,
                 committed: topic.committed.get(partition).copied(),
-                is_share: reading.group_type == "share",
+                is_share: view.group_type == "share",
                 completed_records: 0,
                 log: None,
                 count: PartitionLag::UNREACHABLE,
@@ -120,56 +129,67 @@ pub async fn compute_lag(
     for entry in entries.iter_mut().filter(|entry| entry.is_share) {
         fetch_share_position(coordinators, entry).await;
     }
-    let mut elsewhere: BTreeMap<NodeId, Vec<&mut GroupPartitionLag>> = BTreeMap::new();
+
+    let context = &coordinators.context;
+    let mut remote_entries = EntriesByLeader::new();
     // Cache the results for local partitions, so that groups with the same committed offset share one log scan. Queries
     // to remote leaders are deduplicated in the same way.
     let mut local_results: BTreeMap<(Uuid, i32, i64), Option<LagResponse>> = BTreeMap::new();
-    let mut budget = YieldBudget::new(&coordinators.context.clock);
+    let mut budget = YieldBudget::new(&context.clock);
+
     for entry in entries {
         budget.yield_if_needed().await;
-        match coordinators
-            .context
-            .partition_leader(entry.id, &entry.topic, entry.partition)
-        {
-            Some((leader, _)) if leader == coordinators.context.node_id => {
-                let offset = entry.committed.unwrap_or(NO_COMMITTED_OFFSET);
-                let result = local_results
-                    .entry((entry.id, entry.partition, offset))
-                    .or_insert_with(|| {
-                        let partition = coordinators
-                            .replica_manager
-                            .partitions
-                            .get(entry.id, entry.partition)?;
-                        // This fails if the leader has just changed. The partition is then reported as unreachable.
-                        leader::handle_lag_query(
-                            &partition,
-                            &LagRequest {
-                                needs_exact_timestamp,
-                                offsets: vec![offset],
-                            },
-                        )
-                        .ok()
-                    });
-                result
-                    .iter()
-                    .for_each(|result| entry.apply_response(result, 0));
+
+        let Some((leader, _)) = context.partition_leader(entry.id, &entry.topic, entry.partition)
+        else {
+            continue;
+        };
+
+        if leader == context.node_id {
+            let response = local_results
+                .entry((entry.id, entry.partition, entry.query_offset()))
+                .or_insert_with(|| query_local(coordinators, entry, needs_exact_timestamp));
+            if let Some(response) = response {
+                entry.apply_response(response, 0);
             }
-            Some((leader, _)) if leader != NodeId::NONE => {
-                elsewhere.entry(leader).or_default().push(entry)
-            }
-            Some(_) | None => {}
+        } else if leader != NodeId::NONE {
+            remote_entries.entry(leader).or_default().push(entry);
         }
     }
-    query_leaders(coordinators, elsewhere, needs_exact_timestamp).await;
+
+    query_leaders(coordinators, remote_entries, needs_exact_timestamp).await;
+}
+
+/// Scans a partition that this node leads, from the entry's offset.
+fn query_local(
+    coordinators: &Coordinators,
+    entry: &GroupPartitionLag,
+    needs_exact_timestamp: bool,
+) -> Option<LagResponse> {
+    let partitions = &coordinators.replica_manager.partitions;
+    let partition = partitions.get(entry.id, entry.partition)?;
+    let request = LagRequest {
+        needs_exact_timestamp,
+        offsets: vec![entry.query_offset()],
+    };
+
+    // This fails if the leader has just changed. The partition is then reported as unreachable.
+    leader::handle_lag_query(&partition, &request).ok()
 }
 
 impl GroupPartitionLag {
-    fn apply_response(&mut self, result: &LagResponse, at: usize) {
-        self.log = Some(result.log);
+    /// Returns the offset that a lag query carries for this entry.
+    fn query_offset(&self) -> i64 {
+        self.committed.unwrap_or(NO_COMMITTED_OFFSET)
+    }
+
+    /// Computes the lag from the response to a query, in which this entry's offset was at `position`.
+    fn apply_response(&mut self, response: &LagResponse, position: usize) {
+        self.log = Some(response.log);
         self.count = consumer_lag::compute_partition_lag(
             self.committed,
-            &result.log,
-            result.readable_records.get(at),
+            &response.log,
+            response.readable_records.get(position),
             self.completed_records,
         );
     }
@@ -182,8 +202,9 @@ async fn fetch_share_position(coordinators: &Arc<Coordinators>, entry: &mut Grou
         topic: entry.id,
         partition: entry.partition,
     };
+
     match persister::read_summary(coordinators, &key).await {
-        Ok(Said::Summary(summary)) if summary.start >= 0 => {
+        Ok(Reply::Summary(summary)) if summary.start >= 0 => {
             entry.committed = Some(summary.start);
             entry.completed_records = u64::try_from(summary.complete_count).unwrap_or(0);
         }
@@ -195,6 +216,9 @@ async fn fetch_share_position(coordinators: &Arc<Coordinators>, entry: &mut Grou
     }
 }
 
+/// The lag entries whose partitions other nodes lead.
+type EntriesByLeader<'p> = BTreeMap<NodeId, Vec<&'p mut GroupPartitionLag>>;
+
 /// The lag entries that need a query to one leader, grouped by partition and then by committed offset.
 type LagQueriesByPartition<'p> =
     BTreeMap<(Arc<str>, i32), BTreeMap<i64, Vec<&'p mut GroupPartitionLag>>>;
@@ -203,33 +227,26 @@ type LagQueriesByPartition<'p> =
 /// requests if a partition has more distinct committed offsets than fit in one query.
 async fn query_leaders(
     coordinators: &Coordinators,
-    mut elsewhere: BTreeMap<NodeId, Vec<&mut GroupPartitionLag>>,
-    is_exact: bool,
+    mut pending: EntriesByLeader<'_>,
+    needs_exact_timestamp: bool,
 ) {
-    while !elsewhere.is_empty() {
-        let (mut responses, mut left) = (
-            Vec::new(),
-            BTreeMap::<NodeId, Vec<&mut GroupPartitionLag>>::new(),
-        );
-        for (leader, entries) in elsewhere {
-            let mut queries = LagQueriesByPartition::new();
-            for entry in entries {
-                let offsets = queries
-                    .entry((Arc::clone(&entry.topic), entry.partition))
-                    .or_default();
-                let offset = entry.committed.unwrap_or(NO_COMMITTED_OFFSET);
-                if offsets.len() < OFFSETS_MAX || offsets.contains_key(&offset) {
-                    offsets.entry(offset).or_default().push(entry);
-                } else {
-                    left.entry(leader).or_default().push(entry);
-                }
+    while !pending.is_empty() {
+        let mut responses = Vec::new();
+        let mut deferred = EntriesByLeader::new();
+        for (leader, entries) in pending {
+            let (queries, excess) = group_queries(entries);
+            if !excess.is_empty() {
+                deferred.insert(leader, excess);
             }
-            if let Some(result) = send_list_offsets(coordinators, leader, &queries, is_exact) {
-                responses.push((leader, queries, result));
+
+            let response = send_list_offsets(coordinators, leader, &queries, needs_exact_timestamp);
+            if let Some(response) = response {
+                responses.push((leader, queries, response));
             }
         }
-        for (leader, queries, result) in responses {
-            match result.await {
+
+        for (leader, queries, response) in responses {
+            match response.await {
                 Ok(Ok(body)) => apply_response(&body, queries),
                 Ok(Err(error)) => {
                     tracing::warn!(%leader, %error, "group lag is unknown: no response from the partition leader");
@@ -239,8 +256,32 @@ async fn query_leaders(
                 }
             }
         }
-        elsewhere = left;
+
+        pending = deferred;
     }
+}
+
+/// Groups one leader's entries into the queries of one request. Also returns the entries that do not fit.
+fn group_queries(
+    entries: Vec<&mut GroupPartitionLag>,
+) -> (LagQueriesByPartition<'_>, Vec<&mut GroupPartitionLag>) {
+    let mut queries = LagQueriesByPartition::new();
+    let mut excess = Vec::new();
+
+    for entry in entries {
+        let offsets = queries
+            .entry((Arc::clone(&entry.topic), entry.partition))
+            .or_default();
+        let offset = entry.query_offset();
+
+        if offsets.len() < OFFSETS_MAX || offsets.contains_key(&offset) {
+            offsets.entry(offset).or_default().push(entry);
+        } else {
+            excess.push(entry);
+        }
+    }
+
+    (queries, excess)
 }
 
 type PendingPeerResponse = oneshot::Receiver<Result<ResponseBody, network::PeerError>>;
@@ -253,43 +294,53 @@ fn send_list_offsets(
     needs_exact_timestamp: bool,
 ) -> Option<PendingPeerResponse> {
     let address = coordinators.context.broker_address(leader)?;
+
+    let request = ListOffsetsRequest {
+        replica_id: CONSUMER_REPLICA_ID,
+        isolation_level: READ_COMMITTED,
+        topics: list_offsets_topics(queries, needs_exact_timestamp),
+        ..ListOffsetsRequest::default()
+    };
+    let outbound = PeerRequest::new(&request, LIST_OFFSETS_VERSION, LAG_QUERY_TIMEOUT)
+        .expect("the request should be encodable in this version");
+
+    let (sender, receiver) = oneshot::channel();
+    // The receiver may have been dropped.
+    let on_response = Box::new(|outcome| drop(sender.send(outcome)));
+    let transport = &coordinators.context.peers.metrics_queries;
+    transport.send(&address, outbound, on_response);
+    Some(receiver)
+}
+
+/// Returns the topics of a ListOffsets request. Each partition carries its lag query in a tagged field.
+fn list_offsets_topics<'q>(
+    queries: &'q LagQueriesByPartition<'_>,
+    needs_exact_timestamp: bool,
+) -> Vec<ListOffsetsTopic<'q>> {
     let mut topics: Vec<ListOffsetsTopic<'_>> = Vec::new();
     for ((topic, partition), offsets) in queries {
-        let question = LagRequest {
+        let query = LagRequest {
             needs_exact_timestamp,
             offsets: offsets.keys().copied().collect(),
         };
         let partition = ListOffsetsPartition {
             partition_index: *partition,
             timestamp: LATEST_TIMESTAMP,
-            unknown_tags: UnknownTags::single(GROUP_LAG, question.encode()),
+            unknown_tags: UnknownTags::single(GROUP_LAG, query.encode()),
             ..ListOffsetsPartition::default()
         };
-        match topics.last_mut().filter(|last| *last.name == **topic) {
-            Some(last) => last.partitions.push(partition),
-            None => topics.push(ListOffsetsTopic {
+
+        // The queries are sorted by topic, so the partitions of a topic are adjacent.
+        match topics.last_mut() {
+            Some(last) if *last.name == **topic => last.partitions.push(partition),
+            _ => topics.push(ListOffsetsTopic {
                 name: Cow::Borrowed(topic),
                 partitions: vec![partition],
                 ..ListOffsetsTopic::default()
             }),
         }
     }
-    let request = ListOffsetsRequest {
-        replica_id: CONSUMER_REPLICA_ID,
-        isolation_level: READ_COMMITTED,
-        topics,
-        ..ListOffsetsRequest::default()
-    };
-    let outbound = PeerRequest::new(&request, LIST_OFFSETS_VERSION, LAG_QUERY_TIMEOUT)
-        .expect("the request should be encodable in this version");
-    let (tx, rx) = oneshot::channel();
-    // The receiver may have been dropped.
-    coordinators.context.peers.metrics_queries.send(
-        &address,
-        outbound,
-        Box::new(|outcome| drop(tx.send(outcome))),
-    );
-    Some(rx)
+    topics
 }
 
 /// Updates the lag entries from a partition leader's response. An Apache Kafka leader reports only its end offset,
@@ -299,30 +350,42 @@ fn apply_response(body: &[u8], mut queries: LagQueriesByPartition<'_>) {
     else {
         return;
     };
+
     for topic in response.topics {
         let name: Arc<str> = (*topic.name).into();
-        for one in topic.partitions.iter().filter(|one| one.error_code == 0) {
-            let Some(offsets) = queries.remove(&(Arc::clone(&name), one.partition_index)) else {
+        for partition in topic
+            .partitions
+            .iter()
+            .filter(|partition| partition.error_code == 0)
+        {
+            let key = (Arc::clone(&name), partition.partition_index);
+            let Some(entries_by_offset) = queries.remove(&key) else {
                 continue;
             };
-            let reported = one
-                .unknown_tags
-                .get(GROUP_LAG)
-                .and_then(LagResponse::decode);
-            let only_end = || LagResponse {
-                log: LogOffsets {
-                    start: 0,
-                    stable_end: one.offset,
-                    end: one.offset,
-                },
-                readable_records: Vec::new(),
-            };
-            let result = reported.unwrap_or_else(only_end);
-            for (at, entries) in offsets.into_values().enumerate() {
-                entries
-                    .into_iter()
-                    .for_each(|entry| entry.apply_response(&result, at));
+
+            let lag = parse_lag_response(partition);
+            for (position, entries) in entries_by_offset.into_values().enumerate() {
+                for entry in entries {
+                    entry.apply_response(&lag, position);
+                }
             }
         }
+    }
+}
+
+/// Decodes a partition's lag from its tagged field. Without that field, only the end offset is known.
+fn parse_lag_response(partition: &ListOffsetsPartitionResponse) -> LagResponse {
+    let tagged_field = partition.unknown_tags.get(GROUP_LAG);
+    if let Some(response) = tagged_field.and_then(LagResponse::decode) {
+        return response;
+    }
+
+    LagResponse {
+        log: LogOffsets {
+            start: 0,
+            stable_end: partition.offset,
+            end: partition.offset,
+        },
+        readable_records: Vec::new(),
     }
 }

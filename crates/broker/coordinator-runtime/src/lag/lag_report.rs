@@ -3,12 +3,16 @@
 use super::{count, log};
 use crate::Coordinators;
 use crate::coordinators::GroupCoordinator;
+use consumer_lag::history::{LagSeries, build_series};
 use consumer_lag::report::{self, PartitionLagEntry};
 use consumer_lag::{GroupLagHistory, LagHistoryChunk};
+use group_coordinator::rebalance_history::PartitionOwners;
 use protocol::custom_tagged_fields::GROUP_LAG;
 use protocol::wire::UnknownTags;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use types::Timestamp;
 
 /// Returns whether a request asks for lag reports.
 pub fn is_requested(tags: &UnknownTags) -> bool {
@@ -27,13 +31,21 @@ struct LagReportOptions {
     topic: Option<String>,
 }
 
+types::message_error! {
+    /// The options of a lag report request are malformed.
+    struct InvalidOptions
+}
+
 impl LagReportOptions {
-    fn parse(bytes: &[u8]) -> Result<LagReportOptions, String> {
+    /// Parses the options from JSON. Empty input gives the defaults.
+    fn parse(bytes: &[u8]) -> Result<LagReportOptions, InvalidOptions> {
         if bytes.is_empty() {
             return Ok(LagReportOptions::default());
         }
+
         let json: Value = serde_json::from_slice(bytes)
             .map_err(|error| format!("the lag report options are not valid JSON: {error}"))?;
+
         let history_ms = match &json["since_ms"] {
             Value::Null => 0,
             since => since
@@ -45,6 +57,7 @@ impl LagReportOptions {
             Value::Null => None,
             topic => Some(topic.as_str().ok_or("topic must be a string")?.to_owned()),
         };
+
         Ok(LagReportOptions { history_ms, topic })
     }
 }
@@ -53,90 +66,107 @@ impl LagReportOptions {
 /// describe are omitted.
 pub fn encode_latest_sample(
     coordinators: &Coordinators,
-    may_know: DescribeFilter<'_>,
+    may_describe: DescribeFilter<'_>,
     group: &str,
     has_members: bool,
 ) -> Option<Vec<u8>> {
+    let summarize =
+        |history: &GroupLagHistory| report::summary_report(history, has_members, &may_describe);
     let report = coordinators
         .lag_histories
-        .with_history(group, |history| {
-            report::summary_report(history, has_members, &may_know)
-        })
-        .flatten();
-    report.map(|report| report.to_string().into_bytes())
+        .with_history(group, summarize)
+        .flatten()?;
+
+    Some(report.to_string().into_bytes())
 }
 
 /// Returns a group's current lag, with its history if `options` requests it, or `None` if this node no longer
 /// coordinates the group. Topics that the caller may not describe are omitted.
 pub async fn encode_current_lag(
     coordinators: &Arc<Coordinators>,
-    may_know: DescribeFilter<'_>,
+    may_describe: DescribeFilter<'_>,
     group: &str,
     options: &[u8],
 ) -> Option<Vec<u8>> {
     let report = match LagReportOptions::parse(options) {
-        Ok(options) => build_lag_report(coordinators, may_know, group, &options).await?,
-        Err(reason) => json!({"error": reason}),
+        Ok(options) => build_lag_report(coordinators, may_describe, group, &options).await?,
+        Err(reason) => json!({"error": reason.to_string()}),
     };
     Some(report.to_string().into_bytes())
 }
 
+/// Builds the JSON report of [`encode_current_lag`].
 async fn build_lag_report(
     coordinators: &Arc<Coordinators>,
-    may_know: DescribeFilter<'_>,
+    may_describe: DescribeFilter<'_>,
     group: &str,
     options: &LagReportOptions,
 ) -> Option<Value> {
-    let (mut reading, owners) = count::group_and_partition_owners(coordinators, group)?;
-    let all = reading.topics.len();
-    reading.topics.retain(|topic| may_know(&topic.name));
-    let hidden = all - reading.topics.len();
+    let (mut view, owners) = count::group_and_partition_owners(coordinators, group)?;
+    let topic_count = view.topics.len();
+    view.topics.retain(|topic| may_describe(&topic.name));
+    let hidden_topics = topic_count - view.topics.len();
+
     let id: Arc<str> = group.into();
-    let mut counted: Vec<count::GroupPartitionLag> =
-        count::consumed_partitions(&id, &reading).collect();
-    count::compute_lag(coordinators, &mut counted, true).await;
-    let partitions: Vec<PartitionLagEntry<'_>> = counted
-        .iter()
-        .map(|lag| PartitionLagEntry {
-            topic: &lag.topic,
-            partition: lag.partition,
-            committed: lag.committed,
-            log: lag.log,
-            count: lag.count,
-            member: owners
-                .get(&(Arc::clone(&lag.topic), lag.partition))
-                .map(|member| &**member),
-        })
-        .collect();
+    let mut lags: Vec<count::GroupPartitionLag> = count::consumed_partitions(&id, &view).collect();
+    count::compute_lag(coordinators, &mut lags, true).await;
+    let partitions: Vec<_> = lags.iter().map(|lag| report_entry(lag, &owners)).collect();
+
     let now = coordinators.context.clock.wall_time();
-    let mut recent = coordinators
-        .lag_histories
-        .with_history(group, GroupLagHistory::clone)
-        .unwrap_or_default();
-    let mut history = Vec::new();
-    if options.history_ms > 0 {
-        let mut chunks = coordinators.lag_histories.unstored_chunks(group);
-        chunks.extend(read_stored_chunks(coordinators, group).await);
-        history = consumer_lag::history::build_series(
-            &chunks,
-            now.0,
-            options.history_ms,
-            options.topic.as_deref(),
-        );
-        history.retain(|series| may_know(&series.topic));
-    }
-    if hidden > 0 {
+    let recent = if hidden_topics > 0 {
         // The recent totals include the hidden topics.
-        recent = GroupLagHistory::default();
-    }
-    let mut report =
-        report::detailed_report(now, &partitions, &recent, reading.members > 0, &history);
-    if hidden > 0 {
+        GroupLagHistory::default()
+    } else {
+        let histories = &coordinators.lag_histories;
+        histories
+            .with_history(group, GroupLagHistory::clone)
+            .unwrap_or_default()
+    };
+
+    let mut history = read_history(coordinators, group, options, now).await;
+    history.retain(|series| may_describe(&series.topic));
+
+    let has_members = view.members > 0;
+    let mut report = report::detailed_report(now, &partitions, &recent, has_members, &history);
+    if hidden_topics > 0 {
         // Report how many topics were hidden because the caller may not describe them. Kafka omits such topics
         // silently, so a user who resets "all" offsets misses some without knowing.
-        report["hidden_topics"] = json!(hidden);
+        report["hidden_topics"] = json!(hidden_topics);
     }
     Some(report)
+}
+
+fn report_entry<'a>(
+    lag: &'a count::GroupPartitionLag,
+    owners: &'a PartitionOwners,
+) -> PartitionLagEntry<'a> {
+    let owner = owners.get(&(Arc::clone(&lag.topic), lag.partition));
+
+    PartitionLagEntry {
+        topic: &lag.topic,
+        partition: lag.partition,
+        committed: lag.committed,
+        log: lag.log,
+        count: lag.count,
+        member: owner.map(|member| &**member),
+    }
+}
+
+/// Returns the history that `options` requests, from memory and from the history topic.
+async fn read_history(
+    coordinators: &Coordinators,
+    group: &str,
+    options: &LagReportOptions,
+    now: Timestamp,
+) -> Vec<LagSeries> {
+    if options.history_ms <= 0 {
+        return Vec::new();
+    }
+
+    let mut chunks = coordinators.lag_histories.unstored_chunks(group);
+    chunks.extend(read_stored_chunks(coordinators, group).await);
+
+    build_series(&chunks, now.0, options.history_ms, options.topic.as_deref())
 }
 
 /// Reads a group's stored lag history from the history topic.
@@ -148,16 +178,19 @@ async fn read_stored_chunks(coordinators: &Coordinators, group: &str) -> Vec<Lag
     if !log::topic_exists(&image) {
         return Vec::new();
     }
-    let mut found = std::collections::BTreeMap::new();
-    let mut see = |key: &[u8], value: Option<&[u8]>| {
+
+    let mut chunks_by_key = BTreeMap::new();
+    let mut keep_latest = |key: &[u8], value: Option<&[u8]>| {
         if let Some(chunk) = log::decode_if_of_group(group, key, value) {
-            found.insert(key.to_vec(), chunk);
+            chunks_by_key.insert(key.to_vec(), chunk);
         }
     };
-    if let Err(reason) = log::read(coordinators, shard, &mut see).await {
+    if let Err(reason) = log::read(coordinators, shard, &mut keep_latest).await {
         tracing::warn!(group = %telemetry::truncate_and_escape(group), %reason, "failed to read part of a group's lag history");
     }
-    found.into_values().flatten().collect()
+
+    // A key whose latest record is a tombstone has no chunk.
+    chunks_by_key.into_values().flatten().collect()
 }
 
 #[cfg(test)]

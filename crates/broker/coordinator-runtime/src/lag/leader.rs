@@ -2,6 +2,8 @@
 
 use consumer_lag::{LagRequest, LagResponse, ReadableRecordScanner, ReadableRecords};
 use partition::partition::{Isolation, Partition, ReadRequest};
+use partition_log::SegmentSlice;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use types::{ApiError, LeaderEpoch, Offset};
 
@@ -47,25 +49,29 @@ const MAX_ABORTED_TXN_LOOKUP_RANGE: i64 = 100_000;
 /// Fails if another node is the leader.
 pub fn handle_lag_query(
     partition: &Arc<Partition>,
-    question: &LagRequest,
+    request: &LagRequest,
 ) -> Result<LagResponse, ApiError> {
     let log = partition.readable_range()?;
-    let budget = if question.needs_exact_timestamp {
+    let budget = if request.needs_exact_timestamp {
         DESCRIBE_SCAN_BUDGET
     } else {
         SAMPLING_SCAN_BUDGET
     };
-    let readable = question.offsets.iter().map(|offset| {
+
+    let mut readable_records = Vec::with_capacity(request.offsets.len());
+    for offset in &request.offsets {
         let from = consumer_lag::count::next_read_offset(Some(*offset), &log);
-        if from >= log.stable_end {
+        let records = if from >= log.stable_end {
             ReadableRecords::default()
         } else {
             scan_records(partition, from, log.stable_end, budget)
-        }
-    });
+        };
+        readable_records.push(records);
+    }
+
     Ok(LagResponse {
         log,
-        readable_records: readable.collect(),
+        readable_records,
     })
 }
 
@@ -77,69 +83,107 @@ fn scan_records(
     end: i64,
     budget: LagScanBudget,
 ) -> ReadableRecords {
-    let mut walk = ReadableRecordScanner::new(from, end);
     // If the log has no gaps, the record count follows from the offsets. A single read is then enough, to get the first
     // record's timestamp.
-    let is_plain = end - from > ALWAYS_SCAN_MAX_RANGE && !partition.may_have_offset_gaps();
-    let (mut reads, mut bytes) = (
-        if is_plain { 1 } else { budget.max_reads },
-        vec![0; budget.bytes],
-    );
-    let with_aborted = end - from <= MAX_ABORTED_TXN_LOOKUP_RANGE;
-    while reads > 0 && !walk.is_done() {
+    let is_contiguous = end - from > ALWAYS_SCAN_MAX_RANGE && !partition.may_have_offset_gaps();
+    let isolation = if end - from <= MAX_ABORTED_TXN_LOOKUP_RANGE {
+        Isolation::ReadCommitted
+    } else {
+        Isolation::ReadUncommitted
+    };
+    let mut scan = LogScan {
+        scanner: ReadableRecordScanner::new(from, end),
+        budget,
+        remaining_reads: if is_contiguous { 1 } else { budget.max_reads },
+        buffer: vec![0; budget.bytes],
+    };
+
+    while scan.can_continue() {
+        let Some(slice) = scan.next_slice(partition, isolation) else {
+            break;
+        };
+        let progress = scan.scan_slice(&slice);
+        if progress.is_break() {
+            break;
+        }
+    }
+
+    let may_have_gaps = !scan.scanner.is_done() && partition.may_have_offset_gaps();
+    scan.scanner.finish(may_have_gaps)
+}
+
+/// A scan of a partition's batches, with what is left of its budget.
+struct LogScan {
+    scanner: ReadableRecordScanner,
+    budget: LagScanBudget,
+    remaining_reads: usize,
+    buffer: Vec<u8>,
+}
+
+impl LogScan {
+    fn can_continue(&self) -> bool {
+        self.remaining_reads > 0 && !self.scanner.is_done()
+    }
+
+    /// Locates the next batches in the log, and passes their aborted transactions to the scanner.
+    fn next_slice(
+        &mut self,
+        partition: &Arc<Partition>,
+        isolation: Isolation,
+    ) -> Option<SegmentSlice> {
         let request = ReadRequest {
-            offset: Offset(walk.next_offset()),
+            offset: Offset(self.scanner.next_offset()),
             bytes_max: MAX_SCANNED_BYTES,
             min_one_batch: true,
-            isolation: if with_aborted {
-                Isolation::ReadCommitted
-            } else {
-                Isolation::ReadUncommitted
-            },
+            isolation,
             current_leader_epoch: LeaderEpoch::NONE,
             last_fetched_epoch: LeaderEpoch::NONE,
             follower: None,
             leader_only: true,
         };
+
         // Stop scanning if the read fails. The log may have changed since the scan began, its disk may have failed, or
         // the records may be in tiered storage.
-        let Ok(read) = partition.read(&request) else {
-            break;
-        };
-        let Some(slice) = read.slice else { break };
+        let read = partition.read(&request).ok()?;
+        let slice = read.slice?;
+
         let aborted = read.aborted.unwrap_or_default();
-        walk.add_aborted(
+        self.scanner.add_aborted(
             aborted
                 .iter()
                 .map(|entry| (entry.producer_id.0, entry.first_offset.0)),
         );
-        let (mut at, mut next_bytes) = (0, budget.bytes);
-        while at < slice.len && reads > 0 && !walk.is_done() {
-            reads -= 1;
-            let read_len = next_bytes.min(slice.len - at);
-            let Ok(got) = slice
-                .file
-                .read_at(&mut bytes[..read_len], slice.position + at as u64)
-            else {
-                return finish_scan(partition, walk);
+        Some(slice)
+    }
+
+    /// Scans the batches of `slice` while the budget lasts. Breaks if a file read fails or yields no batch.
+    fn scan_slice(&mut self, slice: &SegmentSlice) -> ControlFlow<()> {
+        let mut scanned_bytes = 0;
+        let mut next_read_bytes = self.budget.bytes;
+
+        while scanned_bytes < slice.len && self.can_continue() {
+            self.remaining_reads -= 1;
+            let buffer = &mut self.buffer[..next_read_bytes.min(slice.len - scanned_bytes)];
+            let position = slice.position + scanned_bytes as u64;
+            let Ok(read_bytes) = slice.file.read_at(buffer, position) else {
+                return ControlFlow::Break(());
             };
-            let passed = walk.scan_batches(&bytes[..got]);
-            if passed == 0 {
-                return finish_scan(partition, walk);
+
+            // This exceeds `read_bytes` if only the start of the last batch was read.
+            let batch_bytes = self.scanner.scan_batches(&self.buffer[..read_bytes]);
+            if batch_bytes == 0 {
+                return ControlFlow::Break(());
             }
-            at += passed;
-            let was_large = passed > got + budget.bytes / 2;
-            next_bytes = if was_large {
-                budget.bytes_after_large_batch
+            scanned_bytes += batch_bytes;
+
+            let was_large_batch = batch_bytes > read_bytes + self.budget.bytes / 2;
+            next_read_bytes = if was_large_batch {
+                self.budget.bytes_after_large_batch
             } else {
-                budget.bytes
+                self.budget.bytes
             };
         }
-    }
-    finish_scan(partition, walk)
-}
 
-fn finish_scan(partition: &Partition, walk: ReadableRecordScanner) -> ReadableRecords {
-    let may_have_gaps = !walk.is_done() && partition.may_have_offset_gaps();
-    walk.finish(may_have_gaps)
+        ControlFlow::Continue(())
+    }
 }

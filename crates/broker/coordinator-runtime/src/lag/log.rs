@@ -7,13 +7,14 @@ use crate::coordinators::CoordinatorStateMachine;
 use crate::error::InternalTopicError;
 use consumer_lag::{LagHistoryChunk, LagHistoryRecord};
 use group_coordinator::GroupShardState;
-use metadata::MetadataImage;
+use metadata::{MetadataImage, TopicImage};
 use node_context::YieldBudget;
 use node_context::{CREATE_TOPICS_VERSION, GROUP_LAG_TOPIC as TOPIC};
 use protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use protocol::messages::fetch_response::FetchResponse;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::wire::Records;
 use record::{
@@ -25,6 +26,8 @@ use std::time::Duration;
 use types::{ErrorCode, NodeId, Offset};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long (ms) the partition leader may wait for its followers.
+const REPLICATION_TIMEOUT_MS: i32 = 5_000;
 /// The Produce and Fetch versions to use. Both identify topics by name.
 const PRODUCE_VERSION: i16 = 11;
 const FETCH_VERSION: i16 = 12;
@@ -58,47 +61,54 @@ pub(super) async fn create_history_topic(
     let Some(offsets) = image.topics().by_name(GroupShardState::TOPIC) else {
         return Ok(());
     };
-    let assignment = |(partition_index, partition): (i32, &metadata::PartitionRegistration)| {
-        CreatableReplicaAssignment {
-            partition_index,
-            broker_ids: partition.replicas.iter().map(|node| node.0).collect(),
-            ..CreatableReplicaAssignment::default()
-        }
-    };
-    let config = |(name, value): (&'static str, &'static str)| CreatableTopicConfig {
-        name: Cow::Borrowed(name),
-        value: Some(Cow::Borrowed(value)),
-        ..CreatableTopicConfig::default()
-    };
-    let topic = CreatableTopic {
-        name: Cow::Borrowed(TOPIC),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: offsets.partitions_from(0).map(assignment).collect(),
-        configs: HISTORY_TOPIC_CONFIGS.into_iter().map(config).collect(),
-        ..CreatableTopic::default()
-    };
+
     let request = CreateTopicsRequest {
-        topics: vec![topic],
+        topics: vec![history_topic_like(offsets)],
         ..CreateTopicsRequest::default()
     };
-    let result = coordinators
-        .context
-        .controller
+    let controller = &coordinators.context.controller;
+    let response = controller
         .send_request(CREATE_TOPICS_VERSION, &request, REQUEST_TIMEOUT)
-        .await;
-    let response = result.map_err(|error| error.to_string())?;
+        .await
+        .map_err(|error| error.to_string())?;
+
     let Some(topic) = response.topics.first() else {
         return Err("the controller returned an empty response".into());
     };
     match ErrorCode::from_code(topic.error_code) {
         // Another node may have created it first.
         Some(ErrorCode::None | ErrorCode::TopicAlreadyExists) => Ok(()),
-        code => Err(format!(
-            "{code:?}: {}",
-            topic.error_message.as_deref().unwrap_or_default()
-        )
-        .into()),
+        code => {
+            let message = topic.error_message.as_deref().unwrap_or_default();
+            Err(format!("{code:?}: {message}").into())
+        }
+    }
+}
+
+/// Returns the definition of the history topic, with the replica assignment of topic `offsets`.
+fn history_topic_like(offsets: &TopicImage) -> CreatableTopic<'static> {
+    let assignments = offsets
+        .partitions_from(0)
+        .map(|(partition_index, partition)| CreatableReplicaAssignment {
+            partition_index,
+            broker_ids: partition.replicas.iter().map(|node| node.0).collect(),
+            ..CreatableReplicaAssignment::default()
+        });
+    let configs = HISTORY_TOPIC_CONFIGS
+        .into_iter()
+        .map(|(name, value)| CreatableTopicConfig {
+            name: Cow::Borrowed(name),
+            value: Some(Cow::Borrowed(value)),
+            ..CreatableTopicConfig::default()
+        });
+
+    CreatableTopic {
+        name: Cow::Borrowed(TOPIC),
+        num_partitions: -1,
+        replication_factor: -1,
+        assignments: assignments.collect(),
+        configs: configs.collect(),
+        ..CreatableTopic::default()
     }
 }
 
@@ -116,20 +126,25 @@ pub(super) async fn write(
     index: i32,
     records: &[LagHistoryRecord],
 ) -> Result<(), InternalTopicError> {
-    let mut rest = records;
-    while !rest.is_empty() {
-        let mut bytes = 0;
-        let mut fits = |record: &LagHistoryRecord| {
-            let has_capacity = bytes < BATCH_BYTES;
-            bytes += record.key.len() + record.value.as_ref().map_or(0, Vec::len);
-            has_capacity
-        };
-        let (batch, after) =
-            rest.split_at(rest.iter().take_while(|record| fits(record)).count().max(1));
-        rest = after;
+    let mut unwritten = records;
+    while !unwritten.is_empty() {
+        let (batch, rest) = unwritten.split_at(next_batch_len(unwritten));
         append(coordinators, index, encode_batch(coordinators, batch)).await?;
+        unwritten = rest;
     }
     Ok(())
+}
+
+/// Returns how many of `records` form the next batch, which ends with the record that reaches [`BATCH_BYTES`].
+fn next_batch_len(records: &[LagHistoryRecord]) -> usize {
+    let mut bytes = 0;
+    for (position, record) in records.iter().enumerate() {
+        bytes += record.key.len() + record.value.as_ref().map_or(0, Vec::len);
+        if bytes >= BATCH_BYTES {
+            return position + 1;
+        }
+    }
+    records.len()
 }
 
 fn encode_batch(coordinators: &Coordinators, records: &[LagHistoryRecord]) -> Vec<u8> {
@@ -141,6 +156,7 @@ fn encode_batch(coordinators: &Coordinators, records: &[LagHistoryRecord]) -> Ve
         compression,
         ..BatchOptions::default()
     });
+
     let timestamp = coordinators.context.clock.wall_time();
     for LagHistoryRecord { key, value } in records {
         batch.append(&NewRecord {
@@ -153,6 +169,7 @@ fn encode_batch(coordinators: &Coordinators, records: &[LagHistoryRecord]) -> Ve
     batch.build()
 }
 
+/// Appends a batch to partition `index`, on this node or through its leader.
 async fn append(
     coordinators: &Coordinators,
     index: i32,
@@ -160,24 +177,35 @@ async fn append(
 ) -> Result<(), InternalTopicError> {
     let leader =
         history_partition_leader(coordinators, index).ok_or("the partition does not exist")?;
-    if leader == coordinators.context.node_id {
-        let partition = coordinators
-            .replica_manager
-            .partition_by_name(TOPIC, index)
-            .map_err(|api_error| api_error.to_string())?;
-        let appended = partition.append_internal(&batch, coordinators.context.clock.wall_time());
-        return Ok(appended
-            .map(drop)
-            .map_err(|api_error| api_error.to_string())?);
+    if leader != coordinators.context.node_id {
+        return produce(coordinators, leader, index, batch).await;
     }
+
+    let manager = &coordinators.replica_manager;
+    let partition = manager
+        .partition_by_name(TOPIC, index)
+        .map_err(|error| error.to_string())?;
+    partition
+        .append_internal(&batch, coordinators.context.clock.wall_time())
+        .map_err(|error| error.to_string())?;
+    Ok(())
+}
+
+/// Sends a batch to `leader`, which is another broker.
+async fn produce(
+    coordinators: &Coordinators,
+    leader: NodeId,
+    index: i32,
+    batch: Vec<u8>,
+) -> Result<(), InternalTopicError> {
     let address = coordinators
         .context
         .broker_address(leader)
         .ok_or("the partition leader is unreachable")?;
-    let records = Records::Bytes(batch.into());
+
     let data = PartitionProduceData {
         index,
-        records,
+        records: Records::Bytes(batch.into()),
         ..PartitionProduceData::default()
     };
     let topic = TopicProduceData {
@@ -188,11 +216,12 @@ async fn append(
     let request = ProduceRequest {
         // A lag report reads as a consumer, so it sees only committed records.
         acks: -1,
-        timeout_ms: 5_000,
+        timeout_ms: REPLICATION_TIMEOUT_MS,
         topic_data: vec![topic],
         ..ProduceRequest::default()
     };
-    let result = coordinators.context.peers.metrics_queries.send_request(
+
+    let error_code = coordinators.context.peers.metrics_queries.send_request(
         &address,
         &request,
         PRODUCE_VERSION,
@@ -202,10 +231,10 @@ async fn append(
                 .responses
                 .iter()
                 .flat_map(|topic| &topic.partition_responses);
-            results.next().map(|one| one.error_code)
+            results.next().map(|result| result.error_code)
         },
     );
-    match result.await.map_err(|error| error.to_string())? {
+    match error_code.await.map_err(|error| error.to_string())? {
         Some(0) => Ok(()),
         code => Err(format!("the partition leader returned error code {code:?}").into()),
     }
@@ -235,58 +264,74 @@ pub(super) async fn read(
     index: i32,
     see: &mut KeyValueVisitor<'_>,
 ) -> Result<(), InternalTopicError> {
-    let (mut at, mut scratch, mut budget) = (
-        Offset(0),
-        CompressionScratch::default(),
-        YieldBudget::new(&coordinators.context.clock),
-    );
+    let mut offset = Offset::ZERO;
+    let mut scratch = CompressionScratch::default();
+    let mut budget = YieldBudget::new(&coordinators.context.clock);
+
     loop {
-        let bytes = read_next(coordinators, index, &mut at).await?;
-        let before = at;
+        let bytes = read_next(coordinators, index, &mut offset).await?;
+        let read_offset = offset;
+
         for batch in Batches::new(&bytes).map_while(Result::ok) {
-            at = batch.header.next_offset();
+            offset = batch.header.next_offset();
             let visited = batch.for_each_record(&mut scratch, RECORD_BYTES_MAX, |record| {
                 see(record.key.unwrap_or_default(), record.value);
                 ControlFlow::Continue(())
             });
-            visited.map_err(|error| format!("{TOPIC}-{index} at offset {before}: {error}"))?;
+            visited.map_err(|error| format!("{TOPIC}-{index} at offset {read_offset}: {error}"))?;
             budget.yield_if_needed().await;
         }
-        if at == before {
+
+        if offset == read_offset {
             return Ok(());
         }
     }
 }
 
-/// Reads the next chunk of partition `index`, starting at offset `at`. Returns no bytes at the end of the log. If `at`
-/// is below the log start offset, reads from the log start offset.
+/// Reads the next chunk of partition `index`, starting at `offset`. Returns no bytes at the end of the log. If this
+/// node leads the partition and `offset` is below the log start offset, first advances `offset` to it.
 async fn read_next(
     coordinators: &Coordinators,
     index: i32,
-    at: &mut Offset,
+    offset: &mut Offset,
 ) -> Result<Vec<u8>, InternalTopicError> {
     let leader =
         history_partition_leader(coordinators, index).ok_or("the partition does not exist")?;
-    if leader == coordinators.context.node_id {
-        let partition = coordinators
-            .replica_manager
-            .partition_by_name(TOPIC, index)
-            .map_err(|api_error| api_error.to_string())?;
-        *at = partition.log_start_offset().max(*at);
-        if *at >= partition.log_end() {
-            return Ok(Vec::new());
-        }
-        return Ok(partition
-            .read_internal(*at, READ_BYTES)
-            .map_err(|api_error| api_error.to_string())?);
+    if leader != coordinators.context.node_id {
+        return fetch(coordinators, leader, index, *offset).await;
     }
+
+    let manager = &coordinators.replica_manager;
+    let partition = manager
+        .partition_by_name(TOPIC, index)
+        .map_err(|error| error.to_string())?;
+
+    *offset = partition.log_start_offset().max(*offset);
+    if *offset >= partition.log_end() {
+        return Ok(Vec::new());
+    }
+
+    let bytes = partition
+        .read_internal(*offset, READ_BYTES)
+        .map_err(|error| error.to_string())?;
+    Ok(bytes)
+}
+
+/// Fetches the batches at `offset` from `leader`, which is another broker.
+async fn fetch(
+    coordinators: &Coordinators,
+    leader: NodeId,
+    index: i32,
+    offset: Offset,
+) -> Result<Vec<u8>, InternalTopicError> {
     let address = coordinators
         .context
         .broker_address(leader)
         .ok_or("the partition leader is unreachable")?;
+
     let fetch_partition = FetchPartition {
         partition: index,
-        fetch_offset: at.0,
+        fetch_offset: offset.0,
         partition_max_bytes: READ_BYTES as i32,
         ..FetchPartition::default()
     };
@@ -300,32 +345,37 @@ async fn read_next(
         topics: vec![topic],
         ..FetchRequest::default()
     };
-    let result = coordinators.context.peers.metrics_queries.send_request(
-        &address,
-        &request,
-        FETCH_VERSION,
-        REQUEST_TIMEOUT,
-        |response| {
-            let mut results = response
-                .responses
-                .into_iter()
-                .flat_map(|topic| topic.partitions);
-            results.next().map(|one| {
-                let bytes = if let Records::Bytes(bytes) = &one.records {
-                    bytes.to_vec()
-                } else {
-                    Vec::new()
-                };
-                (one.error_code, bytes)
-            })
-        },
-    );
-    match result.await.map_err(|error| error.to_string())? {
-        Some((0, bytes)) => Ok(bytes),
-        other => Err(format!(
-            "the partition leader returned error code {:?}",
-            other.map(|(code, _)| code)
+
+    let transport = &coordinators.context.peers.metrics_queries;
+    transport
+        .send_request(
+            &address,
+            &request,
+            FETCH_VERSION,
+            REQUEST_TIMEOUT,
+            fetched_bytes,
         )
-        .into()),
+        .await
+        .map_err(|error| error.to_string())?
+}
+
+/// Returns the batches of the only partition in a Fetch response.
+fn fetched_bytes(response: FetchResponse<'_>) -> Result<Vec<u8>, InternalTopicError> {
+    let mut results = response
+        .responses
+        .iter()
+        .flat_map(|topic| &topic.partitions);
+    let result = match results.next() {
+        Some(result) if result.error_code == 0 => result,
+        failed => {
+            let code = failed.map(|result| result.error_code);
+            return Err(format!("the partition leader returned error code {code:?}").into());
+        }
+    };
+
+    if let Records::Bytes(bytes) = &result.records {
+        Ok(bytes.to_vec())
+    } else {
+        Ok(Vec::new())
     }
 }

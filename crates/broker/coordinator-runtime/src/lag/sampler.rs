@@ -7,9 +7,10 @@
 use super::count::GroupPartitionLag;
 use super::{count, log};
 use crate::Coordinators;
+use crate::error::InternalTopicError;
 use consumer_lag::history::{MINUTE_MS, history_tombstones};
 use consumer_lag::{GroupLagHistory, LagHistoryChunk, LagHistoryRecord, PartitionLag};
-use group_coordinator::GroupLagView;
+use group_coordinator::{GroupLagView, GroupShardState};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -33,6 +34,9 @@ const FLUSH_MAX: Duration = Duration::from_secs(2);
 /// The window at the start of each minute over which the groups' sample times are spread. The remaining 10 seconds are
 /// a margin, so that a delayed sample still falls within the same minute.
 const STAGGER_WINDOW_MS: i64 = 50_000;
+/// The parameters of the 64-bit FNV-1a hash.
+const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+const FNV_PRIME: u64 = 0x100_0000_01b3;
 
 /// The histories of the groups that this node coordinates.
 #[derive(Default)]
@@ -56,6 +60,9 @@ struct ShardLagHistories {
     /// The number of failed attempts to read the log.
     read_failures: u32,
 }
+
+/// The lag of each partition that a group consumes, by topic.
+type LagByTopic = BTreeMap<Arc<str>, Vec<PartitionLag>>;
 
 /// A group that is due to be sampled.
 struct GroupToSample {
@@ -128,60 +135,71 @@ pub async fn run(coordinators: Arc<Coordinators>, ended: oneshot::Receiver<()>) 
         () = sampling => {}
         _ = ended => {}
     }
+
     // Flush only if the history topic already exists. It is not worth creating the topic during shutdown for a few
     // minutes of history.
-    if log::topic_exists(&coordinators.context.image()) {
-        coordinators.lag_histories.0.lock().close_shards(|_| true);
-        if tokio::time::timeout(FLUSH_MAX, write_buffered_records(&coordinators))
-            .await
-            .is_err()
-        {
-            tracing::warn!(
-                "timed out writing the last minutes of group lag history during shutdown"
-            );
-        }
+    if !log::topic_exists(&coordinators.context.image()) {
+        return;
+    }
+
+    coordinators.lag_histories.0.lock().close_shards(|_| true);
+    let flushed = tokio::time::timeout(FLUSH_MAX, write_buffered_records(&coordinators)).await;
+    if flushed.is_err() {
+        tracing::warn!("timed out writing the last minutes of group lag history during shutdown");
     }
 }
 
 /// Samples the lag of the groups that are due, and writes any history chunks that are full to the history topic.
 async fn sample_due_groups(coordinators: &Arc<Coordinators>) {
     let now = coordinators.context.clock.wall_time();
-    let (due, unread) = coordinators
-        .lag_histories
-        .0
-        .lock()
-        .find_due(coordinators, now);
-    for shard in unread {
+    let GroupLagHistories(state) = &coordinators.lag_histories;
+
+    let (due, unread_shards) = state.lock().find_due(coordinators, now);
+    for shard in unread_shards {
         load_history(coordinators, shard, now).await;
     }
+
     let mut entries: Vec<GroupPartitionLag> = due
         .iter()
-        .flat_map(|due| count::consumed_partitions(&due.id, &due.lag_view))
+        .flat_map(|group| count::consumed_partitions(&group.id, &group.lag_view))
         .collect();
     count::compute_lag(coordinators, &mut entries, false).await;
-    let mut counts: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Vec<PartitionLag>>> = BTreeMap::new();
+
+    let mut lag_by_group: BTreeMap<Arc<str>, LagByTopic> = BTreeMap::new();
     for entry in entries {
-        counts
-            .entry(entry.group)
-            .or_default()
-            .entry(entry.topic)
-            .or_default()
-            .push(entry.count);
+        let topics = lag_by_group.entry(entry.group).or_default();
+        topics.entry(entry.topic).or_default().push(entry.count);
     }
+
     {
-        let mut state = coordinators.lag_histories.0.lock();
-        due.iter()
-            .for_each(|due| state.sample(due, now, &counts.remove(&due.id).unwrap_or_default()));
+        let mut state = state.lock();
+        for group in &due {
+            let topics = lag_by_group.remove(&group.id).unwrap_or_default();
+            state.sample(group, now, &topics);
+        }
     }
+
     write_buffered_records(coordinators).await;
+}
+
+/// Returns whether a group needs a sample: it has none since its last scheduled time, or the clock has moved back.
+fn is_sample_due(id: &str, history: Option<&GroupLagHistory>, now: Timestamp) -> bool {
+    let Some(history) = history else {
+        return true;
+    };
+
+    let sampled_at = history.last_sample().sampled_at;
+    sampled_at.0 < last_sample_time(id, now) || sampled_at > now
 }
 
 /// Returns a group's most recent scheduled sample time. Groups are spread over the minute by a hash of their ID.
 fn last_sample_time(id: &str, now: Timestamp) -> i64 {
     // Use FNV-1a, which gives well-separated hashes even for group IDs that differ only in their last characters.
-    let hash = id.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
-    });
+    let mut hash = FNV_OFFSET_BASIS;
+    for byte in id.bytes() {
+        hash = (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME);
+    }
+
     let offset_ms = (hash % STAGGER_WINDOW_MS.unsigned_abs()).cast_signed();
     (now.0 - offset_ms).div_euclid(MINUTE_MS) * MINUTE_MS + offset_ms
 }
@@ -194,34 +212,15 @@ impl SamplerState {
         coordinators: &Coordinators,
         now: Timestamp,
     ) -> (Vec<GroupToSample>, Vec<i32>) {
-        let (mut due, mut local_groups) = (Vec::new(), BTreeSet::new());
+        let mut due = Vec::new();
+        let mut loaded_shards = BTreeSet::new();
         coordinators.groups.for_each_shard(|index, groups| {
-            local_groups.insert(index);
-            let shard = self.shards.entry(index).or_default();
-            for (id, _) in shard
-                .groups
-                .extract_if(.., |id, _| groups.group(id).is_none())
-            {
-                self.buffered_records
-                    .extend(history_tombstones(&id).map(|record| (index, record)));
-            }
-            for id in groups.group_ids() {
-                let last = shard
-                    .groups
-                    .get(id)
-                    .map(|history| history.last_sample().sampled_at);
-                if due.len() < MAX_GROUPS_PER_ITERATION
-                    && last.is_none_or(|last| last.0 < last_sample_time(id, now) || last > now)
-                {
-                    due.extend(groups.lag_view(id).map(|lag_view| GroupToSample {
-                        shard: index,
-                        id: Arc::clone(id),
-                        lag_view,
-                    }));
-                }
-            }
+            loaded_shards.insert(index);
+            self.remove_deleted_groups(index, groups);
+            self.add_due_groups(index, groups, now, &mut due);
         });
-        self.close_shards(|index| !local_groups.contains(&index));
+        self.close_shards(|index| !loaded_shards.contains(&index));
+
         let unread = self
             .shards
             .iter()
@@ -230,101 +229,183 @@ impl SamplerState {
         (due, unread.collect())
     }
 
+    /// Stops tracking the groups of shard `index` that no longer exist, and queues tombstones for their history.
+    fn remove_deleted_groups(&mut self, index: i32, groups: &GroupShardState) {
+        let shard = self.shards.entry(index).or_default();
+        let deleted = shard
+            .groups
+            .extract_if(.., |id, _| groups.group(id).is_none());
+
+        for (id, _) in deleted {
+            for tombstone in history_tombstones(&id) {
+                self.buffered_records.push_back((index, tombstone));
+            }
+        }
+    }
+
+    /// Adds the groups of shard `index` that need a sample to `due`, up to [`MAX_GROUPS_PER_ITERATION`] in total.
+    fn add_due_groups(
+        &mut self,
+        index: i32,
+        groups: &GroupShardState,
+        now: Timestamp,
+        due: &mut Vec<GroupToSample>,
+    ) {
+        let shard = self.shards.entry(index).or_default();
+
+        for id in groups.group_ids() {
+            if due.len() >= MAX_GROUPS_PER_ITERATION {
+                return;
+            }
+
+            if is_sample_due(id, shard.groups.get(id), now)
+                && let Some(lag_view) = groups.lag_view(id)
+            {
+                due.push(GroupToSample {
+                    shard: index,
+                    id: Arc::clone(id),
+                    lag_view,
+                });
+            }
+        }
+    }
+
     /// Stops tracking the `__consumer_offsets` partitions for which `is_over` returns true. Any lag history of their
     /// groups that has not been written yet is queued for writing.
     fn close_shards(&mut self, is_over: impl Fn(i32) -> bool) {
         for (index, shard) in self.shards.extract_if(.., |index, _| is_over(*index)) {
             for (id, history) in shard.groups {
-                self.buffered_records.extend(
-                    history
-                        .open_chunks()
-                        .iter()
-                        .map(|chunk| (index, chunk.to_record(&id))),
-                );
+                for chunk in history.open_chunks() {
+                    self.buffered_records
+                        .push_back((index, chunk.to_record(&id)));
+                }
             }
         }
     }
 
-    fn sample(
-        &mut self,
-        due: &GroupToSample,
-        now: Timestamp,
-        topics: &BTreeMap<Arc<str>, Vec<PartitionLag>>,
-    ) {
-        // Skip the sample if the stored lag history has not been loaded yet, because the sample would overwrite it.
-        let Some(shard) = self
-            .shards
-            .get_mut(&due.shard)
-            .filter(|shard| shard.is_read)
-        else {
+    /// Adds a sample to a group's history, and queues the chunks that it completes for writing.
+    fn sample(&mut self, group: &GroupToSample, now: Timestamp, topics: &LagByTopic) {
+        let Some(shard) = self.shards.get_mut(&group.shard) else {
             return;
         };
-        let history = shard.groups.entry(Arc::clone(&due.id)).or_default();
-        let chunks = history.record_sample(now, topics);
-        self.buffered_records.extend(
-            chunks
-                .iter()
-                .map(|chunk| (due.shard, chunk.to_record(&due.id))),
-        );
+        // Skip the sample if the stored lag history has not been loaded yet, because the sample would overwrite it.
+        if !shard.is_read {
+            return;
+        }
+
+        let history = shard.groups.entry(Arc::clone(&group.id)).or_default();
+        for chunk in &history.record_sample(now, topics) {
+            let record = chunk.to_record(&group.id);
+            self.buffered_records.push_back((group.shard, record));
+        }
+    }
+
+    /// Counts a failed attempt to load the history of shard `index`. After too many, the shard starts a new history.
+    fn on_read_failure(&mut self, index: i32, reason: &InternalTopicError) {
+        let Some(shard) = self.shards.get_mut(&index) else {
+            return;
+        };
+
+        shard.read_failures += 1;
+        if shard.read_failures >= MAX_READ_ATTEMPTS {
+            tracing::warn!(index, %reason, "failed to read group lag history; starting a new history");
+            shard.is_read = true;
+        }
+    }
+
+    /// Restores the histories of shard `index` from their stored chunks. `group_ids` are the groups that exist.
+    fn restore(
+        &mut self,
+        index: i32,
+        chunks_by_group: BTreeMap<&str, Vec<LagHistoryChunk>>,
+        group_ids: &BTreeSet<Arc<str>>,
+        now: Timestamp,
+    ) {
+        let Some(shard) = self.shards.get_mut(&index) else {
+            return;
+        };
+        shard.is_read = true;
+
+        for (id, chunks) in chunks_by_group {
+            if let Some(id) = group_ids.get(id) {
+                let history = shard.groups.entry(Arc::clone(id)).or_default();
+                history.restore_from_chunks(&chunks, now);
+            } else {
+                // Delete the group's stored lag history, because the group was deleted while no node was sampling it.
+                let tombstones = history_tombstones(id).map(|record| (index, record));
+                self.buffered_records.extend(tombstones);
+            }
+        }
     }
 }
 
 /// Loads the stored lag history of the groups in `__consumer_offsets` partition `index`, so that new samples extend it.
 async fn load_history(coordinators: &Coordinators, index: i32, now: Timestamp) {
-    let mut records: BTreeMap<Vec<u8>, Option<Vec<u8>>> = BTreeMap::new();
-    if log::topic_exists(&coordinators.context.quorum.committed_image()) {
-        let mut see = |key: &[u8], value: Option<&[u8]>| {
-            drop(records.insert(key.to_vec(), value.map(<[u8]>::to_vec)))
-        };
-        if let Err(reason) = log::read(coordinators, index, &mut see).await {
+    let GroupLagHistories(state) = &coordinators.lag_histories;
+    let records = match read_latest_records(coordinators, index).await {
+        Ok(records) => records,
+        Err(reason) => {
             tracing::debug!(index, %reason, "failed to read group lag history");
-            let mut state = coordinators.lag_histories.0.lock();
-            let Some(shard) = state.shards.get_mut(&index) else {
-                return;
-            };
-            shard.read_failures += 1;
-            if shard.read_failures >= MAX_READ_ATTEMPTS {
-                tracing::warn!(index, %reason, "failed to read group lag history; starting a new history");
-                shard.is_read = true;
-            }
+            state.lock().on_read_failure(index, &reason);
             return;
         }
-    }
-    let mut chunks: BTreeMap<&str, Vec<LagHistoryChunk>> = BTreeMap::new();
-    for (key, value) in records.iter().filter(|(_, value)| value.is_some()) {
-        if let Some((group, chunk)) = LagHistoryChunk::decode_record(key, value.as_deref()) {
-            chunks
-                .entry(group)
-                .or_default()
-                .extend(chunk.filter(|chunk| chunk.is_current_or_previous(now)));
-        }
-    }
-    let mut known: Option<BTreeSet<Arc<str>>> = None;
+    };
+    let chunks_by_group = decode_recent_chunks(&records, now);
+
+    let mut group_ids: Option<BTreeSet<Arc<str>>> = None;
     coordinators.groups.with_shard(index, |groups| {
-        known = Some(groups.group_ids().cloned().collect())
+        group_ids = Some(groups.group_ids().cloned().collect());
     });
-    let mut state = coordinators.lag_histories.0.lock();
-    let SamplerState {
-        shards,
-        buffered_records,
-    } = &mut *state;
     // If the coordinator moved to another node while the lag history was being read, the list of its groups is
     // unavailable. Return early, so that the groups are not mistaken for deleted ones.
-    let Some((shard, known)) = shards.get_mut(&index).zip(known) else {
+    let Some(group_ids) = group_ids else {
         return;
     };
-    shard.is_read = true;
-    for (id, chunks) in chunks {
-        match known.get(id) {
-            Some(id) => shard
-                .groups
-                .entry(Arc::clone(id))
-                .or_default()
-                .restore_from_chunks(&chunks, now),
-            // Delete the group's stored lag history, because the group was deleted while no node was sampling it.
-            None => buffered_records.extend(history_tombstones(id).map(|record| (index, record))),
+
+    state
+        .lock()
+        .restore(index, chunks_by_group, &group_ids, now);
+}
+
+/// The latest value of each key in a partition of the history topic; `None` for a tombstone.
+type LatestRecords = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
+
+/// Reads partition `index` of the history topic. Returns no records if the topic does not exist.
+async fn read_latest_records(
+    coordinators: &Coordinators,
+    index: i32,
+) -> Result<LatestRecords, InternalTopicError> {
+    let mut records = LatestRecords::new();
+    if !log::topic_exists(&coordinators.context.quorum.committed_image()) {
+        return Ok(records);
+    }
+
+    let mut keep_latest = |key: &[u8], value: Option<&[u8]>| {
+        records.insert(key.to_vec(), value.map(<[u8]>::to_vec));
+    };
+    log::read(coordinators, index, &mut keep_latest).await?;
+    Ok(records)
+}
+
+/// Returns the current and previous chunks of each group. A group that has only older chunks gets an empty list.
+fn decode_recent_chunks(
+    records: &LatestRecords,
+    now: Timestamp,
+) -> BTreeMap<&str, Vec<LagHistoryChunk>> {
+    let mut chunks_by_group: BTreeMap<&str, Vec<LagHistoryChunk>> = BTreeMap::new();
+    for (key, value) in records.iter().filter(|(_, value)| value.is_some()) {
+        let Some((group, chunk)) = LagHistoryChunk::decode_record(key, value.as_deref()) else {
+            continue;
+        };
+
+        let chunks = chunks_by_group.entry(group).or_default();
+        if let Some(chunk) = chunk
+            && chunk.is_current_or_previous(now)
+        {
+            chunks.push(chunk);
         }
     }
+    chunks_by_group
 }
 
 /// Writes the buffered records to the lag history topic. Records that a partition rejects are retried in the next

@@ -12,7 +12,7 @@ use config::NodeConfig;
 use controller::DeadLetterAuthor;
 use metadata::MetadataImage;
 use network::PeerRequest;
-use node_context::DynamicConfig;
+use node_context::{DynamicConfig, TOPIC_CONFIGS};
 use parking_lot::Mutex;
 use partition::partition::{Isolation, Partition, ReadRequest};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -21,16 +21,17 @@ use protocol::wire::{Decode, Reader, Records};
 use record::{BatchBuilder, BatchOptions, BatchView, CompressionScratch, Header, NewRecord};
 use share_coordinator::DeadLetterRange;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
-use types::{
-    ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset, Timestamp,
-};
+use types::{ApiError, AwaitedOffset, ErrorCode, LeaderEpoch, MonotonicTime, NodeId, Offset};
 
 /// The Produce version used for dead-letter writes. It identifies topics by name and does not implicitly add partitions
 /// to a transaction.
 const PRODUCE_VERSION: i16 = 11;
 const PRODUCE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long (ms) the leader of the dead-letter topic may wait for its followers.
+const REPLICATION_TIMEOUT_MS: i32 = 5_000;
 /// The maximum number of write attempts while the dead-letter topic's leader is changing.
 const MAX_ATTEMPTS: u32 = 10;
 const RETRY_BACKOFF_MS: i64 = 1000;
@@ -42,6 +43,13 @@ const MAX_RECORDS_PER_REQUEST: i64 = 500;
 const MAX_DEAD_LETTER_BYTES: usize = 64 << 20;
 /// The bytes reserved for a record's headers in addition to its key and value.
 const HEADER_BYTES: usize = 1024;
+/// The number of bytes per read of the source partition.
+const READ_BYTES: usize = 1 << 20;
+
+types::message_error! {
+    /// The user who configured a dead-letter topic is not allowed to use it.
+    struct NotAuthorized
+}
 
 /// A group's dead-letter topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,7 +73,47 @@ struct PendingDeadLetter {
 pub(crate) struct DeadLetterWriteQueue(Mutex<Vec<PendingDeadLetter>>);
 
 /// The key and value of a record.
-type DeadLetterPayload = (Option<Vec<u8>>, Option<Vec<u8>>);
+#[derive(Default)]
+struct DeadLetterPayload {
+    key: Option<Vec<u8>>,
+    value: Option<Vec<u8>>,
+}
+
+/// Copies the keys and values of a range of source records, up to a total size.
+struct PayloadCollector {
+    offsets: RangeInclusive<i64>,
+    remaining_bytes: usize,
+    payloads: BTreeMap<i64, DeadLetterPayload>,
+    scratch: Vec<u8>,
+}
+
+impl PayloadCollector {
+    /// Copies the records of `batch` that are in the range and still fit. Skips records that cannot be decoded.
+    fn add_batch(&mut self, batch: &BatchView<'_>) {
+        if batch.header.is_control() {
+            return;
+        }
+        let Ok(records) = batch.records(&mut self.scratch, MAX_DEAD_LETTER_BYTES) else {
+            return;
+        };
+
+        for record in records.flatten() {
+            let key_bytes = record.key.unwrap_or_default().len();
+            let value_bytes = record.value.unwrap_or_default().len();
+            let size = key_bytes + value_bytes + HEADER_BYTES;
+            if !self.offsets.contains(&record.offset.0) || size > self.remaining_bytes {
+                continue;
+            }
+
+            self.remaining_bytes -= size;
+            let payload = DeadLetterPayload {
+                key: record.key.map(<[u8]>::to_vec),
+                value: record.value.map(<[u8]>::to_vec),
+            };
+            self.payloads.insert(record.offset.0, payload);
+        }
+    }
+}
 
 impl DeadLetterWriteQueue {
     /// Queues dead-letter records for writing.
@@ -73,21 +121,20 @@ impl DeadLetterWriteQueue {
         &self,
         coordinators: &Coordinators,
         share_partition: &Arc<HostedSharePartition>,
-        range: impl IntoIterator<Item = DeadLetterRange>,
+        ranges: impl IntoIterator<Item = DeadLetterRange>,
     ) {
         let next_attempt = coordinators.context.clock.monotonic();
-        let dead_letter = |range: DeadLetterRange| PendingDeadLetter {
-            share_partition: Arc::clone(share_partition),
-            range,
-            attempts: 0,
-            next_attempt,
-            pending_append: None,
-        };
-        let dead_letters: Vec<PendingDeadLetter> = range
-            .into_iter()
-            .flat_map(split_range)
-            .map(dead_letter)
-            .collect();
+        let mut dead_letters = Vec::new();
+        for range in ranges.into_iter().flat_map(split_range) {
+            dead_letters.push(PendingDeadLetter {
+                share_partition: Arc::clone(share_partition),
+                range,
+                attempts: 0,
+                next_attempt,
+                pending_append: None,
+            });
+        }
+
         if !dead_letters.is_empty() {
             self.0.lock().extend(dead_letters);
             coordinators.waker.wake_now();
@@ -102,10 +149,13 @@ impl DeadLetterWriteQueue {
             .lock()
             .extract_if(.., |dead_letter| dead_letter.next_attempt <= now)
             .collect();
-        due.into_iter()
-            .for_each(|dead_letter| dead_letter.write(coordinators));
-        self.0
-            .lock()
+
+        for dead_letter in due {
+            dead_letter.write(coordinators);
+        }
+
+        let queue = self.0.lock();
+        queue
             .iter()
             .map(|dead_letter| dead_letter.next_attempt)
             .min()
@@ -113,17 +163,17 @@ impl DeadLetterWriteQueue {
 }
 
 /// Splits a range into parts that each fit in one request.
-fn split_range(dead: DeadLetterRange) -> impl Iterator<Item = DeadLetterRange> {
-    let firsts = std::iter::successors(Some(dead.first_offset), |first_offset| {
-        Some(first_offset + MAX_RECORDS_PER_REQUEST)
-    });
-    let firsts = firsts.take_while(move |first_offset| *first_offset <= dead.last_offset);
-    firsts.map(move |first_offset| DeadLetterRange {
-        first_offset,
-        last_offset: dead
-            .last_offset
-            .min(first_offset + MAX_RECORDS_PER_REQUEST - 1),
-        ..dead
+fn split_range(range: DeadLetterRange) -> impl Iterator<Item = DeadLetterRange> {
+    let first_offsets =
+        (range.first_offset..=range.last_offset).step_by(MAX_RECORDS_PER_REQUEST as usize);
+
+    first_offsets.map(move |first_offset| {
+        let last_that_fits = first_offset + MAX_RECORDS_PER_REQUEST - 1;
+        DeadLetterRange {
+            first_offset,
+            last_offset: range.last_offset.min(last_that_fits),
+            ..range
+        }
     })
 }
 
@@ -133,68 +183,75 @@ pub(super) fn topic_rejection_reason(
     image: &MetadataImage,
     topic: &str,
 ) -> Option<String> {
-    let prefix = "errors.deadletterqueue.topic.name.prefix";
-    let starts_with = DynamicConfig::new(config, image).dead_letter_topic_prefix();
-    if !topic.starts_with(&*starts_with) || topic.starts_with("__") {
+    let prefix_config = "errors.deadletterqueue.topic.name.prefix";
+    let prefix = DynamicConfig::new(config, image).dead_letter_topic_prefix();
+    if !topic.starts_with(&*prefix) || topic.starts_with("__") {
         return Some(format!(
-            "the topic name must start with `{starts_with}` (set by {prefix}) and must not start with `__`"
+            "the topic name must start with `{prefix}` (set by {prefix_config}) and must not start with `__`"
         ));
     }
+
     if image.topics().by_name(topic).is_none() {
         return Some("the topic does not exist".to_owned());
     }
-    if image.configs(2, topic).any(|(name, value)| {
-        name.ends_with(".schema.validation") && value.trim().eq_ignore_ascii_case("true")
-    }) {
-        return Some(
-            "the topic has schema validation enabled, which could reject dead-letter records"
-                .to_owned(),
-        );
+
+    let is_true = |value: &str| value.trim().eq_ignore_ascii_case("true");
+    let validates_schemas = image
+        .configs(TOPIC_CONFIGS, topic)
+        .any(|(name, value)| name.ends_with(".schema.validation") && is_true(value));
+    if validates_schemas {
+        let reason =
+            "the topic has schema validation enabled, which could reject dead-letter records";
+        return Some(reason.to_owned());
     }
-    let allows = "errors.deadletterqueue.group.enable";
-    let is_allowed = image
-        .configs(2, topic)
-        .any(|(name, value)| name == allows && value.trim().eq_ignore_ascii_case("true"));
-    (!is_allowed).then(|| format!("the topic's {allows} config is not set to true"))
+
+    let enable_config = "errors.deadletterqueue.group.enable";
+    let is_enabled = image
+        .configs(TOPIC_CONFIGS, topic)
+        .any(|(name, value)| name == enable_config && is_true(value));
+    if !is_enabled {
+        return Some(format!(
+            "the topic's {enable_config} config is not set to true"
+        ));
+    }
+
+    None
 }
 
 impl PendingDeadLetter {
+    /// Makes one attempt to write the records, or checks whether the previous attempt has been committed.
     fn write(mut self, coordinators: &Arc<Coordinators>) {
         if let Some((partition, awaited)) = self.pending_append.take() {
             return self.await_commit(coordinators, partition, awaited);
         }
+
         let image = coordinators.context.image();
-        let Some(target) = coordinators
-            .share_partitions
-            .settings(&image, &self.share_partition.key.group)
-            .dead_letter_target
-        else {
+        let group = &self.share_partition.key.group;
+        let settings = coordinators.share_partitions.settings(&image, group);
+        let Some(target) = settings.dead_letter_target else {
             return self.abandon(coordinators, "the group no longer has a dead-letter topic");
         };
-        if let Some(reason) =
-            topic_rejection_reason(&coordinators.context.config, &image, &target.topic)
-        {
-            return self.abandon(
-                coordinators,
-                &format!(
-                    "{} cannot be used as a dead-letter topic: {reason}",
-                    target.topic
-                ),
-            );
+
+        let topic = &target.topic;
+        if let Some(reason) = topic_rejection_reason(&coordinators.context.config, &image, topic) {
+            let reason = format!("{topic} cannot be used as a dead-letter topic: {reason}");
+            return self.abandon(coordinators, &reason);
         }
         if let Err(reason) = self.authorize(coordinators, &image, &target) {
             return self.abandon(coordinators, &reason);
         }
-        let Some((index, leader)) = self.destination(&image, &target.topic) else {
+
+        let Some((index, leader)) = self.destination(&image, topic) else {
             return self.retry(coordinators);
         };
         let batch = self.build_batch(coordinators, &image, &target);
         if leader != coordinators.context.node_id {
-            return self.send(coordinators, leader, &target.topic, index, batch);
+            return self.send(coordinators, leader, topic, index, batch);
         }
-        match append(coordinators, &target.topic, index, &batch) {
+
+        match append(coordinators, topic, index, &batch) {
             Ok((partition, Some(awaited))) => self.await_commit(coordinators, partition, awaited),
-            Ok((_, None)) => self.complete(coordinators, true),
+            Ok((_, None)) => self.complete(coordinators),
             Err(error) => self.on_outcome(coordinators, error.code),
         }
     }
@@ -206,20 +263,20 @@ impl PendingDeadLetter {
         coordinators: &Coordinators,
         image: &MetadataImage,
         target: &DeadLetterTarget,
-    ) -> Result<(), String> {
+    ) -> Result<(), NotAuthorized> {
         let Some(author) = DeadLetterAuthor::for_group(image, &self.share_partition.key.group)
         else {
             return Ok(());
         };
         let principal = Principal::parse(&author.principal)
             .ok_or("the principal recorded for the user who configured the group's dead-letter topic is invalid")?;
-        let copied = target
-            .copies_payload
-            .then_some((Operation::Read, &*self.share_partition.partition.tp.topic));
-        for (operation, topic) in [(Operation::Write, &*target.topic)]
-            .into_iter()
-            .chain(copied)
-        {
+
+        let mut required = vec![(Operation::Write, &*target.topic)];
+        if target.copies_payload {
+            required.push((Operation::Read, &*self.share_partition.partition.tp.topic));
+        }
+
+        for (operation, topic) in required {
             let action = Action {
                 principal,
                 host: author.host,
@@ -227,9 +284,10 @@ impl PendingDeadLetter {
                 resource: Resource::topic(topic),
             };
             if !(coordinators.dead_letter_authorizer)(&action) {
-                return Err(format!(
+                let reason = format!(
                     "{principal}, who configured the dead-letter topic, is not authorized to {operation} topic {topic}"
-                ));
+                );
+                return Err(reason.into());
             }
         }
         Ok(())
@@ -238,14 +296,14 @@ impl PendingDeadLetter {
     /// Returns the index and leader of the dead-letter topic partition that the records must be written to.
     fn destination(&self, image: &MetadataImage, topic: &str) -> Option<(i32, NodeId)> {
         let topic = image.topics().by_name(topic)?;
-        let index = self
-            .share_partition
-            .key
-            .partition
-            .checked_rem(i32::try_from(topic.partition_count()).ok()?)?;
+        let partition_count = i32::try_from(topic.partition_count()).ok()?;
+        let source_index = self.share_partition.key.partition;
+
+        let index = source_index.checked_rem(partition_count)?;
         Some((index, topic.partition(index)?.leader))
     }
 
+    /// Sends the batch to the leader of the dead-letter topic partition, which is another broker.
     fn send(
         self,
         coordinators: &Arc<Coordinators>,
@@ -257,6 +315,7 @@ impl PendingDeadLetter {
         let Some(address) = coordinators.context.broker_address(leader) else {
             return self.retry(coordinators);
         };
+
         let partition = PartitionProduceData {
             index,
             records: Records::Bytes(batch.into()),
@@ -269,31 +328,37 @@ impl PendingDeadLetter {
         };
         let request = ProduceRequest {
             acks: -1,
-            timeout_ms: 5_000,
+            timeout_ms: REPLICATION_TIMEOUT_MS,
             topic_data: vec![topic],
             ..Default::default()
         };
+
         let outbound = match PeerRequest::new(&request, PRODUCE_VERSION, PRODUCE_TIMEOUT) {
             Ok(outbound) => outbound,
             Err(error) => return self.abandon(coordinators, &error.to_string()),
         };
-        let sender = Arc::clone(coordinators);
-        let on_response = move |response: Result<network::ResponseBody, network::PeerError>| {
-            match response {
-                Ok(body) => self.on_outcome(&sender, parse_error_code(&body)),
-                Err(error) => {
-                    tracing::warn!(share = %self.share_partition.key, %error, "failed to send dead-letter records");
-                    self.retry(&sender);
-                }
-            }
-        };
-        coordinators
-            .context
-            .peers
-            .share_state
-            .send(&address, outbound, Box::new(on_response));
+
+        let owner = Arc::clone(coordinators);
+        let on_response = Box::new(move |response| self.on_response(&owner, response));
+        let transport = &coordinators.context.peers.share_state;
+        transport.send(&address, outbound, on_response);
     }
 
+    fn on_response(
+        self,
+        coordinators: &Arc<Coordinators>,
+        response: Result<network::ResponseBody, network::PeerError>,
+    ) {
+        match response {
+            Ok(body) => self.on_outcome(coordinators, parse_error_code(&body)),
+            Err(error) => {
+                tracing::warn!(share = %self.share_partition.key, %error, "failed to send dead-letter records");
+                self.retry(coordinators);
+            }
+        }
+    }
+
+    /// Finishes the write if the local append has been committed. Otherwise schedules another check.
     fn await_commit(
         mut self,
         coordinators: &Arc<Coordinators>,
@@ -301,7 +366,7 @@ impl PendingDeadLetter {
         awaited: AwaitedOffset,
     ) {
         match partition.is_committed(awaited) {
-            Ok(true) => self.complete(coordinators, true),
+            Ok(true) => self.complete(coordinators),
             Ok(false) => {
                 self.pending_append = Some((partition, awaited));
                 self.schedule(coordinators, COMMIT_CHECK_MS);
@@ -310,92 +375,95 @@ impl PendingDeadLetter {
         }
     }
 
+    /// Handles the result of a write: finishes, retries, splits a batch that is too large, or drops the records.
     fn on_outcome(self, coordinators: &Arc<Coordinators>, code: ErrorCode) {
-        let DeadLetterRange {
-            first_offset,
-            last_offset,
-            ..
-        } = self.range;
+        let can_split = self.range.first_offset < self.range.last_offset;
+
         match code {
-            ErrorCode::None => self.complete(coordinators, true),
+            ErrorCode::None => self.complete(coordinators),
             ErrorCode::NotLeaderOrFollower
             | ErrorCode::UnknownTopicOrPartition
             | ErrorCode::NotEnoughReplicas
             | ErrorCode::NotEnoughReplicasAfterAppend
             | ErrorCode::KafkaStorageError
             | ErrorCode::RequestTimedOut => self.retry(coordinators),
-            ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge
-                if first_offset < last_offset =>
-            {
-                let middle = first_offset + (last_offset - first_offset) / 2;
-                let halves = [
-                    DeadLetterRange {
-                        last_offset: middle,
-                        ..self.range
-                    },
-                    DeadLetterRange {
-                        first_offset: middle + 1,
-                        ..self.range
-                    },
-                ];
-                coordinators.share_partitions.dead_letter_queue.add(
-                    coordinators,
-                    &self.share_partition,
-                    halves,
-                );
+            ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if can_split => {
+                self.retry_in_halves(coordinators);
             }
-            code => self.abandon(
-                coordinators,
-                &format!(
-                    "the dead-letter topic rejected the records with {}",
-                    code.name()
-                ),
-            ),
+            code => {
+                let name = code.name();
+                let reason = format!("the dead-letter topic rejected the records with {name}");
+                self.abandon(coordinators, &reason);
+            }
         }
     }
 
+    /// Queues each half of the range as a separate write.
+    fn retry_in_halves(self, coordinators: &Coordinators) {
+        let range = &self.range;
+        let middle = range.first_offset + (range.last_offset - range.first_offset) / 2;
+        let halves = [
+            DeadLetterRange {
+                last_offset: middle,
+                ..*range
+            },
+            DeadLetterRange {
+                first_offset: middle + 1,
+                ..*range
+            },
+        ];
+
+        let queue = &coordinators.share_partitions.dead_letter_queue;
+        queue.add(coordinators, &self.share_partition, halves);
+    }
+
+    /// Builds a batch with one dead-letter record for each offset of the range.
     fn build_batch(
         &self,
         coordinators: &Coordinators,
         image: &MetadataImage,
         target: &DeadLetterTarget,
     ) -> Vec<u8> {
-        let (key, dead) = (&self.share_partition.key, &self.range);
-        let mut copied = if target.copies_payload {
+        let key = &self.share_partition.key;
+        let mut payloads = if target.copies_payload {
             self.read_payloads(coordinators)
         } else {
             BTreeMap::new()
         };
-        let source = image.topics().by_id(key.topic).map_or_else(
-            || key.topic.to_string(),
-            |topic_image| topic_image.name().to_string(),
-        );
-        let reason = match dead.is_rejected {
-            true => "Offset rejected by client.",
-            false => "Offset delivery count exceeded the threshold.",
+
+        let source_topic = match image.topics().by_id(key.topic) {
+            Some(topic) => topic.name().to_string(),
+            None => key.topic.to_string(),
         };
-        let (partition, count) = (key.partition.to_string(), dead.count.to_string());
+        let source_partition = key.partition.to_string();
+        let delivery_count = self.range.count.to_string();
+        let reason = if self.range.is_rejected {
+            "Offset rejected by client."
+        } else {
+            "Offset delivery count exceeded the threshold."
+        };
+
         let mut batch = BatchBuilder::new(BatchOptions::default());
-        for offset in dead.first_offset..=dead.last_offset {
-            let at = offset.to_string();
+        for offset in self.range.first_offset..=self.range.last_offset {
+            let source_offset = offset.to_string();
             let headers = [
-                ("__dlq.errors.topic", source.as_str()),
-                ("__dlq.errors.partition", &partition),
-                ("__dlq.errors.offset", &at),
+                ("__dlq.errors.topic", source_topic.as_str()),
+                ("__dlq.errors.partition", &source_partition),
+                ("__dlq.errors.offset", &source_offset),
                 ("__dlq.errors.group", &key.group),
-                ("__dlq.errors.delivery.count", &count),
+                ("__dlq.errors.delivery.count", &delivery_count),
                 ("__dlq.errors.message", reason),
             ];
-            let headers = headers.map(|(key, value)| Header {
-                key,
+            let headers = headers.map(|(name, value)| Header {
+                key: name,
                 value: Some(value.as_bytes()),
             });
-            let (key, value) = copied.remove(&offset).unwrap_or_default();
-            let timestamp = Timestamp(coordinators.context.clock.wall_time().0);
+
+            let payload = payloads.remove(&offset).unwrap_or_default();
             batch.append(&NewRecord {
-                timestamp,
-                key: key.as_deref(),
-                value: value.as_deref(),
+                timestamp: coordinators.context.clock.wall_time(),
+                key: payload.key.as_deref(),
+                value: payload.value.as_deref(),
                 headers: &headers,
             });
         }
@@ -404,62 +472,59 @@ impl PendingDeadLetter {
 
     /// Reads the keys and values of the original records that are still in the log.
     fn read_payloads(&self, coordinators: &Coordinators) -> BTreeMap<i64, DeadLetterPayload> {
-        let (mut copied, mut at, mut scratch) =
-            (BTreeMap::new(), self.range.first_offset, Vec::new());
-        let mut left = coordinators.context.config.request_bytes_max / 2;
-        while at <= self.range.last_offset {
-            let Some(bytes) = self.read_source_batches(at) else {
+        let last_offset = self.range.last_offset;
+        let mut collector = PayloadCollector {
+            offsets: self.range.first_offset..=last_offset,
+            remaining_bytes: coordinators.context.config.request_bytes_max / 2,
+            payloads: BTreeMap::new(),
+            scratch: Vec::new(),
+        };
+
+        let mut offset = self.range.first_offset;
+        while offset <= last_offset {
+            let read_offset = offset;
+            let Some(bytes) = self.read_source_batches(read_offset) else {
                 break;
             };
-            let mut rest = &*bytes;
-            let before = at;
-            while let Ok((batch, after)) = BatchView::parse(rest) {
-                rest = after;
-                at = batch.header.next_offset().0;
-                let Ok(records) = batch.records(&mut scratch, MAX_DEAD_LETTER_BYTES) else {
-                    continue;
-                };
-                for record in records
-                    .filter_map(Result::ok)
-                    .filter(|_| !batch.header.is_control())
-                {
-                    let size = record.key.map_or(0, <[u8]>::len)
-                        + record.value.map_or(0, <[u8]>::len)
-                        + HEADER_BYTES;
-                    if (self.range.first_offset..=self.range.last_offset).contains(&record.offset.0)
-                        && size <= left
-                    {
-                        left -= size;
-                        let to_vec = |bytes: Option<&[u8]>| bytes.map(<[u8]>::to_vec);
-                        copied.insert(record.offset.0, (to_vec(record.key), to_vec(record.value)));
-                    }
-                }
-                if at > self.range.last_offset {
-                    break;
-                }
+
+            let mut unparsed = &*bytes;
+            while offset <= last_offset
+                && let Ok((batch, rest)) = BatchView::parse(unparsed)
+            {
+                collector.add_batch(&batch);
+                offset = batch.header.next_offset().0;
+                unparsed = rest;
             }
-            if at == before {
+
+            if offset == read_offset {
                 break;
             }
         }
-        copied
+
+        collector.payloads
     }
 
+    /// Reads batches of the source partition, starting at offset `from`. Returns `None` if there are none, or on an
+    /// error.
     fn read_source_batches(&self, from: i64) -> Option<Vec<u8>> {
-        let read = self.share_partition.partition.read(&ReadRequest {
+        let request = ReadRequest {
             offset: Offset(from),
-            bytes_max: 1 << 20,
+            bytes_max: READ_BYTES,
             min_one_batch: true,
             isolation: Isolation::ReadUncommitted,
-            current_leader_epoch: LeaderEpoch(-1),
-            last_fetched_epoch: LeaderEpoch(-1),
+            current_leader_epoch: LeaderEpoch::NONE,
+            last_fetched_epoch: LeaderEpoch::NONE,
             follower: None,
             leader_only: true,
-        });
-        let slice = read.ok()?.slice.filter(|slice| slice.len > 0)?;
+        };
+        let slice = self.share_partition.partition.read(&request).ok()?.slice?;
+        if slice.len == 0 {
+            return None;
+        }
+
         let mut bytes = vec![0; slice.len];
-        let got = slice.file.read_at(&mut bytes, slice.position).ok()?;
-        bytes.truncate(got);
+        let read_len = slice.file.read_at(&mut bytes, slice.position).ok()?;
+        bytes.truncate(read_len);
         Some(bytes)
     }
 
@@ -475,14 +540,11 @@ impl PendingDeadLetter {
     }
 
     fn schedule(mut self, coordinators: &Coordinators, delay_ms: i64) {
-        self.next_attempt = coordinators.context.clock.monotonic().plus_millis(delay_ms);
-        let due = self.next_attempt;
-        coordinators
-            .share_partitions
-            .dead_letter_queue
-            .0
-            .lock()
-            .push(self);
+        let due = coordinators.context.clock.monotonic().plus_millis(delay_ms);
+        self.next_attempt = due;
+
+        let DeadLetterWriteQueue(queue) = &coordinators.share_partitions.dead_letter_queue;
+        queue.lock().push(self);
         coordinators.waker.wake_no_later_than(Some(due));
     }
 
@@ -493,34 +555,40 @@ impl PendingDeadLetter {
             ..
         } = self.range;
         tracing::error!(share = %self.share_partition.key, first_offset, last_offset, "dropped dead-letter records: {reason}");
-        self.complete(coordinators, false);
+
+        let metrics = &coordinators.context.metrics.share_groups;
+        metrics.dead_letters_lost.add(self.record_count());
+        self.archive(coordinators);
+    }
+
+    fn complete(self, coordinators: &Arc<Coordinators>) {
+        let metrics = &coordinators.context.metrics.share_groups;
+        metrics.dead_letters_written.add(self.record_count());
+        self.archive(coordinators);
+    }
+
+    fn record_count(&self) -> u64 {
+        self.range.last_offset.abs_diff(self.range.first_offset) + 1
     }
 
     /// Archives the source records in the share partition, whether or not they were successfully written to the
     /// dead-letter topic.
-    fn complete(self, coordinators: &Arc<Coordinators>, is_written: bool) {
-        let metrics = &coordinators.context.metrics.share_groups;
-        let count = if is_written {
-            &metrics.dead_letters_written
-        } else {
-            &metrics.dead_letters_lost
-        };
-        count.add(self.range.last_offset.abs_diff(self.range.first_offset) + 1);
+    fn archive(self, coordinators: &Arc<Coordinators>) {
+        let share_partition = &self.share_partition;
+        let archived = share_partition.with_state(coordinators, |share| {
+            let wakes_waiters = true;
+            (share.archive_dead_letters(&self.range), wakes_waiters)
+        });
+
         // Ignore the error if this node no longer leads the partition. The new leader writes the dead-letter records
         // again.
-        let buried = self.share_partition.with_state(coordinators, |share| {
-            (share.archive_dead_letters(&self.range), true)
-        });
-        if let Some(write) = buried.ok().flatten().flatten() {
-            persister::send_update_detached(
-                coordinators,
-                &self.share_partition.key,
-                self.share_partition.build_state_update(&write),
-            );
+        if let Ok(Some(Some(write))) = archived {
+            let update = share_partition.build_state_update(&write);
+            persister::send_update_detached(coordinators, &share_partition.key, update);
         }
-        coordinators
-            .share_partitions
-            .evict_if_unused(coordinators, &self.share_partition);
+
+        let manager = &coordinators.share_partitions;
+        manager.evict_if_unused(coordinators, share_partition);
     }
 }
 
@@ -535,10 +603,12 @@ fn append(
     let partition = coordinators
         .replica_manager
         .partition_by_name(topic, index)?;
+
     let policy = partition.produce_policy(coordinators.context.clock.wall_time());
     let mut scratch = CompressionScratch::default();
     let batch = record::validate(batch, &policy, &mut scratch);
     let batch = batch.map_err(|rejection| ApiError::new(rejection.code, rejection.message))?;
+
     let written = partition.append_and_commit(&batch, policy.now)?;
     Ok((partition, written.required_offset))
 }
@@ -547,13 +617,15 @@ fn parse_error_code(body: &[u8]) -> ErrorCode {
     let Ok(response) = ProduceResponse::decode(&mut Reader::new(body), PRODUCE_VERSION) else {
         return ErrorCode::UnknownServerError;
     };
-    let mut codes = response
-        .responses
-        .iter()
-        .flat_map(|topic| &topic.partition_responses)
-        .map(|one| one.error_code);
-    let failed = codes.find(|code| *code != 0);
-    failed.map_or(ErrorCode::None, |code| {
-        ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)
-    })
+
+    for topic in &response.responses {
+        for partition in &topic.partition_responses {
+            let code =
+                ErrorCode::from_code(partition.error_code).unwrap_or(ErrorCode::UnknownServerError);
+            if code != ErrorCode::None {
+                return code;
+            }
+        }
+    }
+    ErrorCode::None
 }

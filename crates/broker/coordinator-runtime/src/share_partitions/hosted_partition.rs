@@ -2,8 +2,9 @@
 
 use super::persister;
 use super::persister::ShareStateRequest;
-use super::settings::ShareAutoOffsetReset;
+use super::settings::{ShareAutoOffsetReset, ShareGroupSettings};
 use crate::Coordinators;
+use crate::deadline::AtomicDeadline;
 use parking_lot::Mutex;
 use partition::partition::{Partition, WakeupSignal};
 use share_coordinator::coordinator::{Reply, UNINITIALIZED_START_OFFSET};
@@ -11,7 +12,6 @@ use share_coordinator::{
     LeaderEpochStarts, SharePartition, SharePartitionKey, StateUpdate, StateWrite,
 };
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use types::{ApiError, ErrorCode, LeaderEpoch, MonotonicTime, Timestamp};
 
 enum LoadState {
@@ -31,9 +31,9 @@ struct LockedSharePartitionState {
 
 impl LockedSharePartitionState {
     fn wake_waiters(&mut self) {
-        self.waiters
-            .drain(..)
-            .for_each(|signal| signal.notify_one());
+        for signal in self.waiters.drain(..) {
+            signal.notify_one();
+        }
     }
 }
 
@@ -46,8 +46,8 @@ pub struct HostedSharePartition {
     /// The leader epoch in which this node leads the partition.
     pub epoch: LeaderEpoch,
     state: Mutex<LockedSharePartitionState>,
-    /// The earliest time a lock may expire; `u64::MAX` if there is none.
-    deadline: AtomicU64,
+    /// The earliest time a lock may expire.
+    deadline: AtomicDeadline,
 }
 
 impl HostedSharePartition {
@@ -66,7 +66,7 @@ impl HostedSharePartition {
             partition,
             epoch,
             state: Mutex::new(state),
-            deadline: AtomicU64::new(u64::MAX),
+            deadline: AtomicDeadline::new(None),
         }
     }
 
@@ -81,13 +81,29 @@ impl HostedSharePartition {
 
     /// Returns the earliest time a lock may expire.
     pub(super) fn next_lock_expiry(&self) -> Option<MonotonicTime> {
-        Some(MonotonicTime(self.deadline.load(Ordering::Acquire))).filter(|at| at.0 != u64::MAX)
+        self.deadline.get()
+    }
+
+    pub(super) fn may_have_expired_locks(&self, now: MonotonicTime) -> bool {
+        self.deadline.is_due(now)
+    }
+
+    /// Returns the group's effective settings according to the published metadata.
+    pub(super) fn settings(&self, coordinators: &Coordinators) -> ShareGroupSettings {
+        let image = coordinators.context.image();
+        coordinators
+            .share_partitions
+            .settings(&image, &self.key.group)
     }
 
     /// Registers `signal` to be notified once, the next time that acquired records are released.
     pub fn watch(&self, signal: &Arc<WakeupSignal>) {
         let mut state = self.state.lock();
-        if !state.waiters.iter().any(|known| Arc::ptr_eq(known, signal)) {
+        if !state
+            .waiters
+            .iter()
+            .any(|waiter| Arc::ptr_eq(waiter, signal))
+        {
             state.waiters.push(Arc::clone(signal));
         }
     }
@@ -97,7 +113,7 @@ impl HostedSharePartition {
         self.state
             .lock()
             .waiters
-            .retain(|known| !Arc::ptr_eq(known, signal));
+            .retain(|waiter| !Arc::ptr_eq(waiter, signal));
     }
 
     /// Runs `change` on the share partition. Returns `None` while it is loading. If `change` reports that more records
@@ -116,14 +132,16 @@ impl HostedSharePartition {
             LoadState::Open(share) => share,
             LoadState::Closed(reason) => return Err(reason.clone()),
         };
-        let (result, is_free) = change(share);
+
+        let (result, has_acquirable_records) = change(share);
+
         let deadline = share.next_deadline();
-        self.deadline
-            .store(deadline.map_or(u64::MAX, |at| at.0), Ordering::Release);
-        if is_free {
+        self.deadline.set(deadline);
+        if has_acquirable_records {
             state.wake_waiters();
         }
         drop(state);
+
         coordinators.waker.wake_no_later_than(deadline);
         Ok(Some(result))
     }
@@ -131,7 +149,8 @@ impl HostedSharePartition {
     fn open(&self, state_epoch: i32, share: SharePartition) {
         let mut state = self.state.lock();
         if matches!(state.state, LoadState::Loading) {
-            (state.state, state.state_epoch) = (LoadState::Open(Box::new(share)), state_epoch);
+            state.state = LoadState::Open(Box::new(share));
+            state.state_epoch = state_epoch;
         }
         state.wake_waiters();
     }
@@ -139,7 +158,7 @@ impl HostedSharePartition {
     pub(super) fn close(&self, reason: &ApiError) {
         let mut state = self.state.lock();
         state.state = LoadState::Closed(reason.clone());
-        self.deadline.store(u64::MAX, Ordering::Release);
+        self.deadline.set(None);
         state.wake_waiters();
     }
 
@@ -155,10 +174,7 @@ impl HostedSharePartition {
 
     /// Releases the records acquired by a member that has left.
     pub(super) fn release_member(self: &Arc<Self>, coordinators: &Arc<Coordinators>, member: &str) {
-        let limits = coordinators
-            .share_partitions
-            .settings(&coordinators.context.image(), &self.key.group)
-            .limits;
+        let limits = self.settings(coordinators).limits;
         self.release_records(coordinators, |share| {
             share.release_member_records(&limits, member)
         });
@@ -170,24 +186,21 @@ impl HostedSharePartition {
         coordinators: &Arc<Coordinators>,
         now: MonotonicTime,
     ) {
-        let limits = coordinators
-            .share_partitions
-            .settings(&coordinators.context.image(), &self.key.group)
-            .limits;
-        if let Some(write) = self.release_records(coordinators, |share| {
+        let limits = self.settings(coordinators).limits;
+        let released = self.release_records(coordinators, |share| {
             share.release_expired_locks(now, &limits)
-        }) {
-            let records = write
-                .batches
-                .iter()
-                .map(|batch| batch.last_offset.abs_diff(batch.first_offset) + 1);
-            coordinators
-                .context
-                .metrics
-                .share_groups
-                .expired_locks
-                .add(records.sum());
-        }
+        });
+        let Some(write) = released else {
+            return;
+        };
+
+        let record_count = write
+            .batches
+            .iter()
+            .map(|batch| batch.last_offset.abs_diff(batch.first_offset) + 1)
+            .sum();
+        let metrics = &coordinators.context.metrics.share_groups;
+        metrics.expired_locks.add(record_count);
     }
 
     /// Makes acquired records available for delivery again. The release takes effect immediately, whether or not the
@@ -199,16 +212,17 @@ impl HostedSharePartition {
     ) -> Option<StateWrite> {
         let released = self.with_state(coordinators, |share| {
             let write = change(share);
-            let is_free = write.is_some();
-            (write, is_free)
+            let has_released = write.is_some();
+            (write, has_released)
         });
-        let write = released.ok().flatten().flatten()?;
+        // Nothing was released if the share partition is closed or still loading.
+        let Ok(Some(Some(write))) = released else {
+            return None;
+        };
+
         persister::send_update_detached(coordinators, &self.key, self.build_state_update(&write));
-        coordinators.share_partitions.dead_letter_queue.add(
-            coordinators,
-            self,
-            write.dead_letters.iter().copied(),
-        );
+        let queue = &coordinators.share_partitions.dead_letter_queue;
+        queue.add(coordinators, self, write.dead_letters.iter().copied());
         Some(write)
     }
 }
@@ -218,81 +232,84 @@ pub(super) async fn load_share_partition(
     coordinators: Arc<Coordinators>,
     share_partition: Arc<HostedSharePartition>,
 ) {
-    match read_persisted_state(&coordinators, &share_partition).await {
-        Ok((state_epoch, share)) => {
-            let limits = coordinators
-                .share_partitions
-                .settings(&coordinators.context.image(), &share_partition.key.group)
-                .limits;
-            // Write the pending dead-letter records again, because the previous leader may not have written them.
-            let dying = share.pending_dead_letters(&limits);
-            share_partition.open(state_epoch, share);
-            coordinators.share_partitions.dead_letter_queue.add(
-                &coordinators,
-                &share_partition,
-                dying,
-            );
-        }
+    let manager = &coordinators.share_partitions;
+    let (state_epoch, share) = match read_persisted_state(&coordinators, &share_partition).await {
+        Ok(loaded) => loaded,
         Err(error) => {
             tracing::warn!(share = %share_partition.key, %error, "failed to load share partition state");
-            coordinators
-                .share_partitions
-                .evict(&share_partition, &to_client_error(error));
+            manager.evict(&share_partition, &to_client_error(error));
+            return;
         }
-    }
+    };
+
+    let limits = share_partition.settings(&coordinators).limits;
+    let dead_letters = share.pending_dead_letters(&limits);
+    share_partition.open(state_epoch, share);
+
+    // Write the pending dead-letter records again, because the previous leader may not have written them.
+    let queue = &manager.dead_letter_queue;
+    queue.add(&coordinators, &share_partition, dead_letters);
 }
 
+/// Returns the state epoch and the state that the share coordinator has stored. Chooses a start offset if it has none.
 async fn read_persisted_state(
     coordinators: &Arc<Coordinators>,
     share_partition: &HostedSharePartition,
 ) -> Result<(i32, SharePartition), ApiError> {
+    let HostedSharePartition {
+        key,
+        partition,
+        epoch,
+        ..
+    } = share_partition;
+
     // The epoch history is incomplete while the log waits to be restored from tiered storage.
-    share_partition
-        .partition
-        .check_epoch(share_partition.epoch)?;
-    let epochs = LeaderEpochStarts::new(share_partition.partition.epoch_history().0.entries());
+    partition.check_epoch(*epoch)?;
     let request = ShareStateRequest::Read {
-        leader_epoch: share_partition.epoch.0,
-        epochs,
+        leader_epoch: epoch.0,
+        epochs: LeaderEpochStarts::new(partition.epoch_history().0.entries()),
     };
+
+    let reply = persister::send_with_retry(coordinators, key, &request).await?;
     let Reply::Read {
         state_epoch,
-        start,
+        mut start,
         batches,
-    } = persister::send_with_retry(coordinators, &share_partition.key, &request).await?
+    } = reply
     else {
         return Err(persister::unexpected_reply_error());
     };
-    let start = if start == UNINITIALIZED_START_OFFSET {
-        // Persist the initial start offset immediately. Otherwise members that reconnect later or fetch from a new
-        // leader would start at the new log end and skip the records in between. Kafka persists it only with the first
-        // acknowledgement.
-        let start = initial_start_offset(coordinators, share_partition)?;
-        let written = StateUpdate {
-            state_epoch,
-            leader_epoch: share_partition.epoch.0,
-            start,
-            complete_count: 0,
-            batches: Vec::new(),
-        };
-        persister::send_with_retry(
-            coordinators,
-            &share_partition.key,
-            &ShareStateRequest::Write(written),
-        )
-        .await?;
-        start
-    } else {
-        start
-    };
+    if start == UNINITIALIZED_START_OFFSET {
+        start = initialize_start_offset(coordinators, share_partition, state_epoch).await?;
+    }
+
     let share = SharePartition::new(start, &batches).map_err(|reason| {
-        let reason = format!(
-            "the share coordinator's state for {} is inconsistent: {reason}",
-            share_partition.key
-        );
+        let reason = format!("the share coordinator's state for {key} is inconsistent: {reason}");
         ApiError::new(ErrorCode::UnknownServerError, reason)
     })?;
     Ok((state_epoch, share))
+}
+
+/// Chooses the start offset of a group that has not consumed anything, and persists it immediately. Otherwise members
+/// that reconnect later or fetch from a new leader would start at the new log end and skip the records in between.
+/// Kafka persists it only with the first acknowledgement.
+async fn initialize_start_offset(
+    coordinators: &Arc<Coordinators>,
+    share_partition: &HostedSharePartition,
+    state_epoch: i32,
+) -> Result<i64, ApiError> {
+    let start = initial_start_offset(coordinators, share_partition)?;
+
+    let request = ShareStateRequest::Write(StateUpdate {
+        state_epoch,
+        leader_epoch: share_partition.epoch.0,
+        start,
+        complete_count: 0,
+        batches: Vec::new(),
+    });
+    persister::send_with_retry(coordinators, &share_partition.key, &request).await?;
+
+    Ok(start)
 }
 
 /// Returns the start offset for a group that has not consumed anything (`share.auto.offset.reset`).
@@ -300,39 +317,25 @@ fn initial_start_offset(
     coordinators: &Coordinators,
     share_partition: &HostedSharePartition,
 ) -> Result<i64, ApiError> {
-    let settings = coordinators
-        .share_partitions
-        .settings(&coordinators.context.image(), &share_partition.key.group);
-    let latest = || {
-        share_partition
-            .partition
-            .latest_offset(share_partition.epoch, settings.isolation)
-            .map(|found| found.offset)
-    };
-    match settings.reset {
-        ShareAutoOffsetReset::Latest => latest(),
-        ShareAutoOffsetReset::Earliest => share_partition
-            .partition
-            .earliest_offset(share_partition.epoch)
-            .map(|found| found.offset),
-        ShareAutoOffsetReset::ByDuration(ms) => {
-            let since = Timestamp(
-                coordinators
-                    .context
-                    .clock
-                    .wall_time()
-                    .0
-                    .saturating_sub(ms)
-                    .max(0),
-            );
-            let found = share_partition.partition.offset_for_timestamp(
-                since,
-                share_partition.epoch,
-                settings.isolation,
-            )?;
-            found.map_or_else(latest, |found| Ok(found.offset))
+    let settings = share_partition.settings(coordinators);
+    let partition = &share_partition.partition;
+    let epoch = share_partition.epoch;
+
+    let position = match settings.reset {
+        ShareAutoOffsetReset::Latest => partition.latest_offset(epoch, settings.isolation)?,
+        ShareAutoOffsetReset::Earliest => partition.earliest_offset(epoch)?,
+        ShareAutoOffsetReset::ByDuration(duration_ms) => {
+            let now = coordinators.context.clock.wall_time();
+            let since = Timestamp(now.0.saturating_sub(duration_ms).max(0));
+
+            match partition.offset_for_timestamp(since, epoch, settings.isolation)? {
+                Some(position) => position,
+                None => partition.latest_offset(epoch, settings.isolation)?,
+            }
         }
-    }
+    };
+
+    Ok(position.offset)
 }
 
 /// Persists a member's acknowledgements and applies the outcome to the share partition.
@@ -344,42 +347,39 @@ pub async fn persist(
     share_partition: &Arc<HostedSharePartition>,
     write: StateWrite,
 ) -> Result<(), ApiError> {
-    let written = persister::send_with_retry(
-        coordinators,
-        &share_partition.key,
-        &ShareStateRequest::Write(share_partition.build_state_update(&write)),
-    )
-    .await;
-    let settings = coordinators
-        .share_partitions
-        .settings(&coordinators.context.image(), &share_partition.key.group);
+    let request = ShareStateRequest::Write(share_partition.build_state_update(&write));
+    let result = persister::send_with_retry(coordinators, &share_partition.key, &request).await;
+
+    let settings = share_partition.settings(coordinators);
     let now = coordinators.context.clock.monotonic();
     // Ignore the error if the share partition was closed during the write, because there is then nothing to update.
     //
     // If records are delivered in key order, always wake the waiting fetches: finishing a record unblocks the next
     // record with the same key.
     let _closed = share_partition.with_state(coordinators, |share| {
-        let is_free = share.complete_write(now, &settings.limits, &write, written.is_ok());
-        ((), is_free || settings.preserves_key_order)
+        let has_acquirable_records =
+            share.complete_write(now, &settings.limits, &write, result.is_ok());
+        ((), has_acquirable_records || settings.preserves_key_order)
     });
-    if written.is_ok() {
-        coordinators.share_partitions.dead_letter_queue.add(
-            coordinators,
-            share_partition,
-            write.dead_letters.iter().copied(),
-        );
-    }
-    written.map(drop).map_err(|error| {
-        let code = error.code;
-        let error = to_client_error(error);
-        if matches!(
-            code,
+
+    let manager = &coordinators.share_partitions;
+    if let Err(error) = result {
+        let is_outdated = matches!(
+            error.code,
             ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch | ErrorCode::GroupIdNotFound
-        ) {
-            coordinators.share_partitions.evict(share_partition, &error);
+        );
+        let error = to_client_error(error);
+        if is_outdated {
+            manager.evict(share_partition, &error);
         }
-        error
-    })
+        return Err(error);
+    }
+
+    let dead_letters = write.dead_letters.iter().copied();
+    manager
+        .dead_letter_queue
+        .add(coordinators, share_partition, dead_letters);
+    Ok(())
 }
 
 /// Maps a share coordinator error to the error sent to clients. Follows Kafka, but also reports a network error as

@@ -2,12 +2,15 @@
 
 use crate::Coordinators;
 use crate::coordinators::{CoordinatorStateMachine, ReplyReceiver, ShareCoordinator};
-use network::{PeerAddress, PeerError, PeerRequest};
+use network::{PeerAddress, PeerError, PeerRequest, PeerTransport};
 use protocol::custom_tagged_fields::{
     KEEP_SHARE_STATE_TAG, LEADER_EPOCH_HISTORY_TAG, SHARE_PROGRESS_TAG,
 };
 use protocol::messages as m;
+use protocol::messages::delete_share_group_state_request::DeleteShareGroupStateRequest;
 use protocol::messages::initialize_share_group_state_request::InitializeShareGroupStateRequest;
+use protocol::messages::read_share_group_state_request::ReadShareGroupStateRequest;
+use protocol::messages::read_share_group_state_summary_request::ReadShareGroupStateSummaryRequest;
 use protocol::messages::write_share_group_state_request::WriteShareGroupStateRequest;
 use protocol::wire::UnknownTags;
 use share_coordinator::coordinator::{InitialState, Reply};
@@ -67,12 +70,15 @@ pub async fn send_with_retry(
     loop {
         let result = send_once(coordinators, key, op).await;
         tracing::debug!(share = %key, request = ?op, ?result, "share coordinator request completed");
-        let is_moving = |error: &ApiError| crate::coordinators::is_transient_error(error.code);
-        if !result.as_ref().err().is_some_and(is_moving)
-            || Instant::now() + RETRY_BACKOFF >= deadline
-        {
+
+        let is_transient = match &result {
+            Ok(_) => false,
+            Err(error) => crate::coordinators::is_transient_error(error.code),
+        };
+        if !is_transient || Instant::now() + RETRY_BACKOFF >= deadline {
             return result;
         }
+
         tokio::time::sleep(RETRY_BACKOFF).await;
     }
 }
@@ -93,12 +99,16 @@ async fn send_once(
     key: &SharePartitionKey,
     op: &ShareStateRequest,
 ) -> Result<Reply, ApiError> {
-    match remote_coordinator_address(coordinators, key)? {
-        Some(address) => send_remote(coordinators, &address, key, op).await,
-        None => submit_local(coordinators, key, op)?
-            .await
-            .map_err(|_| not_coordinator_error())?,
+    if let Some(address) = remote_coordinator_address(coordinators, key)? {
+        let coordinator = RemoteCoordinator {
+            transport: &coordinators.context.peers.share_state,
+            address,
+        };
+        return coordinator.send(key, op).await;
     }
+
+    let reply = submit_local(coordinators, key, op)?;
+    reply.await.map_err(|_| not_coordinator_error())?
 }
 
 /// Returns the error for a coordinator that has moved before it responded.
@@ -125,22 +135,21 @@ fn remote_coordinator_address(
 ) -> Result<Option<PeerAddress>, ApiError> {
     let image = coordinators.context.image();
     let index = ShareCoordinator::partition_for(&image, &key.to_string())?;
-    let partition = image
-        .topics()
-        .by_name(ShareStates::TOPIC)
-        .and_then(|topic| topic.partition(index));
-    let leader = partition.map_or(NodeId::NONE, |partition| partition.leader);
+
+    let topic = image.topics().by_name(ShareStates::TOPIC);
+    let leader = match topic.and_then(|topic| topic.partition(index)) {
+        Some(partition) => partition.leader,
+        None => NodeId::NONE,
+    };
     if leader == coordinators.context.node_id {
         return Ok(None);
     }
-    coordinators
-        .context
-        .broker_address(leader)
-        .map(Some)
-        .ok_or_else(|| {
-            let reason = format!("{}-{index} has no reachable leader", ShareStates::TOPIC);
-            ApiError::new(ErrorCode::CoordinatorNotAvailable, reason)
-        })
+
+    let Some(address) = coordinators.context.broker_address(leader) else {
+        let reason = format!("{}-{index} has no reachable leader", ShareStates::TOPIC);
+        return Err(ApiError::new(ErrorCode::CoordinatorNotAvailable, reason));
+    };
+    Ok(Some(address))
 }
 
 /// Submits a request to the share coordinator shard on this node.
@@ -153,26 +162,26 @@ pub fn submit_local(
     op: &ShareStateRequest,
 ) -> Result<ReplyReceiver<ShareStates>, ApiError> {
     let index = ShareCoordinator::partition_for(&coordinators.context.image(), &key.to_string())?;
-    coordinators
-        .share_states
-        .submit(index, |states, now, ticket, effects| match op {
-            ShareStateRequest::Initialize(initial) => {
-                states.initialize(now, ticket, key, *initial, effects)
+    let coordinator = &coordinators.share_states;
+
+    coordinator.submit(index, |states, now, request_id, effects| match op {
+        ShareStateRequest::Initialize(initial) => {
+            states.initialize(now, request_id, key, *initial, effects)
+        }
+        ShareStateRequest::Read {
+            leader_epoch,
+            epochs,
+        } => {
+            let rewind = states.read(now, request_id, key, *leader_epoch, epochs, effects);
+            if let Some(rewind) = rewind {
+                report_rewind(coordinators, key, rewind);
             }
-            ShareStateRequest::Read {
-                leader_epoch,
-                epochs,
-            } => {
-                if let Some(rewind) = states.read(now, ticket, key, *leader_epoch, epochs, effects)
-                {
-                    report_rewind(coordinators, key, rewind);
-                }
-            }
-            ShareStateRequest::Write(written) => states.write(now, ticket, key, written, effects),
-            ShareStateRequest::Summary => states.read_summary(ticket, key, effects),
-            ShareStateRequest::Progress => states.read_progress(ticket, key, effects),
-            ShareStateRequest::Delete => states.delete(ticket, key, effects),
-        })
+        }
+        ShareStateRequest::Write(update) => states.write(now, request_id, key, update, effects),
+        ShareStateRequest::Summary => states.read_summary(request_id, key, effects),
+        ShareStateRequest::Progress => states.read_progress(request_id, key, effects),
+        ShareStateRequest::Delete => states.delete(request_id, key, effects),
+    })
 }
 
 fn report_rewind(coordinators: &Coordinators, key: &SharePartitionKey, rewind: ShareRewind) {
@@ -192,37 +201,34 @@ fn report_rewind(coordinators: &Coordinators, key: &SharePartitionKey, rewind: S
 pub fn send_update_detached(
     coordinators: &Arc<Coordinators>,
     key: &SharePartitionKey,
-    written: StateUpdate,
+    update: StateUpdate,
 ) {
-    let lost = |reason: &dyn std::fmt::Display| log_lost_update(key, reason);
-    match remote_coordinator_address(coordinators, key) {
-        Ok(None) => match submit_local(coordinators, key, &ShareStateRequest::Write(written)) {
-            Ok(reply) => drop(reply),
-            Err(api_error) => lost(&api_error),
-        },
-        Ok(Some(address)) => match PeerRequest::new(
-            &write_request(key, &written),
-            WRITE_VERSION,
-            REQUEST_TIMEOUT,
-        ) {
-            Ok(request) => {
-                let key = key.clone();
-                let on_response: network::ResponseCallback = Box::new(move |outcome| {
-                    outcome
-                        .err()
-                        .iter()
-                        .for_each(|error| log_lost_update(&key, error))
-                });
-                coordinators
-                    .context
-                    .peers
-                    .share_state
-                    .send(&address, request, on_response);
-            }
-            Err(error) => lost(&error),
-        },
-        Err(api_error) => lost(&api_error),
-    }
+    let remote_address = match remote_coordinator_address(coordinators, key) {
+        Ok(address) => address,
+        Err(error) => return log_lost_update(key, &error),
+    };
+
+    let Some(address) = remote_address else {
+        if let Err(error) = submit_local(coordinators, key, &ShareStateRequest::Write(update)) {
+            log_lost_update(key, &error);
+        }
+        return;
+    };
+
+    let request = write_request(key, &update);
+    let outbound = match PeerRequest::new(&request, WRITE_VERSION, REQUEST_TIMEOUT) {
+        Ok(outbound) => outbound,
+        Err(error) => return log_lost_update(key, &error),
+    };
+
+    let key = key.clone();
+    let on_response: network::ResponseCallback = Box::new(move |outcome| {
+        if let Err(error) = outcome {
+            log_lost_update(&key, &error);
+        }
+    });
+    let transport = &coordinators.context.peers.share_state;
+    transport.send(&address, outbound, on_response);
 }
 
 fn log_lost_update(key: &SharePartitionKey, reason: &dyn std::fmt::Display) {
@@ -244,6 +250,7 @@ fn initialize_request<'a>(
     initial: &InitialState,
 ) -> InitializeShareGroupStateRequest<'a> {
     use m::initialize_share_group_state_request::{InitializeStateData, PartitionData};
+
     let mut partition = PartitionData {
         partition: key.partition,
         state_epoch: initial.state_epoch,
@@ -255,6 +262,7 @@ fn initialize_request<'a>(
             .unknown_tags
             .push(KEEP_SHARE_STATE_TAG, Vec::new());
     }
+
     InitializeShareGroupStateRequest {
         group_id: Cow::Borrowed(&key.group),
         topics: vec![InitializeStateData {
@@ -268,10 +276,11 @@ fn initialize_request<'a>(
 
 fn write_request<'a>(
     key: &'a SharePartitionKey,
-    written: &StateUpdate,
+    update: &StateUpdate,
 ) -> WriteShareGroupStateRequest<'a> {
     use m::write_share_group_state_request::{PartitionData, StateBatch, WriteStateData};
-    let batches = written.batches.iter().map(|batch| StateBatch {
+
+    let batches = update.batches.iter().map(|batch| StateBatch {
         first_offset: batch.first_offset,
         last_offset: batch.last_offset,
         delivery_state: batch.state,
@@ -280,13 +289,14 @@ fn write_request<'a>(
     });
     let partition = PartitionData {
         partition: key.partition,
-        state_epoch: written.state_epoch,
-        leader_epoch: written.leader_epoch,
-        start_offset: written.start,
-        delivery_complete_count: written.complete_count,
+        state_epoch: update.state_epoch,
+        leader_epoch: update.leader_epoch,
+        start_offset: update.start,
+        delivery_complete_count: update.complete_count,
         state_batches: batches.collect(),
         ..PartitionData::default()
     };
+
     WriteShareGroupStateRequest {
         group_id: Cow::Borrowed(&key.group),
         topics: vec![WriteStateData {
@@ -298,137 +308,196 @@ fn write_request<'a>(
     }
 }
 
-async fn send_remote(
-    coordinators: &Coordinators,
-    to: &PeerAddress,
+fn read_request<'a>(
+    key: &'a SharePartitionKey,
+    leader_epoch: i32,
+    epochs: &LeaderEpochStarts,
+) -> ReadShareGroupStateRequest<'a> {
+    use m::read_share_group_state_request::{PartitionData, ReadStateData};
+
+    let partition = PartitionData {
+        partition: key.partition,
+        leader_epoch,
+        unknown_tags: UnknownTags::single(LEADER_EPOCH_HISTORY_TAG, epochs.to_bytes()),
+    };
+
+    ReadShareGroupStateRequest {
+        group_id: Cow::Borrowed(&key.group),
+        topics: vec![ReadStateData {
+            topic_id: key.topic,
+            partitions: vec![partition],
+            ..Default::default()
+        }],
+        ..Default::default()
+    }
+}
+
+/// Builds a summary request whose partition has the tagged fields `unknown_tags`.
+fn summary_request(
     key: &SharePartitionKey,
-    op: &ShareStateRequest,
-) -> Result<Reply, ApiError> {
-    let (peers, group_id, topic_id) = (
-        &coordinators.context.peers.share_state,
-        Cow::Borrowed(&*key.group),
-        key.topic,
-    );
-    let network_error =
-        |error: PeerError| ApiError::new(ErrorCode::NetworkException, error.to_string());
-    match op {
-        ShareStateRequest::Initialize(initial) => {
-            let request = initialize_request(key, initial);
-            let result = peers.send_request(
-                to,
-                &request,
-                SHARE_STATE_API_VERSION,
-                REQUEST_TIMEOUT,
-                |result| {
-                    let one = first_partition(&result.results, |topic| &topic.partitions)?;
-                    check_error_code(one.error_code, one.error_message.as_deref())
-                        .map(|()| Reply::Done)
-                },
-            );
-            result.await.map_err(network_error)?
-        }
-        ShareStateRequest::Read {
-            leader_epoch,
-            epochs,
-        } => {
-            use m::read_share_group_state_request as r;
-            let (partition, leader_epoch) = (key.partition, *leader_epoch);
-            let unknown_tags = UnknownTags::single(LEADER_EPOCH_HISTORY_TAG, epochs.to_bytes());
-            let partition = r::PartitionData {
-                partition,
-                leader_epoch,
-                unknown_tags,
-            };
-            let topic = r::ReadStateData {
-                topic_id,
-                partitions: vec![partition],
-                ..Default::default()
-            };
-            let request = r::ReadShareGroupStateRequest {
-                group_id,
-                topics: vec![topic],
-                ..Default::default()
-            };
-            let result = peers.send_request(
-                to,
-                &request,
-                SHARE_STATE_API_VERSION,
-                REQUEST_TIMEOUT,
-                |result| {
-                    let one = first_partition(&result.results, |topic| &topic.partitions)?;
-                    check_error_code(one.error_code, one.error_message.as_deref())?;
-                    Ok(to_state_reply(one))
-                },
-            );
-            result.await.map_err(network_error)?
-        }
-        ShareStateRequest::Write(written) => {
-            let request = write_request(key, written);
-            let result =
-                peers.send_request(to, &request, WRITE_VERSION, REQUEST_TIMEOUT, |result| {
-                    let one = first_partition(&result.results, |topic| &topic.partitions)?;
-                    check_error_code(one.error_code, one.error_message.as_deref())
-                        .map(|()| Reply::Done)
-                });
-            result.await.map_err(network_error)?
-        }
-        ShareStateRequest::Summary | ShareStateRequest::Progress => {
-            use m::read_share_group_state_summary_request as r;
-            let mut partition = r::PartitionData {
-                partition: key.partition,
-                ..r::PartitionData::default()
-            };
-            if matches!(op, ShareStateRequest::Progress) {
-                partition.unknown_tags.push(SHARE_PROGRESS_TAG, Vec::new());
+    unknown_tags: UnknownTags,
+) -> ReadShareGroupStateSummaryRequest<'_> {
+    use m::read_share_group_state_summary_request::{PartitionData, ReadStateSummaryData};
+
+    let partition = PartitionData {
+        partition: key.partition,
+        unknown_tags,
+        ..PartitionData::default()
+    };
+
+    ReadShareGroupStateSummaryRequest {
+        group_id: Cow::Borrowed(&key.group),
+        topics: vec![ReadStateSummaryData {
+            topic_id: key.topic,
+            partitions: vec![partition],
+            ..Default::default()
+        }],
+        ..Default::default()
+    }
+}
+
+fn delete_request(key: &SharePartitionKey) -> DeleteShareGroupStateRequest<'_> {
+    use m::delete_share_group_state_request::{DeleteStateData, PartitionData};
+
+    let partition = PartitionData {
+        partition: key.partition,
+        ..PartitionData::default()
+    };
+
+    DeleteShareGroupStateRequest {
+        group_id: Cow::Borrowed(&key.group),
+        topics: vec![DeleteStateData {
+            topic_id: key.topic,
+            partitions: vec![partition],
+            ..Default::default()
+        }],
+        ..Default::default()
+    }
+}
+
+/// A share coordinator on another node.
+struct RemoteCoordinator<'a> {
+    transport: &'a Arc<dyn PeerTransport>,
+    address: PeerAddress,
+}
+
+impl RemoteCoordinator<'_> {
+    /// Sends one request, and converts the response to the reply that a local coordinator would give.
+    async fn send(
+        &self,
+        key: &SharePartitionKey,
+        op: &ShareStateRequest,
+    ) -> Result<Reply, ApiError> {
+        match op {
+            ShareStateRequest::Initialize(initial) => {
+                self.initialize(&initialize_request(key, initial)).await
             }
-            let topic = r::ReadStateSummaryData {
-                topic_id,
-                partitions: vec![partition],
-                ..Default::default()
-            };
-            let request = r::ReadShareGroupStateSummaryRequest {
-                group_id,
-                topics: vec![topic],
-                ..Default::default()
-            };
-            let result =
-                peers.send_request(to, &request, SUMMARY_VERSION, REQUEST_TIMEOUT, |result| {
-                    let one = first_partition(&result.results, |topic| &topic.partitions)?;
-                    check_error_code(one.error_code, one.error_message.as_deref())?;
-                    Ok(to_summary_reply(one))
-                });
-            result.await.map_err(network_error)?
-        }
-        ShareStateRequest::Delete => {
-            use m::delete_share_group_state_request as r;
-            let partition = r::PartitionData {
-                partition: key.partition,
-                ..r::PartitionData::default()
-            };
-            let topic = r::DeleteStateData {
-                topic_id,
-                partitions: vec![partition],
-                ..Default::default()
-            };
-            let request = r::DeleteShareGroupStateRequest {
-                group_id,
-                topics: vec![topic],
-                ..Default::default()
-            };
-            let result = peers.send_request(
-                to,
-                &request,
-                SHARE_STATE_API_VERSION,
-                REQUEST_TIMEOUT,
-                |result| {
-                    let one = first_partition(&result.results, |topic| &topic.partitions)?;
-                    check_error_code(one.error_code, one.error_message.as_deref())
-                        .map(|()| Reply::Done)
-                },
-            );
-            result.await.map_err(network_error)?
+            ShareStateRequest::Read {
+                leader_epoch,
+                epochs,
+            } => self.read(&read_request(key, *leader_epoch, epochs)).await,
+            ShareStateRequest::Write(update) => self.write(&write_request(key, update)).await,
+            ShareStateRequest::Summary => {
+                let tags = UnknownTags::default();
+                self.read_summary(&summary_request(key, tags)).await
+            }
+            ShareStateRequest::Progress => {
+                let tags = UnknownTags::single(SHARE_PROGRESS_TAG, Vec::new());
+                self.read_summary(&summary_request(key, tags)).await
+            }
+            ShareStateRequest::Delete => self.delete(&delete_request(key)).await,
         }
     }
+
+    async fn initialize(
+        &self,
+        request: &InitializeShareGroupStateRequest<'_>,
+    ) -> Result<Reply, ApiError> {
+        let reply = self.transport.send_request(
+            &self.address,
+            request,
+            SHARE_STATE_API_VERSION,
+            REQUEST_TIMEOUT,
+            |response| {
+                let result = first_partition(&response.results, |topic| &topic.partitions)?;
+                check_error_code(result.error_code, result.error_message.as_deref())?;
+                Ok(Reply::Done)
+            },
+        );
+
+        reply.await.map_err(network_error)?
+    }
+
+    async fn read(&self, request: &ReadShareGroupStateRequest<'_>) -> Result<Reply, ApiError> {
+        let reply = self.transport.send_request(
+            &self.address,
+            request,
+            SHARE_STATE_API_VERSION,
+            REQUEST_TIMEOUT,
+            |response| {
+                let result = first_partition(&response.results, |topic| &topic.partitions)?;
+                check_error_code(result.error_code, result.error_message.as_deref())?;
+                Ok(to_state_reply(result))
+            },
+        );
+
+        reply.await.map_err(network_error)?
+    }
+
+    async fn write(&self, request: &WriteShareGroupStateRequest<'_>) -> Result<Reply, ApiError> {
+        let reply = self.transport.send_request(
+            &self.address,
+            request,
+            WRITE_VERSION,
+            REQUEST_TIMEOUT,
+            |response| {
+                let result = first_partition(&response.results, |topic| &topic.partitions)?;
+                check_error_code(result.error_code, result.error_message.as_deref())?;
+                Ok(Reply::Done)
+            },
+        );
+
+        reply.await.map_err(network_error)?
+    }
+
+    async fn read_summary(
+        &self,
+        request: &ReadShareGroupStateSummaryRequest<'_>,
+    ) -> Result<Reply, ApiError> {
+        let reply = self.transport.send_request(
+            &self.address,
+            request,
+            SUMMARY_VERSION,
+            REQUEST_TIMEOUT,
+            |response| {
+                let result = first_partition(&response.results, |topic| &topic.partitions)?;
+                check_error_code(result.error_code, result.error_message.as_deref())?;
+                Ok(to_summary_reply(result))
+            },
+        );
+
+        reply.await.map_err(network_error)?
+    }
+
+    async fn delete(&self, request: &DeleteShareGroupStateRequest<'_>) -> Result<Reply, ApiError> {
+        let reply = self.transport.send_request(
+            &self.address,
+            request,
+            SHARE_STATE_API_VERSION,
+            REQUEST_TIMEOUT,
+            |response| {
+                let result = first_partition(&response.results, |topic| &topic.partitions)?;
+                check_error_code(result.error_code, result.error_message.as_deref())?;
+                Ok(Reply::Done)
+            },
+        );
+
+        reply.await.map_err(network_error)?
+    }
+}
+
+fn network_error(error: PeerError) -> ApiError {
+    ApiError::new(ErrorCode::NetworkException, error.to_string())
 }
 
 /// Returns the first partition of the first topic in a response, or an error if there is none.
@@ -442,27 +511,27 @@ fn first_partition<T, P>(
         .ok_or_else(unexpected_reply_error)
 }
 
-fn to_state_reply(one: &m::read_share_group_state_response::PartitionResult<'_>) -> Reply {
-    let batches = one.state_batches.iter().map(|batch| StateBatch {
+fn to_state_reply(result: &m::read_share_group_state_response::PartitionResult<'_>) -> Reply {
+    let batches = result.state_batches.iter().map(|batch| StateBatch {
         first_offset: batch.first_offset,
         last_offset: batch.last_offset,
         state: batch.delivery_state,
         count: batch.delivery_count,
     });
     Reply::Read {
-        state_epoch: one.state_epoch,
-        start: one.start_offset,
+        state_epoch: result.state_epoch,
+        start: result.start_offset,
         batches: batches.collect(),
     }
 }
 
 fn to_summary_reply(
-    one: &m::read_share_group_state_summary_response::PartitionResult<'_>,
+    result: &m::read_share_group_state_summary_response::PartitionResult<'_>,
 ) -> Reply {
     Reply::Summary(ShareStateSummary {
-        state_epoch: one.state_epoch,
-        leader_epoch: one.leader_epoch,
-        start: one.start_offset,
-        complete_count: one.delivery_complete_count,
+        state_epoch: result.state_epoch,
+        leader_epoch: result.leader_epoch,
+        start: result.start_offset,
+        complete_count: result.delivery_complete_count,
     })
 }

@@ -9,6 +9,8 @@ use share_coordinator::SharePartitionConfig;
 
 /// The config resource type for groups.
 pub(super) const GROUP_CONFIGS: i8 = 32;
+/// The first `share.version` that supports dead-letter topics.
+const DEAD_LETTER_SHARE_VERSION: i16 = 2;
 
 /// The broker's default for a share group config, and the minimum and maximum to which a value set on the group is
 /// clamped.
@@ -46,6 +48,21 @@ pub(crate) enum ShareAutoOffsetReset {
     ByDuration(i64),
 }
 
+impl ShareAutoOffsetReset {
+    /// Parses `share.auto.offset.reset`. An invalid value counts as `latest`.
+    fn parse(value: &str) -> Self {
+        if let Some(duration) = value.strip_prefix("by_duration:")
+            && let Some(duration_ms) = config::duration_ms(duration)
+        {
+            Self::ByDuration(duration_ms)
+        } else if value == "earliest" {
+            Self::Earliest
+        } else {
+            Self::Latest
+        }
+    }
+}
+
 /// The effective settings of one group.
 #[derive(Clone, Debug)]
 pub struct ShareGroupSettings {
@@ -77,8 +94,53 @@ impl ShareGroupDefaults {
         }
     }
 
+    /// Returns a group's effective settings: the broker's defaults, overridden by the group's configs.
     pub(super) fn for_group(&self, image: &MetadataImage, group: &str) -> ShareGroupSettings {
-        let mut settings = ShareGroupSettings {
+        let mut settings = self.without_overrides();
+        let mut dead_letter_topic = "";
+        let mut copies_payload = false;
+
+        let limits = &mut settings.limits;
+        for (name, value) in image.configs(GROUP_CONFIGS, group) {
+            let value = value.trim();
+            match name {
+                "share.record.lock.duration.ms" => {
+                    limits.lock_ms = self.lock_ms.parse_clamped(value)
+                }
+                "share.partition.max.record.locks" => {
+                    limits.max_record_locks = i64::from(self.max_record_locks.parse_clamped(value))
+                }
+                "share.delivery.count.limit" => {
+                    let limit = self.delivery_count_limit.parse_clamped(value);
+                    limits.max_deliveries = i16::try_from(limit).unwrap_or(i16::MAX);
+                }
+                "share.renew.acknowledge.enable" => limits.renew_enabled = value != "false",
+                "share.isolation.level" if value == "read_committed" => {
+                    settings.isolation = Isolation::ReadCommitted;
+                }
+                "share.key.order.enable" => settings.preserves_key_order = value == "true",
+                "share.auto.offset.reset" => settings.reset = ShareAutoOffsetReset::parse(value),
+                "errors.deadletterqueue.topic.name" => dead_letter_topic = value,
+                "errors.deadletterqueue.copy.record.enable" => copies_payload = value == "true",
+                _ => {}
+            }
+        }
+
+        if !dead_letter_topic.is_empty()
+            && image.feature_level(metadata::SHARE_VERSION) >= DEAD_LETTER_SHARE_VERSION
+        {
+            settings.limits.has_dlq = true;
+            settings.dead_letter_target = Some(DeadLetterTarget {
+                topic: dead_letter_topic.into(),
+                copies_payload,
+            });
+        }
+        settings
+    }
+
+    /// Returns the settings of a group that has no configs.
+    fn without_overrides(&self) -> ShareGroupSettings {
+        ShareGroupSettings {
             limits: SharePartitionConfig {
                 lock_ms: self.lock_ms.default,
                 max_record_locks: i64::from(self.max_record_locks.default),
@@ -91,54 +153,6 @@ impl ShareGroupDefaults {
             reset: ShareAutoOffsetReset::Latest,
             preserves_key_order: false,
             dead_letter_target: None,
-        };
-        let (mut topic, mut copies_payload) = (None, false);
-        let limits = &mut settings.limits;
-        for (name, value) in image.configs(GROUP_CONFIGS, group) {
-            match name {
-                "share.record.lock.duration.ms" => {
-                    limits.lock_ms = self.lock_ms.parse_clamped(value)
-                }
-                "share.partition.max.record.locks" => {
-                    limits.max_record_locks = i64::from(self.max_record_locks.parse_clamped(value))
-                }
-                "share.delivery.count.limit" => {
-                    limits.max_deliveries =
-                        i16::try_from(self.delivery_count_limit.parse_clamped(value))
-                            .unwrap_or(i16::MAX);
-                }
-                "share.renew.acknowledge.enable" => limits.renew_enabled = value.trim() != "false",
-                "share.isolation.level" if value.trim() == "read_committed" => {
-                    settings.isolation = Isolation::ReadCommitted;
-                }
-                "share.key.order.enable" => settings.preserves_key_order = value.trim() == "true",
-                "errors.deadletterqueue.topic.name" => {
-                    topic = Some(value.trim()).filter(|topic| !topic.is_empty())
-                }
-                "errors.deadletterqueue.copy.record.enable" => {
-                    copies_payload = value.trim() == "true"
-                }
-                "share.auto.offset.reset" => {
-                    let ago = value
-                        .trim()
-                        .strip_prefix("by_duration:")
-                        .and_then(config::duration_ms);
-                    settings.reset = match (value.trim(), ago) {
-                        (_, Some(ms)) => ShareAutoOffsetReset::ByDuration(ms),
-                        ("earliest", None) => ShareAutoOffsetReset::Earliest,
-                        (_, None) => ShareAutoOffsetReset::Latest,
-                    };
-                }
-                _ => {}
-            }
         }
-        // Dead-letter topics require `share.version` 2.
-        let topic = topic.filter(|_| image.feature_level(metadata::SHARE_VERSION) >= 2);
-        settings.dead_letter_target = topic.map(|topic| DeadLetterTarget {
-            topic: topic.into(),
-            copies_payload,
-        });
-        settings.limits.has_dlq = settings.dead_letter_target.is_some();
-        settings
     }
 }
