@@ -19,12 +19,13 @@ mod pending_listeners;
 mod service_host;
 mod state;
 mod stepped_node;
+mod stop_signal;
 pub(crate) mod thread_priority;
 mod threads;
 mod unclean_recovery;
 mod worker_pools;
 
-use crate::node::lifecycle::HEARTBEAT_VERSION;
+use crate::node::lifecycle::{HEARTBEAT_VERSION, RegistrationRequests};
 use crate::node::metrics_http::MonitoredNode;
 use apis::Broker;
 use apis::request::liveness;
@@ -34,7 +35,6 @@ use config::NodeConfig;
 use log_dirs::{LogDirHandle, RecoveryProgress};
 use network::{ClientSecurity, ConnectionQuotas, ShutdownTrigger};
 use on_demand_threads::OnDemandThread;
-use parking_lot::{Condvar, Mutex};
 use partition::flush::{flush_logs_for_shutdown, write_offset_checkpoint};
 use partition_log::{CleanShutdownMarker, LogError, checkpoint_name};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
@@ -43,10 +43,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
+use stop_signal::StopSignal;
 use telemetry::{HardLimit, ServiceStatus};
 use threads::SHORT_TICK_INTERVAL;
 use tokio::sync::oneshot;
-use types::{ApiError, NodeId};
+use types::{ApiError, MonotonicTime, NodeId};
 
 pub use environment::{NetworkMode, NodeEnvironment, SequentialExecutor, TieredStorageDeps};
 use node_context::lifecycle_stage;
@@ -122,7 +123,7 @@ pub struct Node {
     tiering_threads: Vec<(oneshot::Sender<()>, JoinHandle<()>)>,
     /// The threads of the lag sampler and of mirroring, each with its shutdown signal.
     on_demand_event_loops: Vec<(oneshot::Sender<()>, Arc<OnDemandThread>)>,
-    stop_signal: Arc<(Mutex<bool>, Condvar)>,
+    stop_signal: Arc<StopSignal>,
 }
 
 impl Node {
@@ -140,11 +141,13 @@ impl Node {
             Arc::clone(&environment.clock),
             Arc::default(),
         ));
+
         let monitored_node = Arc::new(MonitoredNode::new(Arc::clone(&progress)));
         let metrics_server = metrics_http::start_metrics_listener(
             &config.metrics_listen,
             Arc::clone(&monitored_node),
         )?;
+
         let UnstartedNode {
             broker,
             addresses,
@@ -154,6 +157,7 @@ impl Node {
             is_cluster,
         } = build_node(config, &environment, &progress)?;
         monitored_node.broker.get_or_init(|| Arc::clone(&broker));
+
         let mut node = Node {
             broker,
             bound_addrs: addresses
@@ -176,40 +180,57 @@ impl Node {
             replication_shutdown: None,
             tiering_threads: Vec::new(),
             on_demand_event_loops: Vec::new(),
-            stop_signal: Arc::new((Mutex::new(false), Condvar::new())),
+            stop_signal: Arc::default(),
         };
-        node.start_committers().map_err(StartError::Threads)?;
-        node.start_publisher().map_err(StartError::Threads)?;
-        node.start_worker_pools();
-        node.start_credential_refresh()
-            .map_err(StartError::Threads)?;
-        let listeners = node.start_network(sockets)?;
-        // Start the Raft and replication threads if there may be other nodes. That includes the case where this node is
-        // the only voter but has a controller listener, through which other brokers can join.
-        if is_cluster || !node.broker.context.controllers.is_empty() {
-            node.start_quorum(is_cluster)?;
-            node.start_replicas().map_err(StartError::Threads)?;
-        }
-        node.register_on_demand_threads();
-        node.register_lag_sampler_thread();
-        node.register_mirror_threads();
-        node.start_housekeeping().map_err(StartError::Threads)?;
-        node.start_heartbeat(registration, listeners)
-            .map_err(StartError::Threads)?;
-        node.start_coordinators().map_err(StartError::Threads)?;
-        node.start_tiered_storage()?;
+        node.start_threads(sockets, registration, is_cluster)?;
+
         // Return unused memory to the operating system, because startup allocates a lot that is not needed afterward.
         (environment.release_memory)(true);
+
         if !is_cluster {
             node.broker.context.ready.store(true, Ordering::Release);
         }
-        let elapsed = node.broker.context.clock.monotonic().since(started);
-        node.broker
-            .context
-            .metrics
-            .startup_us
-            .set(i64::try_from(elapsed.as_micros()).unwrap_or(i64::MAX));
+
+        let context = &node.broker.context;
+        let elapsed = context.clock.monotonic().since(started);
+        let startup_us = i64::try_from(elapsed.as_micros()).unwrap_or(i64::MAX);
+        context.metrics.startup_us.set(startup_us);
+
         Ok(node)
+    }
+
+    /// Starts the node's threads, and prepares those that start on demand.
+    fn start_threads(
+        &mut self,
+        sockets: Vec<network::Listener>,
+        registration: RegistrationRequests,
+        is_cluster: bool,
+    ) -> Result<(), StartError> {
+        self.start_committers().map_err(StartError::Threads)?;
+        self.start_publisher().map_err(StartError::Threads)?;
+        self.start_worker_pools();
+
+        self.start_credential_refresh()
+            .map_err(StartError::Threads)?;
+        let listeners = self.start_network(sockets)?;
+
+        // Start the Raft and replication threads if there may be other nodes. That includes the case where this node is
+        // the only voter but has a controller listener, through which other brokers can join.
+        if is_cluster || !self.broker.context.controllers.is_empty() {
+            self.start_quorum(is_cluster)?;
+            self.start_replicas().map_err(StartError::Threads)?;
+        }
+
+        // The housekeeping thread starts the on-demand threads, so they must be registered before it starts.
+        self.register_on_demand_threads();
+        self.register_lag_sampler_thread();
+        self.register_mirror_threads();
+        self.start_housekeeping().map_err(StartError::Threads)?;
+
+        self.start_heartbeat(registration, listeners)
+            .map_err(StartError::Threads)?;
+        self.start_coordinators().map_err(StartError::Threads)?;
+        self.start_tiered_storage()
     }
 
     /// Returns the bound address of the first client listener. For a controller-only node, returns that of a controller
@@ -219,19 +240,20 @@ impl Node {
     /// Never, because a node without a listener does not start.
     #[must_use]
     pub fn bound_addr(&self) -> SocketAddr {
-        let is_client = |name: &str| {
-            self.broker
-                .context
-                .config
-                .listener(name)
-                .is_some_and(|listener| !listener.is_controller)
-        };
-        let found = self
+        let config = &self.broker.context.config;
+        for (name, address) in &self.bound_addrs {
+            if let Some(listener) = config.listener(name)
+                && !listener.is_controller
+            {
+                return *address;
+            }
+        }
+
+        let (_, address) = self
             .bound_addrs
-            .iter()
-            .find(|(name, _)| is_client(name))
-            .or(self.bound_addrs.first());
-        found.expect("a node should have a listener").1
+            .first()
+            .expect("a node should have a listener");
+        *address
     }
 
     /// Returns the address and security settings for clients that run inside this process. Such clients connect to the
@@ -242,14 +264,15 @@ impl Node {
     pub fn internal_client_config(
         &self,
     ) -> Result<(String, Option<Arc<ClientSecurity>>), StartError> {
-        let security = self.broker.authentication.internal_client_security();
-        let address = self
-            .service_host()
-            .listener_address(&self.broker.context.inter_broker_listener);
-        Ok((
-            address,
-            security.map_err(|error| StartError::Configuration(error.into()))?,
-        ))
+        let security = self
+            .broker
+            .authentication
+            .internal_client_security()
+            .map_err(|error| StartError::Configuration(error.into()))?;
+
+        let listener = &self.broker.context.inter_broker_listener;
+        let address = self.service_host().listener_address(listener);
+        Ok((address, security))
     }
 
     /// Returns a handle to this node for the supervisor of its child processes, which run services such as the schema
@@ -335,25 +358,22 @@ impl Node {
     /// # Errors
     /// Returns the first disk error. The next startup then runs recovery.
     pub fn shutdown(mut self) -> Result<(), StartError> {
-        let is_single_node = self.broker.context.quorum.is_sole_voter();
-        let has_others = !is_single_node || liveness::has_other_brokers(&self.broker);
-        if has_others
-            && self
-                .broker
-                .context
-                .config
-                .value("controlled.shutdown.enable")
-                == Some("true")
-        {
+        let context = &self.broker.context;
+        let is_single_node = context.quorum.is_sole_voter();
+        let has_other_nodes = !is_single_node || liveness::has_other_brokers(&self.broker);
+        if has_other_nodes && context.config.value("controlled.shutdown.enable") == Some("true") {
             self.controlled_shutdown();
         }
-        self.broker.context.ready.store(false, Ordering::Release);
+
+        context.ready.store(false, Ordering::Release);
         self.stop_threads();
+
         // Skip fencing if the quorum's only voter is stopped before it was elected, because there is then no active
         // controller to notify.
         if is_single_node && self.broker.context.quorum.is_active() {
             request_fencing(&self.broker)?;
         }
+
         self.stop_disk_threads();
         close_logs_cleanly(&self.broker)
     }
@@ -361,49 +381,58 @@ impl Node {
     /// Keeps serving until other nodes have taken over this node's partitions and quorum leadership, or until a
     /// timeout.
     fn controlled_shutdown(&self) {
-        let broker = &self.broker;
-        let started = broker.context.clock.monotonic();
-        let has_time = || {
-            let time = if broker.context.quorum.status().leader == NodeId::NONE {
+        let context = &self.broker.context;
+        let started = context.clock.monotonic();
+
+        let previous_stage = context
+            .lifecycle_stage
+            .swap(lifecycle_stage::CONTROLLED_SHUTDOWN, Ordering::AcqRel);
+        if previous_stage == lifecycle_stage::SERVING && context.config.roles.broker {
+            self.wait_for_shutdown_approval(started);
+        }
+
+        if can_transfer_leadership(&self.broker) {
+            context.quorum.resign();
+            self.wait_until(started, || context.quorum.status().leader != NodeId::NONE);
+        }
+    }
+
+    /// Waits until the controller approves the controlled shutdown that began at `started`, or records a timeout.
+    fn wait_for_shutdown_approval(&self, started: MonotonicTime) {
+        let context = &self.broker.context;
+        let is_approved = || {
+            context.lifecycle_stage.load(Ordering::Acquire) == lifecycle_stage::SHUTDOWN_APPROVED
+        };
+
+        self.wait_until(started, is_approved);
+        if is_approved() {
+            return;
+        }
+
+        // The wait ends sooner if the quorum has no leader, which is normal when a whole cluster stops.
+        if context.clock.monotonic().since(started) >= CONTROLLED_SHUTDOWN_TIMEOUT {
+            context
+                .metrics
+                .limits
+                .record(HardLimit::ControlledShutdown, 1);
+        }
+    }
+
+    /// Polls `is_done` until it returns true, or until the controlled shutdown that began at `started` times out.
+    fn wait_until(&self, started: MonotonicTime, is_done: impl Fn() -> bool) {
+        let context = &self.broker.context;
+
+        while !is_done() {
+            let timeout = if context.quorum.status().leader == NodeId::NONE {
                 ELECTION_MAX
             } else {
                 CONTROLLED_SHUTDOWN_TIMEOUT
             };
-            broker.context.clock.monotonic().since(started) < time
-        };
-        let waits = |is_done: &dyn Fn() -> bool| {
-            while !is_done() && has_time() {
-                let _timed_out = self
-                    .stop_signal
-                    .1
-                    .wait_for(&mut self.stop_signal.0.lock(), SHORT_TICK_INTERVAL);
+            if context.clock.monotonic().since(started) >= timeout {
+                return;
             }
-        };
-        let is_serving = broker
-            .context
-            .lifecycle_stage
-            .swap(lifecycle_stage::CONTROLLED_SHUTDOWN, Ordering::AcqRel)
-            == lifecycle_stage::SERVING;
-        if is_serving && broker.context.config.roles.broker {
-            let is_approved = || {
-                broker.context.lifecycle_stage.load(Ordering::Acquire)
-                    == lifecycle_stage::SHUTDOWN_APPROVED
-            };
-            waits(&is_approved);
-            // The wait ends sooner if the quorum has no leader, which is normal when a whole cluster stops.
-            if !is_approved()
-                && broker.context.clock.monotonic().since(started) >= CONTROLLED_SHUTDOWN_TIMEOUT
-            {
-                broker
-                    .context
-                    .metrics
-                    .limits
-                    .record(HardLimit::ControlledShutdown, 1);
-            }
-        }
-        if can_transfer_leadership(broker) {
-            broker.context.quorum.resign();
-            waits(&|| broker.context.quorum.status().leader != NodeId::NONE);
+
+            self.stop_signal.sleep(SHORT_TICK_INTERVAL);
         }
     }
 
@@ -414,69 +443,81 @@ impl Node {
     /// 2. The disk sync threads (`Committer`) stop next.
     /// 3. The metadata publisher stops last, because it publishes the records that the disk sync threads have synced.
     fn stop_disk_threads(&mut self) {
-        self.broker
-            .replica_manager
-            .log_dirs
-            .iter()
-            .for_each(|handle| handle.flusher.close());
+        let log_dirs = &self.broker.replica_manager.log_dirs;
+
+        for handle in log_dirs.iter() {
+            handle.flusher.close();
+        }
         self.flushers.drain(..).for_each(join_thread);
-        self.broker
-            .replica_manager
-            .log_dirs
-            .iter()
-            .for_each(|handle| handle.committer.close());
+
+        for handle in log_dirs.iter() {
+            handle.committer.close();
+        }
         self.committers.drain(..).for_each(join_thread);
-        self.on_demand_committers
-            .drain(..)
-            .for_each(|thread| thread.join());
+        for thread in self.on_demand_committers.drain(..) {
+            thread.join();
+        }
+
         self.broker.context.quorum.close_publisher();
-        self.publisher_thread
-            .take()
-            .into_iter()
-            .for_each(join_thread);
+        if let Some(thread) = self.publisher_thread.take() {
+            join_thread(thread);
+        }
     }
 
+    /// Stops all threads except those of [`Node::stop_disk_threads`].
     fn stop_threads(&mut self) {
         // Stop the consumer lag sampler first, so that it can write its last samples while partitions still accept
         // records.
-        for (end, thread) in self.on_demand_event_loops.drain(..) {
-            drop(end);
+        for (stop_sender, thread) in self.on_demand_event_loops.drain(..) {
+            drop(stop_sender);
             thread.join();
         }
+
         // Any upload in progress is abandoned. The partial segment that it leaves in tiered storage is found after the
         // next startup.
-        for (end, thread) in self.tiering_threads.drain(..) {
-            drop(end);
+        for (stop_sender, thread) in self.tiering_threads.drain(..) {
+            drop(stop_sender);
             join_thread(thread);
         }
+
         // Tell members that are waiting for a rebalance to find another coordinator, so that their pending requests do
         // not keep connections open.
-        self.broker.coordinators.groups.shut_down();
-        self.broker.coordinators.transactions.shut_down();
-        self.broker.coordinators.share_states.shut_down();
-        self.broker.coordinators.waker.close();
-        self.coordinators.take().into_iter().for_each(join_thread);
-        self.stop_loaders();
+        self.stop_coordinators();
         if let Some(trigger) = self.shutdown_trigger.take() {
             trigger.start(SHUTDOWN_GRACE_PERIOD);
             self.event_loops.drain(..).for_each(join_thread);
         }
+
         drop(self.replication_shutdown.take());
         self.broker.context.quorum.stop_event_loop();
         self.cluster.drain(..).for_each(join_thread);
+
         self.broker.replica_manager.prefetcher.close();
         drop(self.metrics_server.take());
-        *self.stop_signal.0.lock() = true;
-        self.stop_signal.1.notify_all();
+
+        self.stop_signal.stop();
         self.housekeeping_threads.drain(..).for_each(join_thread);
-        self.on_demand_threads
-            .drain(..)
-            .for_each(|task| task.join());
+        for thread in self.on_demand_threads.drain(..) {
+            thread.join();
+        }
         self.stop_cleaners();
-        self.broker
-            .authorization
-            .audit
-            .flush(true, &self.broker.replica_manager.log_dirs);
+
+        let log_dirs = &self.broker.replica_manager.log_dirs;
+        self.broker.authorization.audit.flush(true, log_dirs);
+    }
+
+    /// Fails the coordinators' pending requests, and waits for the coordinator thread and the loader threads.
+    fn stop_coordinators(&mut self) {
+        let coordinators = &self.broker.coordinators;
+        coordinators.groups.shut_down();
+        coordinators.transactions.shut_down();
+        coordinators.share_states.shut_down();
+
+        coordinators.waker.close();
+        if let Some(thread) = self.coordinators.take() {
+            join_thread(thread);
+        }
+        self.stop_loaders();
     }
 }
 
@@ -486,13 +527,12 @@ impl Drop for Node {
     fn drop(&mut self) {
         self.stop_threads();
         self.stop_disk_threads();
+
         // If startup failed partway, the disk sync threads of some log directories never started. Drop their queued
         // syncs and release the directories, so that nothing keeps waiting for those syncs.
-        self.broker
-            .replica_manager
-            .log_dirs
-            .iter()
-            .for_each(LogDirHandle::release_without_flush);
+        for handle in self.broker.replica_manager.log_dirs.iter() {
+            handle.release_without_flush();
+        }
     }
 }
 
@@ -506,20 +546,24 @@ fn failure_reason(broker: &Broker) -> Option<String> {
     if let Some(error) = broker.context.quorum.log_failure() {
         return Some(format!("the metadata log failed: {error}"));
     }
-    broker.context.halt.reason().or_else(|| {
-        all_log_dirs_failed_error(&broker.context.config, &broker.replica_manager.log_dirs)
-    })
+    if let Some(reason) = broker.context.halt.reason() {
+        return Some(reason);
+    }
+
+    all_log_dirs_failed_error(&broker.context.config, &broker.replica_manager.log_dirs)
 }
 
 /// Returns an error message if every directory in `log.dirs` has failed. A separate metadata log directory does not
 /// count, because it cannot hold partitions.
 fn all_log_dirs_failed_error(config: &NodeConfig, handles: &[LogDirHandle]) -> Option<String> {
-    let mut for_logs = handles
-        .iter()
-        .filter(|handle| config.log_dirs.iter().any(|path| path == handle.dir.path()));
-    for_logs
-        .all(LogDirHandle::is_offline)
-        .then(|| "all log directories have failed".to_owned())
+    for handle in handles {
+        let holds_partitions = config.log_dirs.iter().any(|path| path == handle.dir.path());
+        if holds_partitions && !handle.is_offline() {
+            return None;
+        }
+    }
+
+    Some("all log directories have failed".to_owned())
 }
 
 /// Tells the controller that the broker is shutting down, so that no more requests are routed to it.
@@ -527,15 +571,16 @@ fn request_fencing(broker: &Broker) -> Result<(), StartError> {
     if !broker.context.config.roles.broker {
         return Ok(());
     }
+
     let request = BrokerHeartbeatRequest {
         want_shut_down: true,
         ..broker.replica_manager.build_heartbeat_request(&[])
     };
-    Ok(broker
+    broker
         .context
         .controller
-        .submit_and_sync(HEARTBEAT_VERSION, &request)
-        .map(drop)?)
+        .submit_and_sync(HEARTBEAT_VERSION, &request)?;
+    Ok(())
 }
 
 /// Closes the logs and marks the shutdown as clean. Nothing else is running in the node at this point.
@@ -543,63 +588,70 @@ fn close_logs_cleanly(broker: &Arc<Broker>) -> Result<(), StartError> {
     if let Some(reason) = broker.context.halt.reason() {
         return Err(StartError::Halted(reason));
     }
-    let mut failed = None;
-    let mut is_clean = Vec::new();
-    for (at, handle) in broker.replica_manager.log_dirs.iter().enumerate() {
+
+    let manager = &broker.replica_manager;
+    let mut first_error = None;
+    let mut closed_dirs = Vec::new();
+    for (dir_index, handle) in manager.log_dirs.iter().enumerate() {
         // Leave a failed directory untouched: the next startup needs its contents.
-        let closed = if handle.is_offline() {
-            Ok(())
-        } else {
-            close_logs(broker, at, handle)
-        };
-        is_clean.push(closed.is_ok());
-        if let Err(error) = closed {
-            tracing::error!(dir = %handle.dir.path().display(), %error, "failed to close the logs; the next start will recover them");
-            failed.get_or_insert(error);
+        if handle.is_offline() {
+            continue;
+        }
+
+        match close_logs(broker, dir_index, handle) {
+            Ok(()) => closed_dirs.push((dir_index, handle)),
+            Err(error) => {
+                tracing::error!(dir = %handle.dir.path().display(), %error, "failed to close the logs; the next start will recover them");
+                first_error.get_or_insert(error);
+            }
         }
     }
     broker.context.quorum.close()?;
+
     let broker_epoch = broker.context.epoch.load(Ordering::Acquire);
-    for (at, (handle, is_clean)) in broker
-        .replica_manager
-        .log_dirs
-        .iter()
-        .zip(is_clean)
-        .enumerate()
-    {
+    for (dir_index, handle) in closed_dirs {
+        let has_failed = handle.is_offline() || handle.wal.check_not_failed().is_err();
         // A log that still needs crash recovery, because it could not be opened, must not be marked as cleanly closed.
-        if is_clean
-            && !handle.is_offline()
-            && handle.wal.check_not_failed().is_ok()
-            && !broker.replica_manager.partitions.has_unrecovered_log(at)
-        {
-            for name in [
-                checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE,
-                checkpoint_name::HIGH_WATERMARK,
-                checkpoint_name::LOG_START,
-            ] {
-                write_offset_checkpoint(&broker.replica_manager, at, name)?;
-            }
-            broker
-                .context
-                .quorum
-                .checkpoint_position(handle.dir.path())?;
-            handle
-                .dir
-                .mark_clean_shutdown(CleanShutdownMarker { broker_epoch })?;
+        if !has_failed && !manager.partitions.has_unrecovered_log(dir_index) {
+            mark_clean_shutdown(broker, dir_index, CleanShutdownMarker { broker_epoch })?;
         }
     }
-    failed.map_or(Ok(()), |error| Err(error.into()))
+
+    match first_error {
+        Some(error) => Err(error.into()),
+        None => Ok(()),
+    }
 }
 
 /// Closes all logs of one log directory with a single sync. Then deletes the directory's write-ahead file.
 fn close_logs(
     broker: &Broker,
-    at: usize,
+    dir_index: usize,
     handle: &LogDirHandle,
 ) -> Result<(), partition_log::DiskError> {
-    flush_logs_for_shutdown(&broker.replica_manager, at)?;
+    flush_logs_for_shutdown(&broker.replica_manager, dir_index)?;
     handle.wal.remove()
+}
+
+/// Writes a log directory's final checkpoints, and then the marker that lets the next startup skip recovery.
+fn mark_clean_shutdown(
+    broker: &Broker,
+    dir_index: usize,
+    marker: CleanShutdownMarker,
+) -> Result<(), StartError> {
+    let dir = &broker.replica_manager.log_dirs[dir_index].dir;
+
+    for name in [
+        checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE,
+        checkpoint_name::HIGH_WATERMARK,
+        checkpoint_name::LOG_START,
+    ] {
+        write_offset_checkpoint(&broker.replica_manager, dir_index, name)?;
+    }
+    broker.context.quorum.checkpoint_position(dir.path())?;
+
+    dir.mark_clean_shutdown(marker)?;
+    Ok(())
 }
 
 fn join_thread(thread: JoinHandle<()>) {

@@ -73,8 +73,9 @@ impl LoadReporter {
         let settings = current_settings(&broker.context);
         let is_due = self
             .last_sent_at
-            .is_none_or(|at| now >= at.plus_millis(settings.interval_ms));
-        if !is_due || Arc::strong_count(&self.in_flight) > 1 {
+            .is_none_or(|sent_at| now >= sent_at.plus_millis(settings.interval_ms));
+        let is_in_flight = Arc::strong_count(&self.in_flight) > 1;
+        if !is_due || is_in_flight {
             return BUSY_TICK_INTERVAL;
         }
         self.last_sent_at = Some(now);
@@ -89,36 +90,36 @@ impl LoadReporter {
         }
 
         let epoch = BrokerEpoch(broker.context.epoch.load(Ordering::Acquire));
-        let request = dirs
-            .load_report(broker)
-            .build_request(broker.context.node_id, epoch);
-        let (broker, in_flight) = (Arc::clone(broker), Arc::clone(&self.in_flight));
+        let report = dirs.load_report(broker);
+        let broker = Arc::clone(broker);
+        let in_flight = Arc::clone(&self.in_flight);
         self.requests.add(async move {
-            use ErrorCode::{
-                BrokerIdNotRegistered, NotController, RequestTimedOut, StaleBrokerEpoch,
-            };
-            let code = match broker
-                .context
-                .controller
-                .send_request(0, &request, REPORT_TIMEOUT)
-                .await
-            {
-                Ok(response) => ErrorCode::from_code(response.error_code)
-                    .unwrap_or(ErrorCode::UnknownServerError),
-                Err(error) => error.code,
-            };
-            match code {
-                // The next report replaces a lost one.
-                ErrorCode::None
-                | NotController
-                | RequestTimedOut
-                | StaleBrokerEpoch
-                | BrokerIdNotRegistered => {}
-                _ => tracing::warn!(?code, "the controller rejected this broker's load report"),
-            }
+            send_report(&broker.context, epoch, report).await;
             drop(in_flight);
         });
+
         BUSY_TICK_INTERVAL
+    }
+}
+
+async fn send_report(context: &NodeContext, epoch: BrokerEpoch, report: LoadReport) {
+    let request = report.build_request(context.node_id, epoch);
+    let controller = &context.controller;
+    let code = match controller.send_request(0, &request, REPORT_TIMEOUT).await {
+        Ok(response) => {
+            ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError)
+        }
+        Err(error) => error.code,
+    };
+
+    match code {
+        // The next report replaces a lost one.
+        ErrorCode::None
+        | ErrorCode::NotController
+        | ErrorCode::RequestTimedOut
+        | ErrorCode::StaleBrokerEpoch
+        | ErrorCode::BrokerIdNotRegistered => {}
+        _ => tracing::warn!(?code, "the controller rejected this broker's load report"),
     }
 }
 
@@ -241,39 +242,56 @@ impl BalancerTask {
     /// Runs one step of the balancer. Returns the delay until the next call.
     pub(super) fn tick(&mut self, broker: &Broker) -> Duration {
         let context: &NodeContext = &broker.context;
-        let epoch = context.quorum.is_active().then(|| context.quorum.epoch());
+
+        let epoch = if context.quorum.is_active() {
+            Some(context.quorum.epoch())
+        } else {
+            None
+        };
         if epoch != self.epoch {
             *self = Self {
                 epoch,
                 ..Self::default()
             };
         }
+
         if self.balancer.is_none() && Self::is_needed(broker) {
             self.balancer = Some(AutoBalancer::default());
         }
         if let Err(error) = self.step(context) {
             tracing::error!(%error, "the balancer failed to append to the metadata log");
         }
-        let (metrics, balancer) = (&context.metrics.replicas, self.balancer.as_ref());
-        let pending_moves = balancer.map_or(0, AutoBalancer::pending_moves);
-        metrics
-            .balancer_pending_moves
-            .set(i64::try_from(pending_moves).unwrap_or(i64::MAX));
-        metrics.balancer_paused.set(i64::from(
-            balancer.and_then(AutoBalancer::pause_reason).is_some(),
-        ));
-        if balancer.is_some() {
+        self.update_gauges(&context.metrics.replicas);
+
+        if self.balancer.is_some() {
             BUSY_TICK_INTERVAL
         } else {
             IDLE_TICK_INTERVAL
         }
     }
 
+    fn update_gauges(&self, metrics: &ReplicaMetrics) {
+        let balancer = self.balancer.as_ref();
+
+        let pending_moves = balancer.map_or(0, AutoBalancer::pending_moves);
+        metrics
+            .balancer_pending_moves
+            .set(i64::try_from(pending_moves).unwrap_or(i64::MAX));
+
+        let is_paused = balancer.and_then(AutoBalancer::pause_reason).is_some();
+        metrics.balancer_paused.set(i64::from(is_paused));
+    }
+
+    /// Computes the balancer's next changes and passes them to the controller, once it has taken the previous ones.
     fn step(&mut self, context: &NodeContext) -> Result<(), ApiError> {
         self.apply_changes(context)?;
-        let Some(balancer) = self.balancer.as_mut().filter(|_| self.unapplied.is_empty()) else {
+        if !self.unapplied.is_empty() {
+            return Ok(());
+        }
+        let Some(balancer) = &mut self.balancer else {
             return Ok(());
         };
+
         // The controller's image includes the uncommitted changes of the last step. Cloning it copies no partition.
         let mut input = None;
         context.quorum.try_append(|controller| {
@@ -283,11 +301,13 @@ impl BalancerTask {
         let Some((image, reports)) = input else {
             return Ok(());
         };
+
         let settings = current_settings(context);
         let output = balancer.step(context.clock.monotonic(), &image, &settings, reports);
         if !settings.is_enabled {
             self.balancer = None;
         }
+
         for event in &output.events {
             log_event(&context.metrics.replicas, event);
         }
@@ -300,16 +320,20 @@ impl BalancerTask {
         if self.unapplied.is_empty() {
             return Ok(());
         }
+
         let mut results = Vec::new();
         let has_run = context.quorum.try_append(|controller| {
             let decision = controller.apply_balancer_changes(&self.unapplied);
             results = decision.response;
             decision.records
         })?;
-        if has_run {
-            for (change, result) in std::mem::take(&mut self.unapplied).iter().zip(results) {
-                log_change(&context.metrics.replicas, change, result);
-            }
+        if !has_run {
+            return Ok(());
+        }
+
+        let applied = std::mem::take(&mut self.unapplied);
+        for (change, result) in applied.iter().zip(results) {
+            log_change(&context.metrics.replicas, change, result);
         }
         Ok(())
     }
@@ -319,17 +343,17 @@ fn partition_name(planned: &PlannedReassignment) -> String {
     format!("{}-{}", planned.current.topic, planned.current.partition)
 }
 
+/// Logs the controller's result for one change of the balancer, and counts the moves that started.
 fn log_change(metrics: &ReplicaMetrics, change: &BalancerChange, result: Result<(), ApiError>) {
     let PlannedReassignment {
         current,
         target_replicas: to,
         reason,
     } = change.planned();
-    let (partition, from, bytes) = (
-        partition_name(change.planned()),
-        &current.replicas,
-        current.size_bytes,
-    );
+    let partition = partition_name(change.planned());
+    let from = &current.replicas;
+    let bytes = current.size_bytes;
+
     match (change, result) {
         (BalancerChange::Start(_), Ok(())) => {
             metrics.balancer_moves_started.add(1);
@@ -351,6 +375,7 @@ fn log_change(metrics: &ReplicaMetrics, change: &BalancerChange, result: Result<
     }
 }
 
+/// Logs an event of the balancer, and counts plans and completed moves.
 fn log_event(metrics: &ReplicaMetrics, event: &BalancerEvent) {
     match event {
         BalancerEvent::Planned(moves) => {

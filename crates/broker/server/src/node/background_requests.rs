@@ -5,7 +5,7 @@
 //! reference cycle would keep a stopped node's log directories locked.
 
 use std::pin::Pin;
-use std::task::{Context, Waker};
+use std::task::{Context, Poll, Waker};
 
 type BackgroundRequest = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -17,22 +17,21 @@ impl BackgroundRequests {
     /// Starts a request immediately.
     pub(crate) fn add(&mut self, request: impl Future<Output = ()> + Send + 'static) {
         let mut request: BackgroundRequest = Box::pin(request);
-        if request
-            .as_mut()
-            .poll(&mut Context::from_waker(Waker::noop()))
-            .is_pending()
-        {
+        let progress = poll(&mut request);
+        if progress.is_pending() {
             self.0.push(request);
         }
     }
 
     /// Polls all pending requests.
     pub(crate) fn poll_all(&mut self) {
-        self.0.retain_mut(|request| {
-            request
-                .as_mut()
-                .poll(&mut Context::from_waker(Waker::noop()))
-                .is_pending()
-        });
+        self.0.retain_mut(|request| poll(request).is_pending());
     }
+}
+
+/// Polls a request once. No waker is needed, because the request is polled again on the next tick.
+fn poll(request: &mut BackgroundRequest) -> Poll<()> {
+    request
+        .as_mut()
+        .poll(&mut Context::from_waker(Waker::noop()))
 }

@@ -35,7 +35,11 @@ impl ExitDetector {
     /// controller has connected to the broker at least once since it started watching the broker.
     fn has_exited(&self, has_listened: bool) -> bool {
         let had_listened = self.has_listened.fetch_or(has_listened, Ordering::Relaxed);
-        has_listened || had_listened || self.should_listen.swap(false, Ordering::Relaxed)
+        if has_listened || had_listened {
+            return true;
+        }
+
+        self.should_listen.swap(false, Ordering::Relaxed)
     }
 }
 
@@ -50,6 +54,24 @@ struct WatchedBroker {
     watch: Option<ExitWatchGuard>,
 }
 
+impl WatchedBroker {
+    /// Creates the state for broker `other`, without a connection. `is_takeover` is true if this node has just become
+    /// the active controller.
+    fn new(broker: &Broker, other: &BrokerRegistration, is_takeover: bool) -> Self {
+        // If a broker was already unfenced when this controller took over, expect it to be listening. It may
+        // have died together with the previous controller. A Thalweg broker listens before it is unfenced.
+        let has_served = is_takeover && !other.is_fenced();
+        let listens = has_served || is_thalweg_incarnation(other.record.incarnation_id);
+        let should_listen = listens && inter_broker_endpoint(broker, other).is_some();
+
+        WatchedBroker {
+            epoch: other.epoch(),
+            exit_detector: Arc::new(ExitDetector::new(should_listen)),
+            watch: None,
+        }
+    }
+}
+
 /// The brokers that the controller monitors for process exit. `None` unless this node is the active controller.
 #[derive(Default)]
 pub(super) struct BrokerLivenessWatches(Option<BTreeMap<NodeId, WatchedBroker>>);
@@ -61,31 +83,23 @@ impl BrokerLivenessWatches {
             self.0 = None;
             return;
         }
+
         let image = broker.context.image();
-        let is_first = self.0.is_none();
-        let all = self.0.get_or_insert_default();
-        all.retain(|node, watched| {
-            image
-                .broker(*node)
-                .is_some_and(|other| other.epoch() == watched.epoch)
+        let is_takeover = self.0.is_none();
+        let watched_brokers = self.0.get_or_insert_default();
+        watched_brokers.retain(|node, watched| match image.broker(*node) {
+            Some(other) => other.epoch() == watched.epoch,
+            None => false,
         });
-        for other in image
-            .brokers()
-            .filter(|other| other.node() != broker.context.node_id)
-        {
-            let watched = all.entry(other.node()).or_insert_with(|| {
-                // If a broker was already unfenced when this controller took over, expect it to be listening. It may
-                // have died together with the previous controller. A Thalweg broker listens before it is unfenced.
-                let has_served = is_first && !other.is_fenced();
-                let listens = has_served || is_thalweg_incarnation(other.record.incarnation_id);
-                let detector =
-                    ExitDetector::new(listens && inter_broker_endpoint(broker, other).is_some());
-                WatchedBroker {
-                    epoch: other.epoch(),
-                    exit_detector: Arc::new(detector),
-                    watch: None,
-                }
-            });
+
+        for other in image.brokers() {
+            if other.node() == broker.context.node_id {
+                continue;
+            }
+
+            let watched = watched_brokers
+                .entry(other.node())
+                .or_insert_with(|| WatchedBroker::new(broker, other, is_takeover));
             if other.is_fenced() {
                 watched.watch = None;
             } else if watched.watch.is_none() {
@@ -101,18 +115,12 @@ fn inter_broker_endpoint<'r>(
     broker: &Broker,
     other: &'r BrokerRegistration,
 ) -> Option<(&'r str, u16)> {
-    let configured = || {
-        other.endpoint(
-            &broker
-                .context
-                .config
-                .configured_inter_broker_listener()
-                .to_ascii_uppercase(),
-        )
-    };
-    other
-        .endpoint(&broker.context.inter_broker_listener)
-        .or_else(configured)
+    if let Some(endpoint) = other.endpoint(&broker.context.inter_broker_listener) {
+        return Some(endpoint);
+    }
+
+    let configured_name = broker.context.config.configured_inter_broker_listener();
+    other.endpoint(&configured_name.to_ascii_uppercase())
 }
 
 /// Starts watching broker `other`, and fences it when its process exits. Returns `None` if the broker has no listener.
@@ -124,24 +132,29 @@ fn watch_broker(
     other: &BrokerRegistration,
     detector: Arc<ExitDetector>,
 ) -> Option<ExitWatchGuard> {
-    let first = || {
-        other
-            .record
-            .end_points
-            .first()
-            .map(|first| (&*first.host, first.port))
+    let (host, port) = match inter_broker_endpoint(broker, other) {
+        Some(endpoint) => endpoint,
+        None => {
+            let first = other.record.end_points.first()?;
+            (&*first.host, first.port)
+        }
     };
-    let (host, port) = inter_broker_endpoint(broker, other).or_else(first)?;
-    let (node, epoch, quorum) = (
-        other.node(),
-        other.epoch(),
-        Arc::downgrade(&broker.context.quorum),
-    );
-    let on_refused = move |event: PeerWatchEvent| {
-        if !matches!(event, PeerWatchEvent::Refused { has_listened } if detector.has_exited(has_listened))
-        {
+    let address = PeerAddress {
+        host: host.to_owned(),
+        port,
+    };
+
+    let node = other.node();
+    let epoch = other.epoch();
+    let quorum = Arc::downgrade(&broker.context.quorum);
+    let on_event = move |event: PeerWatchEvent| {
+        let PeerWatchEvent::Refused { has_listened } = event else {
+            return;
+        };
+        if !detector.has_exited(has_listened) {
             return;
         }
+
         let Some(quorum) = quorum.upgrade() else {
             return;
         };
@@ -149,13 +162,9 @@ fn watch_broker(
             tracing::error!(%error, "failed to fence an exited broker");
         }
     };
-    Some(broker.context.peers.liveness_probes.watch_for_exit(
-        &PeerAddress {
-            host: host.to_owned(),
-            port,
-        },
-        Box::new(on_refused),
-    ))
+
+    let probes = &broker.context.peers.liveness_probes;
+    Some(probes.watch_for_exit(&address, Box::new(on_event)))
 }
 
 #[cfg(test)]

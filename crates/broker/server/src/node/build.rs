@@ -47,6 +47,9 @@ use std::time::Duration;
 use telemetry::Metrics;
 use types::{BrokerEpoch, Clock, ConfigError, NodeId, SeededRng, Uuid};
 
+/// The listen backlog that is used if `socket.listen.backlog.size` is out of range.
+const DEFAULT_LISTEN_BACKLOG: i32 = 50;
+
 /// Listeners with the addresses that they are bound to.
 pub(super) type BoundListeners = Vec<(Listener, SocketAddr)>;
 
@@ -72,13 +75,19 @@ pub(super) fn build_node(
     let mut rng = SeededRng::new(environment.seed);
     let dirs = LockedLogDirs::open(&config, environment, &mut rng)?;
     let handles = Arc::clone(&dirs.handles);
-    let built = assemble_node(&Arc::new(config), environment, progress, dirs, &mut rng);
-    // If the node could not be built, drop the queued syncs and release the log directories. Otherwise the metadata log
-    // could wait forever for a sync that will never run, and keep the directories locked.
-    let built =
-        built.inspect_err(|_| handles.iter().for_each(LogDirHandle::release_without_flush))?;
-    progress.log_summary();
-    Ok(built)
+
+    match assemble_node(&Arc::new(config), environment, progress, dirs, &mut rng) {
+        Ok(node) => {
+            progress.log_summary();
+            Ok(node)
+        }
+        Err(error) => {
+            // Drop the queued syncs and release the log directories. Otherwise the metadata log could wait forever for
+            // a sync that will never run, and keep the directories locked.
+            handles.iter().for_each(LogDirHandle::release_without_flush);
+            Err(error)
+        }
+    }
 }
 
 /// Creates the node's partitions from the partition directories found at startup. A partition goes offline when its log
@@ -90,7 +99,7 @@ fn build_partitions(
     dirs: &mut LockedLogDirs,
     rng: SeededRng,
 ) -> Arc<PartitionRegistry> {
-    let (handles, found) = (&dirs.handles, std::mem::take(&mut dirs.partition_dirs));
+    let partition_dirs = std::mem::take(&mut dirs.partition_dirs);
     let preloader = Preloader::new(
         Arc::clone(&environment.startup_runner),
         Arc::clone(progress),
@@ -98,8 +107,8 @@ fn build_partitions(
     let clock = Arc::clone(&environment.clock);
     let partitions = PartitionRegistry::new(
         config,
-        Arc::clone(handles),
-        found,
+        Arc::clone(&dirs.handles),
+        partition_dirs,
         preloader,
         environment.disabled_checks,
         clock,
@@ -108,16 +117,16 @@ fn build_partitions(
     partition::flush::checkpoint_losses_found_at_startup(&partitions);
 
     let partitions = Arc::new(partitions);
-    for (at, handle) in handles.iter().enumerate() {
-        let partitions = Arc::downgrade(&partitions);
+    for (dir_index, handle) in dirs.handles.iter().enumerate() {
+        let registry = Arc::downgrade(&partitions);
         handle.set_on_offline(move |error| {
-            let in_dir = partitions
-                .upgrade()
-                .map(|partitions| partitions.in_dir(at))
-                .unwrap_or_default();
-            in_dir
-                .iter()
-                .for_each(|partition| partition.mark_offline(error));
+            let in_dir = match registry.upgrade() {
+                Some(registry) => registry.in_dir(dir_index),
+                None => return,
+            };
+            for partition in &in_dir {
+                partition.mark_offline(error);
+            }
         });
     }
     partitions
@@ -128,16 +137,17 @@ fn init_auth_and_tiering(
     config: &Arc<NodeConfig>,
     environment: &NodeEnvironment,
 ) -> Result<(Arc<Authentication>, Option<Arc<RemoteLogManager>>), ConfigError> {
-    let objects = environment
+    let object_store = environment
         .tiered_storage
         .as_ref()
         .map(|tiering| Arc::clone(&tiering.object_store));
     Ok((
         Authentication::new(config)?,
-        RemoteLogManager::open(config, objects)?,
+        RemoteLogManager::open(config, object_store)?,
     ))
 }
 
+/// Creates the node's subsystems in dependency order, and registers the node if it is the quorum's only voter.
 fn assemble_node(
     config: &Arc<NodeConfig>,
     environment: &NodeEnvironment,
@@ -145,24 +155,23 @@ fn assemble_node(
     mut dirs: LockedLogDirs,
     rng: &mut SeededRng,
 ) -> Result<UnstartedNode, StartError> {
-    let (clock, metrics) = (&environment.clock, Arc::clone(progress.metrics()));
+    let clock = &environment.clock;
+    let metrics = Arc::clone(progress.metrics());
+
     let loaded = load_metadata(config, environment, progress, &dirs, rng)?;
-    let partitions = build_partitions(
-        config,
-        environment,
-        progress,
-        &mut dirs,
-        SeededRng::new(rng.next_u64()),
-    );
+    let partition_rng = SeededRng::new(rng.next_u64());
+    let partitions = build_partitions(config, environment, progress, &mut dirs, partition_rng);
+
     let (authentication, remote_log_manager) =
         init_auth_and_tiering(config, environment).map_err(invalid)?;
     let peers = peer_connections(config, environment, &authentication);
     let replicas = ReplicaFetcherManager::new(config, Arc::clone(&peers.replicas));
     let coordinators = CoordinatorParts::new(config, clock, &partitions, &metrics, rng);
+
     let policies =
         MetadataDerivedSettings::new(config, clock, &peers, &replicas, &authentication, &metrics)
             .map_err(invalid)?;
-    let updater = new_metadata_subscriber(
+    let subscriber = new_metadata_subscriber(
         config,
         environment,
         &partitions,
@@ -170,32 +179,32 @@ fn assemble_node(
         &coordinators,
         policies.clone(),
     );
-    let quorum = MetadataQuorum::new(
-        loaded,
-        quorum_dependencies(config, &dirs, clock, &peers, &metrics),
-        updater,
-    );
+
+    let dependencies = quorum_dependencies(config, &dirs, clock, &peers, &metrics);
+    let quorum = MetadataQuorum::new(loaded, dependencies, subscriber);
     let is_cluster = !quorum.is_sole_voter();
     let controller = build_controller_link(&quorum, clock, &partitions, &peers);
-    let (incarnation, memory) = (
-        controller::new_incarnation_id(rng),
-        RequestMemory::new(config.request_memory_bytes),
-    );
+    let incarnation = controller::new_incarnation_id(rng);
     join_cluster(config, &quorum, &partitions, &controller, incarnation)?;
+
+    let request_memory = RequestMemory::new(config.request_memory_bytes);
     let (addresses, sockets) = bind_listeners(
         config,
         environment.network,
         &authentication,
         &metrics,
         &policies.quotas,
-        &memory,
+        &request_memory,
     )?;
+
     let registration = build_registration(config, &dirs, &addresses, incarnation);
-    let epoch = if is_cluster {
-        BrokerEpoch::NONE
+    let (epoch, stage) = if is_cluster {
+        (BrokerEpoch::NONE, lifecycle_stage::STARTING)
     } else {
-        register_locally(&controller, &registration, &partitions)?
+        let epoch = register_locally(&controller, &registration, &partitions)?;
+        (epoch, lifecycle_stage::SERVING)
     };
+
     let sessions = FetchSessions::new(config.fetch_session_slots, SeededRng::new(rng.next_u64()));
     let context = Arc::new(NodeContext {
         node_id: NodeId(config.node_id),
@@ -210,26 +219,20 @@ fn assemble_node(
         inter_broker_listener: config.inter_broker_listener().to_owned(),
         controllers: controller_endpoints(config, &addresses),
         epoch: AtomicI64::new(epoch.0),
-        lifecycle_stage: AtomicU8::new(if is_cluster {
-            lifecycle_stage::STARTING
-        } else {
-            lifecycle_stage::SERVING
-        }),
+        lifecycle_stage: AtomicU8::new(stage),
         ready: AtomicBool::new(false),
         wants_fencing: AtomicBool::new(false),
         halt: HaltReason::default(),
         release_memory: environment.release_memory,
     });
-    let (log_dirs, prefetcher) = (
-        dirs.handles,
-        ColdReadPrefetcher::new(environment.memory_usage),
-    );
+
     let replica_manager = Arc::new(ReplicaManager {
         context: Arc::clone(&context),
         partitions,
-        log_dirs,
-        prefetcher,
+        log_dirs: dirs.handles,
+        prefetcher: ColdReadPrefetcher::new(environment.memory_usage),
     });
+
     let broker = Arc::new(Broker {
         coordinators: coordinators
             .connect_subsystems(&replica_manager, Arc::clone(&policies.authorization)),
@@ -244,7 +247,7 @@ fn assemble_node(
         authentication,
         authorization: policies.authorization,
         throttle: policies.throttle,
-        request_memory: memory,
+        request_memory,
         sessions,
         delayed_follower_fetches: DelayedFollowerFetches::default(),
         client_telemetry: client_telemetry_store(config),
@@ -255,6 +258,7 @@ fn assemble_node(
         sql_server_url: OnceLock::new(),
         sample_history: SampleHistory::default(),
     });
+
     Ok(UnstartedNode {
         broker,
         addresses,
@@ -286,6 +290,7 @@ fn load_metadata(
         progress,
         environment.disabled_checks.skip_voter_catch_up,
     )?;
+
     loaded
         .check_quorum_config(config)
         .map_err(|error| StartError::Configuration(error.into()))?;
@@ -371,25 +376,30 @@ impl CoordinatorParts {
         rng: &mut SeededRng,
     ) -> CoordinatorParts {
         let waker = Arc::new(CoordinatorWaker::default());
-        let parts = || {
-            (
-                Arc::clone(clock),
-                Arc::clone(partitions),
-                Arc::clone(metrics),
-            )
-        };
-        let ((clock, partitions, metrics), rng) = (parts(), SeededRng::new(rng.next_u64()));
-        let settings = group_settings(config);
+
         let groups = GroupCoordinator::new_group_coordinator(
-            clock, partitions, metrics, settings, rng, &waker,
+            Arc::clone(clock),
+            Arc::clone(partitions),
+            Arc::clone(metrics),
+            group_settings(config),
+            SeededRng::new(rng.next_u64()),
+            &waker,
         );
-        let ((clock, partitions, metrics), settings) = (parts(), transaction_settings(config));
         let transactions = TransactionCoordinator::new_txn_coordinator(
-            clock, partitions, metrics, settings, &waker,
+            Arc::clone(clock),
+            Arc::clone(partitions),
+            Arc::clone(metrics),
+            transaction_settings(config),
+            &waker,
         );
-        let ((clock, partitions, metrics), settings) = (parts(), share_settings(config));
-        let share_states =
-            ShareCoordinator::new_share_coordinator(clock, partitions, metrics, settings, &waker);
+        let share_states = ShareCoordinator::new_share_coordinator(
+            Arc::clone(clock),
+            Arc::clone(partitions),
+            Arc::clone(metrics),
+            share_settings(config),
+            &waker,
+        );
+
         CoordinatorParts {
             waker,
             groups,
@@ -432,21 +442,16 @@ fn peer_connections(
     if let Some(injected) = &environment.peer_connections {
         return injected.clone();
     }
-    let id = config.node_id;
-    let (controller_security, broker_security) = (
-        authentication.controller_security.as_ref(),
-        authentication.inter_broker_security.as_ref(),
-    );
-    let controllers = || {
-        sockets::peer_options(
-            config,
-            controller_security,
-            Some("controller.socket.timeout.ms"),
-        )
-    };
+
+    let controller_security = authentication.controller_security.as_ref();
+    let broker_security = authentication.inter_broker_security.as_ref();
+    let controller_timeout = Some("controller.socket.timeout.ms");
+    let controllers = || sockets::peer_options(config, controller_security, controller_timeout);
     let brokers = || sockets::peer_options(config, broker_security, Some("request.timeout.ms"));
     // Quorum requests have their own timeout config, and a forwarded request has its client's timeout.
     let own_timeouts = || sockets::peer_options(config, controller_security, None);
+
+    let id = config.node_id;
     let quorum = SocketPeerTransport::new_lazy(id.to_string(), own_timeouts());
     let markers = SocketPeerTransport::new_lazy(format!("{id}-markers"), brokers());
     PeerConnections {
@@ -536,17 +541,12 @@ fn assign_directories(
 ) -> Result<(), StartError> {
     // A broker that is not in the metadata yet has no broker epoch, which AssignReplicasToDirs requires. Its log
     // directory assignments stay pending and are sent after it has registered.
-    let Some(known) = quorum
-        .image()
-        .broker(NodeId(config.node_id))
-        .map(|broker| broker.epoch().0)
-    else {
+    let node = NodeId(config.node_id);
+    let Some(broker_epoch) = quorum.image().broker(node).map(|broker| broker.epoch()) else {
         return Ok(());
     };
-    for request in partitions
-        .assignments
-        .build_requests(NodeId(config.node_id), known)
-    {
+
+    for request in partitions.assignments.build_requests(node, broker_epoch.0) {
         controller.submit_and_sync(0, &request)?;
         partitions.assignments.mark_processed(&request);
     }
@@ -577,9 +577,11 @@ fn bind_listeners(
     request_memory: &Arc<RequestMemory>,
 ) -> Result<(BoundListeners, Vec<network::Listener>), StartError> {
     let idle_ms = config.get_i64("connections.max.idle.ms");
-    let (mut addresses, mut sockets) = (Vec::new(), Vec::new());
     // Use the request memory limit as the limit for buffered responses too.
     let reply_memory = network::ResponseMemory::new(config.request_memory_bytes);
+
+    let mut addresses = Vec::new();
+    let mut sockets = Vec::new();
     for listener in &config.listeners {
         let mut options = ListenerOptions::new(&listener.name, Arc::clone(quotas));
         sockets::configure_listener(config, listener, &mut options);
@@ -587,24 +589,28 @@ fn bind_listeners(
             options.segment_descriptors = partition_log::segments_open_max();
         }
         options.tls = authentication.tls(&listener.name);
-        options.backlog = i32::try_from(config.get_i64("socket.listen.backlog.size")).unwrap_or(50);
+        let backlog = config.get_i64("socket.listen.backlog.size");
+        options.backlog = i32::try_from(backlog).unwrap_or(DEFAULT_LISTEN_BACKLOG);
         options.request_bytes_max = config.request_bytes_max;
         options.request_memory = Arc::clone(request_memory);
         options.response_memory = Arc::clone(&reply_memory);
         options.idle_max = u64::try_from(idle_ms).ok().map(Duration::from_millis);
         options.observer = Arc::new(ConnectionMetrics(Arc::clone(metrics)));
-        let (opened, local) = bind_listener_socket(&listener.bind_endpoint, network, options)
-            .map_err(|source| StartError::Bind {
-                listener: listener.name.clone(),
-                address: format!(
-                    "{}:{}",
-                    listener.bind_endpoint.host, listener.bind_endpoint.port
-                ),
-                source,
+
+        let endpoint = &listener.bind_endpoint;
+        let (socket, address) =
+            bind_listener_socket(endpoint, network, options).map_err(|source| {
+                StartError::Bind {
+                    listener: listener.name.clone(),
+                    address: format!("{}:{}", endpoint.host, endpoint.port),
+                    source,
+                }
             })?;
-        addresses.push((listener.clone(), local));
-        sockets.extend(opened);
+
+        addresses.push((listener.clone(), address));
+        sockets.extend(socket);
     }
+
     Ok((addresses, sockets))
 }
 
@@ -614,24 +620,28 @@ fn bind_listener_socket(
     network: NetworkMode,
     options: ListenerOptions,
 ) -> std::io::Result<(Option<network::Listener>, SocketAddr)> {
-    let all = bind.host.is_empty();
-    let opened = match network {
-        NetworkMode::Frames if all => return Ok((None, (Ipv4Addr::UNSPECIFIED, bind.port).into())),
+    let is_wildcard = bind.host.is_empty();
+
+    let socket = match network {
+        NetworkMode::Frames if is_wildcard => {
+            return Ok((None, (Ipv4Addr::UNSPECIFIED, bind.port).into()));
+        }
         NetworkMode::Frames => return Ok((None, resolve_bind_address(bind)?)),
-        NetworkMode::Sockets if all => {
+        NetworkMode::Sockets if is_wildcard => {
             network::Listener::bind_wildcard_without_listening(bind.port, options)?
         }
         NetworkMode::Sockets => {
             network::Listener::bind_without_listening(resolve_bind_address(bind)?, options)?
         }
     };
-    let local = opened.local_addr()?;
-    Ok((Some(opened), local))
+
+    let address = socket.local_addr()?;
+    Ok((Some(socket), address))
 }
 
 fn resolve_bind_address(bind: &Endpoint) -> std::io::Result<SocketAddr> {
-    let mut found = (bind.host.as_str(), bind.port).to_socket_addrs()?;
-    found
+    let mut addresses = (bind.host.as_str(), bind.port).to_socket_addrs()?;
+    addresses
         .next()
         .ok_or_else(|| std::io::Error::other("the host name did not resolve to any address"))
 }
@@ -670,49 +680,77 @@ fn build_registration(
     addresses: &BoundListeners,
     incarnation_id: Uuid,
 ) -> RegistrationRequests {
-    let broker = config.roles.broker.then(|| BrokerRegistrationRequest {
+    let mut requests = RegistrationRequests {
+        broker: None,
+        controller: None,
+    };
+
+    if config.roles.broker {
+        requests.broker = Some(broker_registration(config, dirs, addresses, incarnation_id));
+    }
+    if config.roles.controller {
+        requests.controller = Some(controller_registration(
+            config.node_id,
+            incarnation_id,
+            addresses,
+        ));
+    }
+
+    requests
+}
+
+/// Builds the registration request for this node's broker.
+fn broker_registration(
+    config: &NodeConfig,
+    dirs: &LockedLogDirs,
+    addresses: &BoundListeners,
+    incarnation_id: Uuid,
+) -> BrokerRegistrationRequest<'static> {
+    let listeners = addresses
+        .iter()
+        .filter(|(listener, _)| !listener.is_controller)
+        .map(|(listener, address)| registration::Listener {
+            name: Cow::Owned(listener.name.clone()),
+            host: Cow::Owned(advertised_host(listener, *address)),
+            port: advertised_port(listener, *address),
+            security_protocol: listener.protocol.id(),
+            ..Default::default()
+        })
+        .collect();
+
+    let features = metadata::SUPPORTED_FEATURES
+        .iter()
+        .map(|feature| registration::Feature {
+            name: Cow::Borrowed(feature.name),
+            min_supported_version: feature.min,
+            max_supported_version: feature.max,
+            ..Default::default()
+        })
+        .collect();
+
+    let online_dir_ids = dirs
+        .handles
+        .iter()
+        .filter(|handle| !handle.is_offline())
+        .filter_map(|handle| handle.dir.meta().directory_id)
+        .collect();
+    let uses_fsync = config.value("log.durability") == Some("fsync");
+
+    BrokerRegistrationRequest {
         broker_id: config.node_id,
         cluster_id: Cow::Owned(dirs.cluster_id.clone()),
         incarnation_id,
-        listeners: addresses
-            .iter()
-            .filter(|(listener, _)| !listener.is_controller)
-            .map(|(listener, address)| registration::Listener {
-                name: Cow::Owned(listener.name.clone()),
-                host: Cow::Owned(advertised_host(listener, *address)),
-                port: advertised_port(listener, *address),
-                security_protocol: listener.protocol.id(),
-                ..Default::default()
-            })
-            .collect(),
-        features: metadata::SUPPORTED_FEATURES
-            .iter()
-            .map(|feature| registration::Feature {
-                name: Cow::Borrowed(feature.name),
-                min_supported_version: feature.min,
-                max_supported_version: feature.max,
-                ..Default::default()
-            })
-            .collect(),
+        listeners,
+        features,
         rack: config.rack.clone().map(Cow::Owned),
         previous_broker_epoch: dirs.previous_broker_epoch.0,
-        log_dirs: dirs
-            .handles
-            .iter()
-            .filter(|handle| !handle.is_offline())
-            .filter_map(|handle| handle.dir.meta().directory_id)
-            .collect(),
+        log_dirs: online_dir_ids,
         unknown_tags: protocol::wire::UnknownTags::single(
             protocol::custom_tagged_fields::FSYNC_DURABILITY_TAG,
-            vec![u8::from(config.value("log.durability") == Some("fsync"))],
+            vec![u8::from(uses_fsync)],
         ),
         ..BrokerRegistrationRequest::default()
-    });
-    let controller = config
-        .roles
-        .controller
-        .then(|| controller_registration(config.node_id, incarnation_id, addresses));
-    RegistrationRequests { broker, controller }
+    }
 }
 
 /// Registers this node as a broker and as a controller, and unfences the broker, using a single disk sync. Used when
@@ -723,44 +761,40 @@ fn register_locally(
     partitions: &PartitionRegistry,
 ) -> Result<BrokerEpoch, StartError> {
     let Some(request) = &registration.broker else {
-        registration
-            .controller
-            .as_ref()
-            .map(|request| controller.submit_and_sync(0, request))
-            .transpose()?;
+        if let Some(request) = &registration.controller {
+            controller.submit_and_sync(0, request)?;
+        }
         return Ok(BrokerEpoch::NONE);
     };
-    let broker_epoch = controller
-        .submit_without_sync(REGISTRATION_VERSION, request)?
-        .broker_epoch;
+
+    let response = controller.submit_without_sync(REGISTRATION_VERSION, request)?;
+    let broker_epoch = BrokerEpoch(response.broker_epoch);
     if let Some(request) = &registration.controller {
         controller.submit_without_sync(0, request)?;
     }
     partitions.on_registered_locally();
 
     // Report damaged logs before the broker is unfenced, so that they are not elected.
+    let node = NodeId(request.broker_id);
     while partitions.log_reports.has_unsent() {
         let reports = partitions
             .log_reports
-            .next_batch(types::LeaderEpoch::NONE, BrokerEpoch(broker_epoch));
-        let request = LogReport::build_request(
-            NodeId(request.broker_id),
-            BrokerEpoch(broker_epoch),
-            &reports,
-        );
-        controller.submit_without_sync(0, &request)?;
+            .next_batch(types::LeaderEpoch::NONE, broker_epoch);
+        let report_request = LogReport::build_request(node, broker_epoch, &reports);
+        controller.submit_without_sync(0, &report_request)?;
         partitions.log_reports.mark_processed(&reports);
     }
+
     let heartbeat = BrokerHeartbeatRequest {
         broker_id: request.broker_id,
-        broker_epoch,
+        broker_epoch: broker_epoch.0,
         // Report the broker as caught up to its own registration record. This is safe because that record is published
         // before any request is served.
-        current_metadata_offset: broker_epoch,
+        current_metadata_offset: broker_epoch.0,
         ..BrokerHeartbeatRequest::default()
     };
     controller.submit_and_sync(HEARTBEAT_VERSION, &heartbeat)?;
-    Ok(BrokerEpoch(broker_epoch))
+    Ok(broker_epoch)
 }
 
 /// Builds the registration request for this node's controller.
@@ -771,30 +805,33 @@ fn controller_registration(
 ) -> ControllerRegistrationRequest<'static> {
     let listeners = addresses
         .iter()
-        .filter(|(listener, _)| listener.is_controller);
+        .filter(|(listener, _)| listener.is_controller)
+        .map(
+            |(listener, address)| controller_registration_request::Listener {
+                name: Cow::Owned(listener.name.clone()),
+                host: Cow::Owned(advertised_host(listener, *address)),
+                port: advertised_port(listener, *address),
+                security_protocol: listener.protocol.id(),
+                ..Default::default()
+            },
+        )
+        .collect();
+
+    let features = metadata::SUPPORTED_FEATURES
+        .iter()
+        .map(|feature| controller_registration_request::Feature {
+            name: Cow::Borrowed(feature.name),
+            min_supported_version: feature.min,
+            max_supported_version: feature.max,
+            ..Default::default()
+        })
+        .collect();
+
     ControllerRegistrationRequest {
         controller_id,
         incarnation_id,
-        listeners: listeners
-            .map(
-                |(listener, address)| controller_registration_request::Listener {
-                    name: Cow::Owned(listener.name.clone()),
-                    host: Cow::Owned(advertised_host(listener, *address)),
-                    port: advertised_port(listener, *address),
-                    security_protocol: listener.protocol.id(),
-                    ..Default::default()
-                },
-            )
-            .collect(),
-        features: metadata::SUPPORTED_FEATURES
-            .iter()
-            .map(|feature| controller_registration_request::Feature {
-                name: Cow::Borrowed(feature.name),
-                min_supported_version: feature.min,
-                max_supported_version: feature.max,
-                ..Default::default()
-            })
-            .collect(),
+        listeners,
+        features,
         ..ControllerRegistrationRequest::default()
     }
 }

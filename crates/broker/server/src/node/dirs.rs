@@ -43,100 +43,110 @@ impl LockedLogDirs {
         if !paths.contains(&config.metadata_log_dir) {
             paths.push(config.metadata_log_dir.clone());
         }
-        let opened = paths.iter().map(|path| {
-            LogDir::open(Arc::clone(&environment.disk), path)
-                .or_dir_failure(path == &config.metadata_log_dir)
-        });
-        let opened = opened.collect::<Result<Vec<_>, LogError>>()?;
-        let last_epoch = previous_broker_epoch(&opened);
+
+        let mut opened = Vec::new();
+        for path in &paths {
+            let result = LogDir::open(Arc::clone(&environment.disk), path);
+            opened.push(result.or_dir_failure(path == &config.metadata_log_dir)?);
+        }
+
         let cluster_id = cluster_id(config, opened.iter().flatten().map(|(dir, _)| dir))?;
-        let (directory_id, recovery_point, was_clean_shutdown) = (Uuid::ZERO, Offset::ZERO, false);
+        check_unique_dir_ids(opened.iter().flatten().map(|(dir, _)| dir))?;
+        check_no_duplicate_partitions(opened.iter().flatten())?;
+        check_message_formats(environment, opened.iter().flatten())?;
+
         let mut dirs = LockedLogDirs {
             handles: Arc::new(Vec::new()),
             partition_dirs: FoundPartitionDirs::default(),
             metadata: raft_runtime::MetadataDirState {
                 cluster_id: cluster_id.clone(),
-                directory_id,
-                recovery_point,
-                was_clean_shutdown,
+                directory_id: Uuid::ZERO,
+                recovery_point: Offset::ZERO,
+                was_clean_shutdown: false,
             },
-            previous_broker_epoch: last_epoch,
+            previous_broker_epoch: previous_broker_epoch(&opened),
             cluster_id,
         };
-        check_unique_dir_ids(opened.iter().flatten().map(|(dir, _)| dir))?;
-        check_no_duplicate_partitions(opened.iter().flatten())?;
-        check_message_formats(environment, opened.iter().flatten())?;
-
-        let tail_bytes = config.get_i64("thalweg.log.tail.cache.bytes");
-        let tail_bytes_per_dir =
-            usize::try_from(tail_bytes).unwrap_or(usize::MAX) / config.log_dirs.len().max(1);
 
         let mut handles = Vec::new();
-        for (at, (path, opened)) in paths.iter().zip(opened).enumerate() {
-            let handle = |dir: LogDir, rng: &mut SeededRng| {
-                let (disk, area_bytes) = (Arc::clone(dir.disk()), environment.wal_half_bytes);
-                let wal = WriteAheadLog::with_region_bytes(disk, dir.path(), rng, area_bytes)
-                    .with_tail_cache_bytes(tail_bytes_per_dir)
-                    .with_runner(Arc::clone(&environment.startup_runner));
-                LogDirHandle::new(
-                    dir,
-                    Arc::clone(&environment.clock),
-                    wal,
-                    config.disk_reserve_bytes,
-                )
-            };
-            handles.push(match opened {
-                Ok((mut dir, state)) => {
-                    let readied = prepare_log_dir(config, &mut dir, &state, rng)
-                        .or_dir_failure(path == &config.metadata_log_dir)?;
-                    let handle = handle(dir, rng);
-                    match readied {
-                        Ok(()) => dirs.add_log_dir(config, at, &handle, &state),
-                        Err(error) => handle.mark_offline_at_startup(&error),
-                    }
-                    handle
+        for (dir_index, (path, opened)) in paths.iter().zip(opened).enumerate() {
+            let handle = match opened {
+                Ok((dir, state)) => {
+                    dirs.recover_log_dir(config, environment, dir_index, dir, &state, rng)?
                 }
                 Err(error) => {
                     let disk = Arc::clone(&environment.disk);
-                    let handle = handle(
-                        LogDir::offline_placeholder(disk, path, &dirs.cluster_id, config.node_id),
-                        rng,
-                    );
+                    let placeholder =
+                        LogDir::offline_placeholder(disk, path, &dirs.cluster_id, config.node_id);
+                    let handle = new_handle(config, environment, placeholder, rng);
                     handle.mark_offline_at_startup(&error);
                     handle
                 }
-            });
+            };
+            handles.push(handle);
         }
-        handles
-            .iter()
-            .filter(|handle| !handle.is_offline())
-            .for_each(LogDirHandle::measure_free_space);
+
+        for handle in handles.iter().filter(|handle| !handle.is_offline()) {
+            handle.measure_free_space();
+        }
         dirs.handles = Arc::new(handles);
+
         match all_log_dirs_failed_error(config, &dirs.handles) {
             Some(reason) => Err(StartError::Configuration(reason)),
             None => Ok(dirs),
         }
     }
 
+    /// Prepares an opened log directory and records its contents. Returns its handle, which is offline if the directory
+    /// has failed.
+    fn recover_log_dir(
+        &mut self,
+        config: &NodeConfig,
+        environment: &NodeEnvironment,
+        dir_index: usize,
+        mut dir: LogDir,
+        state: &LogDirState,
+        rng: &mut SeededRng,
+    ) -> Result<LogDirHandle, StartError> {
+        let is_metadata_dir = dir.path() == config.metadata_log_dir;
+        let prepared =
+            prepare_log_dir(config, &mut dir, state, rng).or_dir_failure(is_metadata_dir)?;
+
+        let handle = new_handle(config, environment, dir, rng);
+        match prepared {
+            Ok(()) => self.add_log_dir(config, dir_index, &handle, state),
+            Err(error) => handle.mark_offline_at_startup(&error),
+        }
+        Ok(handle)
+    }
+
+    /// Records what a log directory contains: the metadata log, partition directories and checkpoint entries.
     fn add_log_dir(
         &mut self,
         config: &NodeConfig,
-        at: usize,
+        dir_index: usize,
         handle: &LogDirHandle,
         state: &LogDirState,
     ) {
         let dir = &handle.dir;
-        let is_clean_shutdown = state.clean_shutdown.is_some();
-        let offset_in = |checkpoint: &OffsetCheckpoint, tp: &TopicPartition| {
-            checkpoint.0.get(tp).copied().unwrap_or(Offset::ZERO)
-        };
-        let point = |tp: &TopicPartition| offset_in(&state.recovery_points, tp);
         if dir.path() == config.metadata_log_dir {
-            let id = dir.meta().directory_id.unwrap_or(Uuid::ZERO);
-            (self.metadata.directory_id, self.metadata.was_clean_shutdown) =
-                (id, is_clean_shutdown);
-            self.metadata.recovery_point = point(&TopicPartition::new(METADATA_TOPIC, 0));
+            let tp = TopicPartition::new(METADATA_TOPIC, 0);
+            self.metadata.directory_id = dir.meta().directory_id.unwrap_or(Uuid::ZERO);
+            self.metadata.was_clean_shutdown = state.clean_shutdown.is_some();
+            self.metadata.recovery_point = checkpointed_offset(&state.recovery_points, &tp);
         }
+
+        self.add_partition_dirs(dir_index, dir, state);
+        for name in &state.unknown {
+            tracing::warn!(name, dir = %dir.path().display(), "ignoring a directory that does not belong to a partition");
+        }
+
+        handle.mark_partitions_compacted(state.cleaner_offsets.0.keys());
+        self.add_missing_partitions(handle, state);
+    }
+
+    /// Records each partition directory of a log directory by its kind, and removes those of deleted topics.
+    fn add_partition_dirs(&mut self, dir_index: usize, dir: &LogDir, state: &LogDirState) {
         for (name, partition) in &state.partitions {
             match partition {
                 PartitionDir::Live(_) if name == METADATA_DIR => {}
@@ -144,20 +154,14 @@ impl LockedLogDirs {
                     tracing::warn!(name, dir = %dir.path().display(), "ignoring a directory that does not belong to a partition");
                 }
                 PartitionDir::Live(tp) => {
-                    let (log_start, cleaner_offset) = (
-                        offset_in(&state.log_start_offsets, tp),
-                        offset_in(&state.cleaner_offsets, tp),
-                    );
-                    let (recovery_point, high_watermark) =
-                        (point(tp), offset_in(&state.high_watermarks, tp));
                     let found = FoundPartitionDir {
-                        dir: at,
-                        recovery_point,
-                        synced_offset: offset_in(&state.synced_offsets, tp),
-                        high_watermark,
-                        log_start,
-                        cleaner_offset,
-                        is_clean_shutdown,
+                        dir: dir_index,
+                        recovery_point: checkpointed_offset(&state.recovery_points, tp),
+                        synced_offset: checkpointed_offset(&state.synced_offsets, tp),
+                        high_watermark: checkpointed_offset(&state.high_watermarks, tp),
+                        log_start: checkpointed_offset(&state.log_start_offsets, tp),
+                        cleaner_offset: checkpointed_offset(&state.cleaner_offsets, tp),
+                        is_clean_shutdown: state.clean_shutdown.is_some(),
                     };
                     self.partition_dirs.add(tp.clone(), found);
                 }
@@ -170,29 +174,28 @@ impl LockedLogDirs {
                 PartitionDir::Future(tp) => {
                     self.partition_dirs.future_logs.push(LeftoverFutureLog {
                         tp: tp.clone(),
-                        dir: at,
+                        dir: dir_index,
                         path: dir.path().join(name),
                     });
                 }
                 PartitionDir::Stray(tp) => {
                     tracing::warn!(partition = %tp, name, "the log dir contains a stray replica");
-                    self.partition_dirs.strays.insert(dir.path().join(name), at);
+                    self.partition_dirs
+                        .strays
+                        .insert(dir.path().join(name), dir_index);
                 }
             }
         }
-        for name in &state.unknown {
-            tracing::warn!(name, dir = %dir.path().display(), "ignoring a directory that does not belong to a partition");
-        }
-        // Find checkpoint entries whose partition no longer has a directory. They remain if the node crashed between a
-        // topic's deletion and the next checkpoint.
+    }
+
+    /// Finds checkpoint entries whose partition no longer has a directory. They remain if the node crashed between a
+    /// topic's deletion and the next checkpoint.
+    fn add_missing_partitions(&mut self, handle: &LogDirHandle, state: &LogDirState) {
         let live: BTreeSet<&TopicPartition> = live_partitions(state).collect();
-        handle.mark_partitions_compacted(state.cleaner_offsets.0.keys());
-        for (tp, offset) in state
-            .recovery_points
-            .0
-            .iter()
-            .chain(&state.high_watermarks.0)
-        {
+
+        let OffsetCheckpoint(recovery_points) = &state.recovery_points;
+        let OffsetCheckpoint(high_watermarks) = &state.high_watermarks;
+        for (tp, offset) in recovery_points.iter().chain(high_watermarks) {
             if let Some(damaged) = partition::unreported_losses::partition_of(tp) {
                 self.partition_dirs
                     .unreported_losses
@@ -201,17 +204,43 @@ impl LockedLogDirs {
                 self.partition_dirs.missing.insert(tp.clone(), *offset);
             }
         }
-        let all = [
+
+        for OffsetCheckpoint(offsets) in [
             &state.recovery_points,
             &state.high_watermarks,
             &state.log_start_offsets,
             &state.cleaner_offsets,
-        ];
-        let checkpointed = all.into_iter().flat_map(|checkpoint| checkpoint.0.keys());
-        checkpointed
-            .filter(|tp| !live.contains(tp))
-            .for_each(|tp| handle.mark_partition_removed(tp));
+        ] {
+            for tp in offsets.keys().filter(|tp| !live.contains(tp)) {
+                handle.mark_partition_removed(tp);
+            }
+        }
     }
+}
+
+/// Creates a log directory's handle and write-ahead log. The directories share the tail cache size equally.
+fn new_handle(
+    config: &NodeConfig,
+    environment: &NodeEnvironment,
+    dir: LogDir,
+    rng: &mut SeededRng,
+) -> LogDirHandle {
+    let tail_bytes = config.get_i64("thalweg.log.tail.cache.bytes");
+    let tail_bytes_per_dir =
+        usize::try_from(tail_bytes).unwrap_or(usize::MAX) / config.log_dirs.len().max(1);
+
+    let disk = Arc::clone(dir.disk());
+    let wal = WriteAheadLog::with_region_bytes(disk, dir.path(), rng, environment.wal_half_bytes)
+        .with_tail_cache_bytes(tail_bytes_per_dir)
+        .with_runner(Arc::clone(&environment.startup_runner));
+
+    let clock = Arc::clone(&environment.clock);
+    LogDirHandle::new(dir, clock, wal, config.disk_reserve_bytes)
+}
+
+/// Returns a partition's offset in a checkpoint, or zero if it has no entry.
+fn checkpointed_offset(checkpoint: &OffsetCheckpoint, tp: &TopicPartition) -> Offset {
+    checkpoint.0.get(tp).copied().unwrap_or(Offset::ZERO)
 }
 
 /// Returns whether `name` is the canonical directory name of the partition.
@@ -222,8 +251,11 @@ fn is_canonical_dir_name(name: &str, tp: &TopicPartition) -> bool {
 /// Returns the partitions that have a directory in a log directory.
 fn live_partitions(state: &LogDirState) -> impl Iterator<Item = &TopicPartition> {
     state.partitions.iter().filter_map(|(name, dir)| match dir {
-        PartitionDir::Live(tp) => is_canonical_dir_name(name, tp).then_some(tp),
-        PartitionDir::Deleted(_) | PartitionDir::Future(_) | PartitionDir::Stray(_) => None,
+        PartitionDir::Live(tp) if is_canonical_dir_name(name, tp) => Some(tp),
+        PartitionDir::Live(_)
+        | PartitionDir::Deleted(_)
+        | PartitionDir::Future(_)
+        | PartitionDir::Stray(_) => None,
     })
 }
 
@@ -235,6 +267,7 @@ fn check_unique_dir_ids<'d>(dirs: impl Iterator<Item = &'d LogDir>) -> Result<()
         let Some(id) = dir.meta().directory_id else {
             continue;
         };
+
         if let Some(other) = seen.insert(id, dir.path()) {
             let reason = format!(
                 "{} and {} have the same directory.id, {id}: one meta.properties is a copy of the other. Remove the \
@@ -255,35 +288,50 @@ fn check_unique_dir_ids<'d>(dirs: impl Iterator<Item = &'d LogDir>) -> Result<()
 fn check_no_duplicate_partitions<'d>(
     dirs: impl Iterator<Item = &'d (LogDir, LogDirState)>,
 ) -> Result<(), StartError> {
-    let mut directories: BTreeMap<&TopicPartition, Vec<&LogDir>> = BTreeMap::new();
+    let mut dirs_by_partition: BTreeMap<&TopicPartition, Vec<&LogDir>> = BTreeMap::new();
     for (dir, state) in dirs {
-        live_partitions(state).for_each(|tp| directories.entry(tp).or_default().push(dir));
-    }
-    for (tp, dirs) in directories.into_iter().filter(|(_, dirs)| dirs.len() > 1) {
-        let mut seen: BTreeMap<Option<Uuid>, PathBuf> = BTreeMap::new();
-        for dir in dirs {
-            let path = dir.path().join(tp.to_string());
-            // A move marker file means that the node crashed while moving the partition between the two log
-            // directories. Both copies have all records, so this duplicate is not an error.
-            if partition_log::has_move_marker(dir.disk().as_ref(), &path).unwrap_or(false) {
-                continue;
-            }
-            // An unreadable directory is reported when its log is opened.
-            let Ok(id) = partition_log::topic_id(dir.disk().as_ref(), &path) else {
-                continue;
-            };
-            if let Some(other) = seen.insert(id, path.clone()) {
-                let reason = format!(
-                    "partition {tp} exists in two places, {} and {}: move the outdated copy out of its log dir and \
-                     restart. The outdated copy is the one whose log dir failed or was temporarily removed from \
-                     log.dirs",
-                    other.display(),
-                    path.display()
-                );
-                return Err(StartError::Configuration(reason));
-            }
+        for tp in live_partitions(state) {
+            dirs_by_partition.entry(tp).or_default().push(dir);
         }
     }
+
+    for (tp, dirs) in dirs_by_partition {
+        if dirs.len() > 1 {
+            check_distinct_topic_ids(tp, &dirs)?;
+        }
+    }
+    Ok(())
+}
+
+/// Fails if the directories of partition `tp` in two of `dirs` have the same topic ID.
+fn check_distinct_topic_ids(tp: &TopicPartition, dirs: &[&LogDir]) -> Result<(), StartError> {
+    let mut paths_by_topic_id: BTreeMap<Option<Uuid>, PathBuf> = BTreeMap::new();
+    for dir in dirs {
+        let path = dir.path().join(tp.to_string());
+
+        // A move marker file means that the node crashed while moving the partition between the two log
+        // directories. Both copies have all records, so this duplicate is not an error.
+        if partition_log::has_move_marker(dir.disk().as_ref(), &path).unwrap_or(false) {
+            continue;
+        }
+
+        // An unreadable directory is reported when its log is opened.
+        let Ok(topic_id) = partition_log::topic_id(dir.disk().as_ref(), &path) else {
+            continue;
+        };
+
+        if let Some(other) = paths_by_topic_id.insert(topic_id, path.clone()) {
+            let reason = format!(
+                "partition {tp} exists in two places, {} and {}: move the outdated copy out of its log dir and \
+                 restart. The outdated copy is the one whose log dir failed or was temporarily removed from \
+                 log.dirs",
+                other.display(),
+                path.display()
+            );
+            return Err(StartError::Configuration(reason));
+        }
+    }
+
     Ok(())
 }
 
@@ -295,35 +343,43 @@ fn check_message_formats<'d>(
 ) -> Result<(), LogError> {
     let mut paths = Vec::new();
     for (dir, state) in dirs {
-        // Recovery scans a log that has no recovery point, and refuses only that log.
-        let needs_check = |tp: &&TopicPartition| match state.recovery_points.0.get(*tp) {
-            Some(recovery_point) => *recovery_point > Offset::ZERO,
-            None => state.clean_shutdown.is_some(),
-        };
-        let partitions = live_partitions(state).filter(needs_check);
-        paths.extend(partitions.map(|tp| dir.path().join(tp.to_string())));
+        for tp in live_partitions(state) {
+            // Recovery scans a log that has no recovery point, and refuses only that log.
+            let needs_check = match state.recovery_points.0.get(tp) {
+                Some(recovery_point) => *recovery_point > Offset::ZERO,
+                None => state.clean_shutdown.is_some(),
+            };
+            if needs_check {
+                paths.push(dir.path().join(tp.to_string()));
+            }
+        }
     }
 
     let chunk_len = paths.len().div_ceil(MAX_FORMAT_CHECK_THREADS);
     let chunks = Vec::from_iter(paths.chunks(chunk_len.max(MIN_FORMAT_CHECKS_PER_THREAD)));
-    let refusal = OnceLock::new();
+
+    let first_error = OnceLock::new();
     let check_chunk = |index: usize| {
         for path in chunks[index] {
             // A disk error is reported when the log is opened.
             let checked = partition_log::check_message_format(environment.disk.as_ref(), path);
             if let Err(error @ LogError::LegacyFormat { .. }) = checked {
-                refusal.get_or_init(|| error);
+                first_error.get_or_init(|| error);
                 return;
             }
         }
     };
+
     match chunks.len() {
         0 => {}
         1 => check_chunk(0),
         count => environment.startup_runner.run(count, &check_chunk),
     }
 
-    refusal.into_inner().map_or(Ok(()), Err)
+    match first_error.into_inner() {
+        Some(error) => Err(error),
+        None => Ok(()),
+    }
 }
 
 /// Distinguishes a log directory failure from an error that prevents startup.
@@ -347,17 +403,23 @@ impl<T> OrLogDirFailure<T> for Result<T, LogError> {
 /// Returns the broker epoch recorded at the last clean shutdown. Returns -1 if a log directory is missing, or if the
 /// log directories recorded different epochs.
 fn previous_broker_epoch(opened: &[Result<(LogDir, LogDirState), DiskError>]) -> BrokerEpoch {
-    let mut epochs = opened.iter().map(|dir| {
-        dir.as_ref()
-            .ok()?
-            .1
-            .clean_shutdown
-            .map(|clean| clean.broker_epoch)
-    });
-    let first = epochs.next().flatten();
-    first
-        .filter(|epoch| epochs.all(|other| other == Some(*epoch)))
-        .map_or(BrokerEpoch::NONE, BrokerEpoch)
+    let mut common_epoch = None;
+    for result in opened {
+        let Ok((_, state)) = result else {
+            return BrokerEpoch::NONE;
+        };
+        let Some(marker) = state.clean_shutdown else {
+            return BrokerEpoch::NONE;
+        };
+
+        let epoch = BrokerEpoch(marker.broker_epoch);
+        if common_epoch.is_some_and(|common| common != epoch) {
+            return BrokerEpoch::NONE;
+        }
+        common_epoch = Some(epoch);
+    }
+
+    common_epoch.unwrap_or(BrokerEpoch::NONE)
 }
 
 /// Returns the cluster ID, checking that all directories belong to the same cluster and to this node.
@@ -367,7 +429,9 @@ fn cluster_id<'d>(
 ) -> Result<String, StartError> {
     let mut cluster_id = String::new();
     for dir in dirs {
-        let (path, meta) = (dir.path().display(), dir.meta());
+        let path = dir.path().display();
+        let meta = dir.meta();
+
         if meta.node_id != config.node_id {
             let reason = format!(
                 "{path} belongs to node {}, but this is node {}",
@@ -375,6 +439,7 @@ fn cluster_id<'d>(
             );
             return Err(StartError::Configuration(reason));
         }
+
         if !cluster_id.is_empty() && cluster_id != meta.cluster_id {
             let reason = format!(
                 "{path} belongs to cluster {}, but another log directory belongs to cluster {cluster_id}",
@@ -382,8 +447,10 @@ fn cluster_id<'d>(
             );
             return Err(StartError::Configuration(reason));
         }
+
         cluster_id.clone_from(&meta.cluster_id);
     }
+
     Ok(cluster_id)
 }
 
@@ -400,12 +467,15 @@ fn prepare_log_dir(
             .set_aside_space(dir.path(), 0)
             .map_err(DiskError::context("open", dir.path()))?;
     }
+
     for error in &state.discarded_checkpoints {
         tracing::warn!(%error, "discarded a malformed checkpoint file; it will be rebuilt");
     }
+
     if dir.meta().directory_id.is_none() {
         dir.set_directory_id(Uuid::random(rng))?;
     }
+
     // Mark the directory as in use before recovery starts, so that the next startup runs recovery after any crash,
     // including a crash during this recovery.
     dir.mark_in_use()?;
@@ -423,14 +493,18 @@ fn replay_wal(dir: &LogDir, state: &LogDirState) -> Result<(), LogError> {
         skipped_segments,
         stale_file,
     } = dir.recover_wal(state)?;
+
     if block_count > 0 {
         tracing::info!(dir = %dir_path, block_count, bytes, segments, "recovered records from the write-ahead file");
     }
+
     for reason in skipped_segments.iter().take(MAX_SKIPPED_SEGMENT_WARNINGS) {
         tracing::error!(dir = %dir_path, %reason, "could not recover records from the write-ahead file: the log is damaged, or another process has since written to it");
     }
+
     if let Some(file) = stale_file {
         tracing::error!(file = %file.display(), "keeping the write-ahead file because it may hold acknowledged records that were not recovered");
     }
+
     Ok(())
 }

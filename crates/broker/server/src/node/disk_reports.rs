@@ -66,8 +66,10 @@ impl DiskReporter {
         let Some(registration) = image.broker(broker.context.node_id) else {
             return;
         };
+
         // The only broker has no other to be compared with, or to hand over to.
-        if image.brokers().nth(1).is_none() && registration.demotions().next().is_none() {
+        let is_only_broker = image.brokers().nth(1).is_none();
+        if is_only_broker && registration.demotions().next().is_none() {
             self.demotions.clear();
             return;
         }

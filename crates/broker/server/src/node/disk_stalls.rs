@@ -7,7 +7,7 @@
 //! directory that is reported as offline (KIP-858) could not come back without a restart.
 
 use apis::Broker;
-use log_dirs::{StallDetector, StallEvent};
+use log_dirs::{LogDirHandle, StallDetector, StallEvent};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use types::MonotonicTime;
@@ -25,20 +25,21 @@ pub(super) struct DiskStallMonitor {
 
 impl DiskStallMonitor {
     pub(super) fn new(broker: &Broker) -> Self {
-        let timeout_ms = broker
-            .context
-            .config
-            .get_i64("thalweg.disk.stall.timeout.ms");
-        let (timeout, now) = (
-            Duration::from_millis(timeout_ms.unsigned_abs()),
-            broker.context.clock.monotonic(),
-        );
-        let watched = broker
-            .replica_manager
-            .log_dirs
-            .iter()
-            .filter(|_| !timeout.is_zero());
-        let detectors = watched.map(|_| StallDetector::new(timeout)).collect();
+        let context = &broker.context;
+        let timeout_ms = context.config.get_i64("thalweg.disk.stall.timeout.ms");
+        let timeout = Duration::from_millis(timeout_ms.unsigned_abs());
+
+        let detectors = if timeout.is_zero() {
+            Vec::new()
+        } else {
+            let log_dirs = &broker.replica_manager.log_dirs;
+            log_dirs
+                .iter()
+                .map(|_| StallDetector::new(timeout))
+                .collect()
+        };
+
+        let now = context.clock.monotonic();
         Self {
             timeout,
             detectors,
@@ -49,48 +50,61 @@ impl DiskStallMonitor {
 
     /// Samples the disks, and updates whether the node takes part in the cluster.
     pub(super) fn check(&mut self, broker: &Broker, now: MonotonicTime) {
-        let (context, elapsed) = (&broker.context, now.since(self.last_check));
+        let context = &broker.context;
+        let elapsed = now.since(self.last_check);
         self.last_check = now;
+
+        let log_dirs = &broker.replica_manager.log_dirs;
         let mut stalled_dirs = 0;
-        for (detector, handle) in self
-            .detectors
-            .iter_mut()
-            .zip(broker.replica_manager.log_dirs.iter())
-        {
-            let (dir, timeout_ms) = (handle.dir.path().display(), self.timeout.as_millis());
-            match detector.observe(elapsed, handle.operations_in_progress()) {
-                Some(StallEvent::Slow) => {
-                    tracing::warn!(%dir, waited_ms = timeout_ms / 4, "disk is slow; an operation has not completed yet");
-                }
-                Some(StallEvent::Stalled) => tracing::error!(
-                    %dir,
-                    waited_ms = timeout_ms,
-                    "disk has stalled; other nodes, if any, take over until it responds. Check the device and the kernel log"
-                ),
-                Some(StallEvent::Recovered) => tracing::info!(%dir, "disk responds again"),
-                None => {}
+        for (detector, handle) in self.detectors.iter_mut().zip(log_dirs.iter()) {
+            if let Some(event) = detector.observe(elapsed, handle.operations_in_progress()) {
+                log_event(handle, event, self.timeout);
             }
             handle.set_stalled(detector.is_stalled());
 
             // The controller has already moved the partitions of an offline directory to other brokers.
-            stalled_dirs += i64::from(detector.is_stalled() && !handle.is_offline());
+            if detector.is_stalled() && !handle.is_offline() {
+                stalled_dirs += 1;
+            }
         }
         context.metrics.stalled_log_dirs.set(stalled_dirs);
+
         // Fencing the only broker would also make its cached records and its other disks unavailable.
-        let has_peers = || {
-            context
-                .quorum
-                .borrow_image()
-                .brokers()
-                .any(|other| other.node() != context.node_id)
-        };
+        let wants_fencing = stalled_dirs > 0 && has_other_brokers(broker);
         context
             .wants_fencing
-            .store(stalled_dirs > 0 && has_peers(), Ordering::Relaxed);
-        if stalled_dirs > 0 && now >= self.next_resignation && context.quorum.request_resignation()
-        {
-            tracing::warn!("resigning as the active controller because a disk has stalled");
-            self.next_resignation = now.plus(self.timeout);
+            .store(wants_fencing, Ordering::Relaxed);
+
+        if stalled_dirs > 0 && now >= self.next_resignation {
+            let is_resigning = context.quorum.request_resignation();
+            if is_resigning {
+                tracing::warn!("resigning as the active controller because a disk has stalled");
+                self.next_resignation = now.plus(self.timeout);
+            }
         }
+    }
+}
+
+fn has_other_brokers(broker: &Broker) -> bool {
+    let image = broker.context.quorum.borrow_image();
+    image
+        .brokers()
+        .any(|other| other.node() != broker.context.node_id)
+}
+
+fn log_event(handle: &LogDirHandle, event: StallEvent, timeout: Duration) {
+    let dir = handle.dir.path().display();
+    let timeout_ms = timeout.as_millis();
+
+    match event {
+        StallEvent::Slow => {
+            tracing::warn!(%dir, waited_ms = timeout_ms / 4, "disk is slow; an operation has not completed yet");
+        }
+        StallEvent::Stalled => tracing::error!(
+            %dir,
+            waited_ms = timeout_ms,
+            "disk has stalled; other nodes, if any, take over until it responds. Check the device and the kernel log"
+        ),
+        StallEvent::Recovered => tracing::info!(%dir, "disk responds again"),
     }
 }

@@ -77,13 +77,14 @@ struct ThreadPerTaskRunner;
 impl ParallelRunner for ThreadPerTaskRunner {
     fn run(&self, count: usize, work: &(dyn Fn(usize) + Sync)) {
         std::thread::scope(|scope| {
-            for at in 1..count {
-                let thread = std::thread::Builder::new().name(format!("disk-worker-{at}"));
-                if let Err(error) = thread.spawn_scoped(scope, move || work(at)) {
+            for index in 1..count {
+                let thread = std::thread::Builder::new().name(format!("disk-worker-{index}"));
+                if let Err(error) = thread.spawn_scoped(scope, move || work(index)) {
                     tracing::warn!(%error, "failed to spawn a disk worker thread; continuing with fewer threads");
-                    work(at);
+                    work(index);
                 }
             }
+
             if count > 0 {
                 work(0);
             }
@@ -118,10 +119,12 @@ impl NodeEnvironment {
         let clock = RealClock::start();
         let now = u64::try_from(clock.wall_time().0).unwrap_or(0);
         let seed = now ^ (u64::from(std::process::id()) << 32) ^ clock.start_nanos;
+
         let disk = FileLimitedDisk::new(Arc::new(disk), partition_log::segments_open_max());
         let disk = disk.with_spare_descriptors("/dev/null".into(), |error| {
             tracing::warn!(%error, "out of file descriptors; closing idle segments and retrying. Raise the limit on open files");
         });
+
         Self {
             clock: Arc::new(clock),
             disk: Arc::new(disk),

@@ -48,26 +48,32 @@ impl HeartbeatThreadState {
         registration: RegistrationRequests,
         listeners: PendingListeners,
     ) -> Self {
-        let (now, config) = (broker.context.clock.monotonic(), &broker.context.config);
-        let every = |interval_ms| IntervalTimer::new(now, interval_ms);
-        let balance_ms = match config.value("auto.leader.rebalance.enable") {
-            Some("true") => config
-                .get_i64("leader.imbalance.check.interval.seconds")
-                .saturating_mul(1_000),
-            _ => 0,
+        let now = broker.context.clock.monotonic();
+        let config = &broker.context.config;
+        let every = |name: &str| IntervalTimer::new(now, config.get_i64(name));
+
+        let controller_tasks: [(IntervalTimer, ControllerTask); 2] = [
+            (every("metadata.max.idle.interval.ms"), |controller, _| {
+                vec![controller.no_op_record()]
+            }),
+            (
+                every("delegation.token.expiry.check.interval.ms"),
+                Controller::remove_expired_tokens,
+            ),
+        ];
+
+        // An interval of zero disables the timer.
+        let rebalance_interval_ms = if config.value("auto.leader.rebalance.enable") == Some("true")
+        {
+            let seconds = config.get_i64("leader.imbalance.check.interval.seconds");
+            seconds.saturating_mul(1_000)
+        } else {
+            0
         };
+
         Self {
-            controller_tasks: [
-                (
-                    every(config.get_i64("metadata.max.idle.interval.ms")),
-                    |controller, _| vec![controller.no_op_record()],
-                ),
-                (
-                    every(config.get_i64("delegation.token.expiry.check.interval.ms")),
-                    Controller::remove_expired_tokens,
-                ),
-            ],
-            leader_rebalance: every(balance_ms),
+            controller_tasks,
+            leader_rebalance: IntervalTimer::new(now, rebalance_interval_ms),
             lifecycle: BrokerLifecycle::new(Arc::clone(&broker), registration, listeners),
             requests: BackgroundRequests::default(),
             dir_assignment_token: Arc::default(),
@@ -82,6 +88,7 @@ impl HeartbeatThreadState {
     /// Runs the tasks that are due.
     pub(super) fn tick(&mut self, now: MonotonicTime) {
         self.disk_stalls.check(&self.broker, now);
+
         // Send the log directory assignments before the heartbeat. The heartbeat may report a failed log directory, and
         // the controller needs to know which new replicas are in it.
         self.assign_replicas();
@@ -89,29 +96,38 @@ impl HeartbeatThreadState {
         self.disk_reports
             .tick(&self.broker, now, &mut self.requests);
         self.requests.poll_all();
+
         self.lifecycle.step(
             now,
             &self.broker.replica_manager.offline_dirs(),
             &mut self.requests,
         );
+
         self.liveness_watches.update(&self.broker);
         if let Err(error) = self.run_controller_tasks(now) {
             tracing::error!(%error, "the controller failed to append to the metadata log");
         }
     }
 
+    /// Runs the active controller's periodic tasks. A task that finds the quorum busy is retried on the next tick.
     fn run_controller_tasks(&mut self, now: MonotonicTime) -> Result<(), ApiError> {
-        let (quorum, wall) = (
-            &self.broker.context.quorum,
-            self.broker.context.clock.wall_time(),
-        );
+        let quorum = &self.broker.context.quorum;
+        let wall_time = self.broker.context.clock.wall_time();
+
         quorum.fence_brokers()?;
         recover_partitions(&self.broker, now)?;
-        for (interval, task) in &mut self.controller_tasks {
-            if interval.is_due(now) && !quorum.try_append(|controller| task(controller, wall))? {
-                interval.retry_on_next_tick(now);
+
+        for (timer, task) in &mut self.controller_tasks {
+            if !timer.is_due(now) {
+                continue;
+            }
+
+            let has_run = quorum.try_append(|controller| task(controller, wall_time))?;
+            if !has_run {
+                timer.retry_on_next_tick(now);
             }
         }
+
         rebalance_leaders_if_due(&mut self.leader_rebalance, now, || {
             let mut elected = 0;
             let has_run = quorum.try_append(|controller| {
@@ -128,27 +144,24 @@ impl HeartbeatThreadState {
     fn assign_replicas(&mut self) {
         let epoch = self.broker.context.epoch.load(Ordering::Acquire);
         // One request at a time, so that an older assignment cannot overtake a newer one.
-        if epoch < 0 || Arc::strong_count(&self.dir_assignment_token) > 1 {
+        let is_in_flight = Arc::strong_count(&self.dir_assignment_token) > 1;
+        if epoch < 0 || is_in_flight {
             return;
         }
-        let requests = self
-            .broker
-            .replica_manager
-            .partitions
-            .assignments
-            .build_requests(self.broker.context.node_id, epoch);
+
+        let assignments = &self.broker.replica_manager.partitions.assignments;
+        let requests = assignments.build_requests(self.broker.context.node_id, epoch);
         if requests.is_empty() {
             return;
         }
-        let (broker, assigning) = (
-            Arc::clone(&self.broker),
-            Arc::clone(&self.dir_assignment_token),
-        );
+
+        let broker = Arc::clone(&self.broker);
+        let in_flight = Arc::clone(&self.dir_assignment_token);
         self.requests.add(async move {
             for request in &requests {
                 send_assignments(&broker, request).await;
             }
-            drop(assigning);
+            drop(in_flight);
         });
     }
 }
@@ -160,7 +173,15 @@ fn rebalance_leaders_if_due(
     now: MonotonicTime,
     run_pass: impl FnOnce() -> Result<Option<usize>, ApiError>,
 ) -> Result<(), ApiError> {
-    if timer.is_due(now) && run_pass()?.is_none_or(|elected| elected >= MAX_ELECTIONS_PER_PASS) {
+    if !timer.is_due(now) {
+        return Ok(());
+    }
+
+    let needs_another_pass = match run_pass()? {
+        Some(elected) => elected >= MAX_ELECTIONS_PER_PASS,
+        None => true,
+    };
+    if needs_another_pass {
         timer.retry_on_next_tick(now);
     }
     Ok(())
@@ -170,26 +191,23 @@ fn rebalance_leaders_if_due(
 /// sent again on a later tick.
 async fn send_assignments(broker: &Broker, request: &AssignReplicasToDirsRequest) {
     use ErrorCode::{BrokerIdNotRegistered, NotController, RequestTimedOut, StaleBrokerEpoch};
-    let code = match broker
-        .context
-        .controller
-        .send_request(0, request, ASSIGN_TIMEOUT)
-        .await
-    {
+
+    let controller = &broker.context.controller;
+    let code = match controller.send_request(0, request, ASSIGN_TIMEOUT).await {
         Ok(response) => {
             ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError)
         }
         Err(error) => error.code,
     };
+
     match code {
         NotController | RequestTimedOut | StaleBrokerEpoch | BrokerIdNotRegistered => {}
         // Treat UNSUPPORTED_VERSION as success. It means that the cluster's `metadata.version` does not record log
         // directories.
-        ErrorCode::None | ErrorCode::UnsupportedVersion => broker
-            .replica_manager
-            .partitions
-            .assignments
-            .mark_processed(request),
+        ErrorCode::None | ErrorCode::UnsupportedVersion => {
+            let assignments = &broker.replica_manager.partitions.assignments;
+            assignments.mark_processed(request);
+        }
         _ => tracing::error!(
             ?code,
             "the controller rejected the assignment of replicas to log dirs"

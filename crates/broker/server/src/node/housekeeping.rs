@@ -36,16 +36,16 @@ const PRODUCER_EXPIRATION_MIN_INTERVAL_MS: i64 = 500;
 /// Removes the files of deleted segments and topics whose deletion delay has passed. Stops early if `should_continue`
 /// returns false.
 pub(crate) fn remove_deleted_files(broker: &Broker, should_continue: &dyn Fn() -> bool) {
-    for handle in broker
-        .replica_manager
-        .log_dirs
-        .iter()
-        .filter(|handle| !handle.is_offline())
-    {
+    for handle in online_dirs(broker) {
         handle
             .deletions
             .remove_due(&handle.dir, !handle.space_budget.is_full(), should_continue);
     }
+}
+
+fn online_dirs(broker: &Broker) -> impl Iterator<Item = &LogDirHandle> {
+    let log_dirs = &broker.replica_manager.log_dirs;
+    log_dirs.iter().filter(|handle| !handle.is_offline())
 }
 
 /// Returns whether a log directory has space for a periodic checkpoint. Skipping one is safe, because the previous
@@ -59,14 +59,18 @@ fn can_checkpoint(handle: &LogDirHandle) -> bool {
 /// Reads the counters and gauges of the broker's sample history.
 fn take_sample(broker: &Broker, wall: Timestamp) -> BrokerSample {
     let metrics = &broker.context.metrics;
-    let online_dirs = broker
-        .replica_manager
-        .log_dirs
-        .iter()
-        .filter(|handle| !handle.is_offline());
-    let disks = online_dirs.filter_map(|handle| handle.maintenance.track(|| handle.disk_space()));
-    let used_fractions =
-        disks.map(|disk| 1.0 - disk.usable_bytes as f64 / disk.total_bytes.max(1) as f64);
+
+    let mut max_used_fraction: f64 = 0.0;
+    for handle in online_dirs(broker) {
+        if let Some(disk) = handle.maintenance.track(|| handle.disk_space()) {
+            let free_fraction = disk.usable_bytes as f64 / disk.total_bytes.max(1) as f64;
+            max_used_fraction = max_used_fraction.max(1.0 - free_fraction);
+        }
+    }
+
+    let image = broker.context.image();
+    let brokers_online = image.brokers().filter(|other| !other.is_fenced()).count();
+
     BrokerSample {
         at_ms: wall.0,
         bytes_in: metrics.produced_bytes.get(),
@@ -74,13 +78,8 @@ fn take_sample(broker: &Broker, wall: Timestamp) -> BrokerSample {
         records_in: metrics.produced_records.get(),
         records_out: metrics.fetched_records.get() + metrics.share_groups.deliveries.get(),
         lag_records: broker.coordinators.lag_histories.total_records(),
-        disk_used_ppm: (used_fractions.fold(0.0, f64::max) * 1e6) as u64,
-        brokers_online: broker
-            .context
-            .image()
-            .brokers()
-            .filter(|broker| !broker.is_fenced())
-            .count() as u64,
+        disk_used_ppm: (max_used_fraction * 1e6) as u64,
+        brokers_online: brokers_online as u64,
         // The counts wrap around, and readers use only their differences.
         produce_latency: metrics
             .requests
@@ -114,7 +113,10 @@ pub(crate) struct HousekeepingState {
 impl HousekeepingState {
     pub(crate) fn new(broker: Arc<Broker>) -> Self {
         let now = broker.context.clock.monotonic();
-        let every = |name: &str| IntervalTimer::new(now, broker.context.config.get_i64(name));
+        let config = &broker.context.config;
+        let every = |name: &str| IntervalTimer::new(now, config.get_i64(name));
+        let isr_check_interval_ms = config.get_i64("replica.lag.time.max.ms") / 2;
+
         Self {
             is_starting: !broker.context.was_ever_unfenced(),
             started_at: now,
@@ -126,10 +128,7 @@ impl HousekeepingState {
             tail_expiration_interval: IntervalTimer::new(now, TAIL_EXPIRATION_INTERVAL_MS),
             memory_release_interval: IntervalTimer::new(now, MEMORY_RELEASE_INTERVAL_MS),
             cache_allowance_interval: IntervalTimer::new(now, CACHE_ALLOWANCE_INTERVAL_MS),
-            isr_check_interval: IntervalTimer::new(
-                now,
-                broker.context.config.get_i64("replica.lag.time.max.ms") / 2,
-            ),
+            isr_check_interval: IntervalTimer::new(now, isr_check_interval_ms),
             isr_checker: IsrChecker::default(),
             broker,
         }
@@ -137,64 +136,82 @@ impl HousekeepingState {
 
     /// Runs the tasks that are due.
     pub(crate) fn tick(&mut self, now: MonotonicTime, wall: Timestamp) {
-        if self.is_starting
-            && self.broker.context.lifecycle_stage.load(Ordering::Acquire)
-                == lifecycle_stage::SERVING
-        {
+        let stage = self.broker.context.lifecycle_stage.load(Ordering::Acquire);
+        if self.is_starting && stage == lifecycle_stage::SERVING {
             self.finish_startup();
         }
-        self.broker
-            .replica_manager
-            .log_dirs
-            .iter()
-            .filter(|handle| !handle.is_offline())
-            .for_each(|handle| handle.maintenance.track(|| handle.measure_free_space()));
-        self.broker.replica_manager.reopen_suspended_logs(now);
-        let creatable = self
-            .broker
-            .replica_manager
-            .partitions
-            .take_creatable_topics();
-        if !creatable.is_empty() {
-            self.broker.context.quorum.republish_topics(creatable);
-        }
-        self.broker
-            .authorization
-            .audit
-            .flush(false, &self.broker.replica_manager.log_dirs);
-        if !self.is_starting && self.broker.sample_history.is_due(wall.0) {
-            self.broker
-                .sample_history
-                .record(take_sample(&self.broker, wall));
-        }
-        let dirs = self.broker.replica_manager.log_dirs.iter();
-        let evictions = dirs.map(|handle| handle.dir.disk().take_segment_evictions());
-        self.broker
-            .context
-            .metrics
-            .limits
-            .record(HardLimit::OpenSegments, evictions.sum());
+
+        self.check_log_dirs(now);
+        self.record_activity(wall);
+
         // Followers cannot fetch from a broker that is out of service, so their lag says nothing about them.
         if self.isr_check_interval.is_due(now) && !self.broker.context.wants_fencing() {
             self.maybe_shrink_isrs(now);
         }
+
+        self.checkpoint_if_due(now, wall);
+        self.release_memory_if_due(now);
+        self.request_paced_work(now);
+        self.expire_data_if_due(now, wall);
+    }
+
+    /// Measures the free disk space, and retries the logs and topics that could not be opened or created.
+    fn check_log_dirs(&self, now: MonotonicTime) {
+        for handle in online_dirs(&self.broker) {
+            handle.maintenance.track(|| handle.measure_free_space());
+        }
+
+        let manager = &self.broker.replica_manager;
+        manager.reopen_suspended_logs(now);
+
+        let creatable = manager.partitions.take_creatable_topics();
+        if !creatable.is_empty() {
+            self.broker.context.quorum.republish_topics(creatable);
+        }
+    }
+
+    /// Writes the audit log, adds to the sample history if a sample is due, and counts the evicted segment files.
+    fn record_activity(&self, wall: Timestamp) {
+        let broker = &self.broker;
+        let log_dirs = &broker.replica_manager.log_dirs;
+        broker.authorization.audit.flush(false, log_dirs);
+
+        if !self.is_starting && broker.sample_history.is_due(wall.0) {
+            broker.sample_history.record(take_sample(broker, wall));
+        }
+
+        let evictions = log_dirs
+            .iter()
+            .map(|handle| handle.dir.disk().take_segment_evictions())
+            .sum();
+        let limits = &broker.context.metrics.limits;
+        limits.record(HardLimit::OpenSegments, evictions);
+    }
+
+    /// Checkpoints the high watermarks and the recovery points, and snapshots the metadata, each if it is due.
+    fn checkpoint_if_due(&mut self, now: MonotonicTime, wall: Timestamp) {
         if self.hw_checkpoint_interval.is_due(now) {
             self.checkpoint_high_watermarks();
         }
+
         if self.recovery_points.is_due(now) {
-            let with_space = self
-                .broker
-                .replica_manager
-                .log_dirs
-                .iter()
-                .filter(|handle| can_checkpoint(handle));
-            with_space.for_each(|handle| handle.flusher.request_checkpoint());
+            for handle in self.broker.replica_manager.log_dirs.iter() {
+                if can_checkpoint(handle) {
+                    handle.flusher.request_checkpoint();
+                }
+            }
             self.maybe_snapshot_metadata(wall);
         } else if self.broker.context.quorum.is_repair_due() {
             self.maybe_snapshot_metadata(wall);
         }
+    }
+
+    /// Expires the tail caches, returns unused memory and renews the page cache allowance, each if it is due.
+    fn release_memory_if_due(&mut self, now: MonotonicTime) {
+        let manager = &self.broker.replica_manager;
+
         if self.tail_expiration_interval.is_due(now) {
-            for handle in self.broker.replica_manager.log_dirs.iter() {
+            for handle in manager.log_dirs.iter() {
                 let tails = handle.wal.tail_cache();
                 tails.expire();
 
@@ -203,29 +220,29 @@ impl HousekeepingState {
                 }
             }
         }
+
         if self.memory_release_interval.is_due(now) {
             (self.broker.context.release_memory)(false);
         }
+
         if self.cache_allowance_interval.is_due(now) {
-            self.broker
-                .replica_manager
-                .prefetcher
-                .renew_cache_allowance();
+            manager.prefetcher.renew_cache_allowance();
         }
-        self.request_paced_work(now);
+    }
+
+    /// Enforces retention, and expires idle producers and stray replicas, each if it is due.
+    fn expire_data_if_due(&mut self, now: MonotonicTime, wall: Timestamp) {
         let is_retention_due = self.retention.is_due(now);
         if is_retention_due {
             self.enforce_retention(now, wall);
             self.producers_expired_at = now;
         }
         self.maybe_expire_producers(now);
+
         let partitions = &self.broker.replica_manager.partitions;
         if !self.is_starting && (is_retention_due || partitions.has_unchecked_strays()) {
-            let retention_ms = self
-                .broker
-                .context
-                .config
-                .get_i64("thalweg.stray.replica.retention.ms");
+            let config = &self.broker.context.config;
+            let retention_ms = config.get_i64("thalweg.stray.replica.retention.ms");
             partitions.expire_strays(wall, now.since(self.started_at), retention_ms);
         }
     }
@@ -251,18 +268,14 @@ impl HousekeepingState {
         let context = &self.broker.context;
         let expiration_ms = DynamicConfig::new(&context.config, &context.quorum.borrow_image())
             .producer_id_expiration_ms();
-        if now
-            >= self
-                .producers_expired_at
-                .plus_millis((expiration_ms / 10).max(PRODUCER_EXPIRATION_MIN_INTERVAL_MS))
-        {
-            self.producers_expired_at = now;
-            self.broker
-                .replica_manager
-                .partitions
-                .all()
-                .iter()
-                .for_each(|partition| partition.expire_producers(now));
+        let interval_ms = (expiration_ms / 10).max(PRODUCER_EXPIRATION_MIN_INTERVAL_MS);
+        if now < self.producers_expired_at.plus_millis(interval_ms) {
+            return;
+        }
+
+        self.producers_expired_at = now;
+        for partition in &self.broker.replica_manager.partitions.all() {
+            partition.expire_producers(now);
         }
     }
 
@@ -278,16 +291,16 @@ impl HousekeepingState {
         tracing::info!("node is ready to serve requests");
     }
 
+    /// Writes the high watermarks and then the metadata position to each online log directory that has space.
     fn checkpoint_high_watermarks(&self) {
-        for (at, handle) in self
-            .broker
-            .replica_manager
-            .log_dirs
-            .iter()
-            .enumerate()
-            .filter(|(_, handle)| !handle.is_offline() && can_checkpoint(handle))
-        {
-            let write = || checkpoint_high_watermarks(&self.broker.replica_manager, at);
+        let manager = &self.broker.replica_manager;
+
+        for (dir_index, handle) in manager.log_dirs.iter().enumerate() {
+            if handle.is_offline() || !can_checkpoint(handle) {
+                continue;
+            }
+
+            let write = || checkpoint_high_watermarks(manager, dir_index);
             if let Err(error) = handle.maintenance.track(write) {
                 tracing::error!(%error, "failed to write the high watermark checkpoint");
                 handle.report_failure(&error);
@@ -307,44 +320,44 @@ impl HousekeepingState {
     fn maybe_shrink_isrs(&mut self, now: MonotonicTime) {
         let broker = &self.broker;
         let lag_max_ms = broker.context.config.get_i64("replica.lag.time.max.ms");
+        let queue = &broker.replicas.alter_partition_queue;
+
         self.isr_checker
             .run(&broker.replica_manager, |key, partition| {
                 let image = broker.context.quorum.borrow_image();
-                broker
-                    .replicas
-                    .alter_partition_queue
-                    .maybe_propose(key, partition, &image, now, lag_max_ms)
+                queue.maybe_propose(key, partition, &image, now, lag_max_ms)
             });
     }
 
     fn maybe_snapshot_metadata(&self, wall: Timestamp) {
-        let policy = SnapshotConfig::from_config(&self.broker.context.config);
-        let mut dirs = self.broker.replica_manager.log_dirs.iter();
-        let handle =
-            dirs.find(|handle| handle.dir.path() == self.broker.context.config.metadata_log_dir);
-        let handle =
-            handle.expect("the metadata directory should be one of the node's log directories");
-        if let Err(error) =
-            self.broker
-                .context
-                .quorum
-                .snapshot_if_due(wall, &policy, &handle.maintenance)
-        {
+        let context = &self.broker.context;
+        let policy = SnapshotConfig::from_config(&context.config);
+        let log_dirs = &self.broker.replica_manager.log_dirs;
+        let handle = log_dirs
+            .iter()
+            .find(|handle| handle.dir.path() == context.config.metadata_log_dir)
+            .expect("the metadata directory should be one of the node's log directories");
+
+        let result = context
+            .quorum
+            .snapshot_if_due(wall, &policy, &handle.maintenance);
+        if let Err(error) = result {
             tracing::error!(%error, "failed to write a metadata snapshot");
         }
     }
 
     fn enforce_retention(&self, now: MonotonicTime, wall: Timestamp) {
-        for partition in self.broker.replica_manager.partitions.all() {
-            let maintenance =
-                &self.broker.replica_manager.log_dirs[partition.log_dir_index()].maintenance;
+        let manager = &self.broker.replica_manager;
+
+        for partition in manager.partitions.all() {
+            let maintenance = &manager.log_dirs[partition.log_dir_index()].maintenance;
             if let Some(deletion) = maintenance.track(|| partition.run_maintenance(now, wall)) {
-                self.broker.replica_manager.log_dirs[partition.log_dir_index()]
-                    .deletions
-                    .add(deletion);
+                let handle = &manager.log_dirs[partition.log_dir_index()];
+                handle.deletions.add(deletion);
             }
             partition.release_files();
         }
-        self.broker.replica_manager.prefetcher.evict_unused();
+
+        manager.prefetcher.evict_unused();
     }
 }

@@ -34,6 +34,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::oneshot;
+use tokio::sync::oneshot::error::TryRecvError;
 use types::{ApiError, ErrorCode, MonotonicTime, Uuid};
 
 /// The BrokerRegistration version that includes the epoch of the last clean shutdown.
@@ -44,6 +45,8 @@ pub(crate) const HEARTBEAT_VERSION: i16 = 2;
 const CONTROLLER_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest interval between registration attempts, and between heartbeats while the broker is fenced, in ms.
 const RETRY_MS: i64 = 50;
+/// The interval between registration attempts after an unexpected rejection, in ms.
+const REJECTED_RETRY_MS: i64 = 20 * RETRY_MS;
 
 /// A node's registration requests.
 #[derive(Clone, Debug)]
@@ -95,25 +98,25 @@ impl BrokerLifecycle {
         registration: RegistrationRequests,
         listeners: PendingListeners,
     ) -> Self {
-        let is_known = broker.context.epoch.load(Ordering::Acquire) >= 0;
+        let context = &broker.context;
+        let has_epoch = context.epoch.load(Ordering::Acquire) >= 0;
+        let stage = if has_epoch {
+            LifecycleStage::Registered
+        } else {
+            LifecycleStage::New
+        };
+
         Self {
-            stage: if is_known {
-                LifecycleStage::Registered
-            } else {
-                LifecycleStage::New
-            },
-            next: broker.context.clock.monotonic(),
-            interval_ms: broker
-                .context
-                .config
-                .get_i64("broker.heartbeat.interval.ms"),
+            stage,
+            next: context.clock.monotonic(),
+            interval_ms: context.config.get_i64("broker.heartbeat.interval.ms"),
             reported_offline_dir_count: 0,
             reported_metadata_offset: -1,
             last_error: None,
             deadlines: RegistrationDeadlines::default(),
             registrar: ControllerRegistrar::default(),
             listeners,
-            next_broadcast_at: broker.context.clock.monotonic(),
+            next_broadcast_at: context.clock.monotonic(),
             registration,
             broker,
         }
@@ -126,52 +129,47 @@ impl BrokerLifecycle {
         offline: &[Uuid],
         requests: &mut BackgroundRequests,
     ) {
-        let reached = self.broker.context.lifecycle_stage.load(Ordering::Acquire);
-        if reached == lifecycle_stage::SHUTDOWN_APPROVED {
+        let node_stage = self.broker.context.lifecycle_stage.load(Ordering::Acquire);
+        if node_stage == lifecycle_stage::SHUTDOWN_APPROVED {
             // The controller has fenced the broker and approved its shutdown, so stop sending heartbeats. Another
             // heartbeat would unfence the broker, and other nodes would then wait for it until its session expires.
             return;
         }
-        self.report_failure(now, reached == lifecycle_stage::STARTING);
-        if let Some(request) = self
-            .registration
-            .controller
-            .as_ref()
-            .filter(|_| reached == lifecycle_stage::SERVING)
-        {
+        let is_serving = node_stage == lifecycle_stage::SERVING;
+        let want_shut_down = node_stage == lifecycle_stage::CONTROLLED_SHUTDOWN;
+
+        self.report_failure(now, node_stage == lifecycle_stage::STARTING);
+        if is_serving && let Some(request) = &self.registration.controller {
             self.registrar
                 .ensure_registered(now, &self.broker, request, requests);
         }
-        let is_leaving = reached == lifecycle_stage::CONTROLLED_SHUTDOWN;
-        let is_awaited = self.blocks_peer_shutdown();
+
+        let is_due = now >= self.next;
+        // Report a failed log directory immediately, as Kafka does, so that clients find another leader.
+        let has_new_offline_dirs = offline.len() != self.reported_offline_dir_count;
+        let is_urgent = self.blocks_peer_shutdown() || has_new_offline_dirs || want_shut_down;
+
         match &mut self.stage {
             LifecycleStage::Registering(response) => match response.try_recv() {
                 Ok(response) => self.on_registration_response(now, response),
-                Err(oneshot::error::TryRecvError::Empty) => {}
-                Err(oneshot::error::TryRecvError::Closed) => self.stage = LifecycleStage::New,
+                Err(TryRecvError::Empty) => {}
+                Err(TryRecvError::Closed) => self.stage = LifecycleStage::New,
             },
             LifecycleStage::AwaitingHeartbeat(response) => match response.try_recv() {
                 Ok(response) => self.on_heartbeat_response(now, response),
-                Err(oneshot::error::TryRecvError::Empty) => {}
-                Err(oneshot::error::TryRecvError::Closed) => {
-                    self.stage = LifecycleStage::Registered
-                }
+                Err(TryRecvError::Empty) => {}
+                Err(TryRecvError::Closed) => self.stage = LifecycleStage::Registered,
             },
-            LifecycleStage::New if now >= self.next => self.register(now, requests),
-            // Report a failed log directory immediately, as Kafka does, so that clients find another leader.
-            LifecycleStage::Registered
-                if now >= self.next
-                    || offline.len() != self.reported_offline_dir_count
-                    || is_leaving
-                    || is_awaited =>
-            {
-                self.send_heartbeat(now, offline, is_leaving, requests);
+            LifecycleStage::New if is_due => self.register(now, requests),
+            LifecycleStage::Registered if is_due || is_urgent => {
+                self.send_heartbeat(now, offline, want_shut_down, requests);
             }
             LifecycleStage::New
             | LifecycleStage::Registered
             | LifecycleStage::ControllerRegistered => {}
         }
-        if reached == lifecycle_stage::SERVING {
+
+        if is_serving {
             self.maybe_broadcast_heartbeat(now, offline);
         }
     }
@@ -193,39 +191,46 @@ impl BrokerLifecycle {
             | LifecycleStage::Registering(_)
             | LifecycleStage::ControllerRegistered => return,
         };
-        if now >= self.next_broadcast_at
-            && (is_overdue
-                || self.last_error.is_some()
-                || self.broker.context.quorum.is_lock_held())
-        {
-            self.next_broadcast_at = now.plus_millis(self.interval_ms);
-            self.broker.context.controller.broadcast_heartbeat(
-                HEARTBEAT_VERSION,
-                &self.broker.replica_manager.build_heartbeat_request(offline),
-                CONTROLLER_REQUEST_TIMEOUT,
-            );
+        if now < self.next_broadcast_at {
+            return;
         }
+
+        let context = &self.broker.context;
+        let may_miss_controller =
+            is_overdue || self.last_error.is_some() || context.quorum.is_lock_held();
+        if !may_miss_controller {
+            return;
+        }
+
+        self.next_broadcast_at = now.plus_millis(self.interval_ms);
+        let request = self.broker.replica_manager.build_heartbeat_request(offline);
+        context.controller.broadcast_heartbeat(
+            HEARTBEAT_VERSION,
+            &request,
+            CONTROLLER_REQUEST_TIMEOUT,
+        );
     }
 
     /// Reports repeated registration or heartbeat failures. Logs a warning if the node has not reached a controller for
     /// a while. During startup, halts the node if the controller keeps rejecting it with a permanent error.
     fn report_failure(&mut self, now: MonotonicTime, is_starting: bool) {
-        let Some(failure) = self
-            .broker
-            .context
-            .quorum
-            .no_leader_error()
-            .or_else(|| self.last_error.clone())
-        else {
+        let context = &self.broker.context;
+        let no_leader_error = context.quorum.no_leader_error();
+        let Some(failure) = no_leader_error.or_else(|| self.last_error.clone()) else {
             self.deadlines = RegistrationDeadlines::default();
             return;
         };
-        let limit_ms = is_starting.then(|| {
-            self.broker
-                .context
-                .config
-                .get_i64("initial.broker.registration.timeout.ms")
-        });
+
+        let limit_ms = if is_starting {
+            Some(
+                context
+                    .config
+                    .get_i64("initial.broker.registration.timeout.ms"),
+            )
+        } else {
+            None
+        };
+
         match self.deadlines.on_failure(now, failure.code, limit_ms) {
             FailureAction::Wait => {}
             // The first nodes of a new cluster are expected to wait for the others.
@@ -235,7 +240,7 @@ impl BrokerLifecycle {
             FailureAction::Warn => {
                 tracing::warn!(why = %failure.message, "waiting for the controller")
             }
-            FailureAction::GiveUp => self.broker.context.halt.set(format!(
+            FailureAction::GiveUp => context.halt.set(format!(
                 "the node failed to join the cluster: {}",
                 failure.message
             )),
@@ -250,85 +255,95 @@ impl BrokerLifecycle {
     /// Returns an error that explains why a registration or heartbeat failed and how to fix it. The controller's
     /// responses to these requests contain only an error code and no message.
     fn explain_error(&self, code: ErrorCode, error: Option<&ApiError>) -> Option<ApiError> {
-        let reason = match (code, error) {
-            (ErrorCode::None, _) => return None,
-            (ErrorCode::DuplicateBrokerRegistration, _) => {
-                let (image, node) = (self.broker.context.image(), self.broker.context.node_id);
-                let holder = image.broker(node).and_then(|holder| holder.record.end_points.first());
-                let at = holder.map_or_else(String::new, |at| format!(" at {}:{}", at.host, at.port));
-                format!("another broker{at} has node.id {node}; give each node a unique ID")
-            }
-            (_, Some(error)) => return Some(error.clone()),
-            (ErrorCode::UnsupportedVersion, None) => {
-                "this version does not support one of the cluster's feature levels; see `thalweg cluster features`"
-                    .to_owned()
-            }
-            (_, None) => format!("the controller returned {}", code.name()),
+        if code == ErrorCode::None {
+            return None;
+        }
+        if code == ErrorCode::DuplicateBrokerRegistration {
+            return Some(ApiError::new(code, self.duplicate_id_message()));
+        }
+        if let Some(error) = error {
+            return Some(error.clone());
+        }
+
+        let reason = if code == ErrorCode::UnsupportedVersion {
+            "this version does not support one of the cluster's feature levels; see `thalweg cluster features`"
+                .to_owned()
+        } else {
+            format!("the controller returned {}", code.name())
         };
         Some(ApiError::new(code, reason))
+    }
+
+    /// Returns the message for a duplicate `node.id`, with the other broker's address if the metadata has it.
+    fn duplicate_id_message(&self) -> String {
+        let image = self.broker.context.image();
+        let node = self.broker.context.node_id;
+
+        let endpoint = image
+            .broker(node)
+            .and_then(|other| other.record.end_points.first());
+        let location = match endpoint {
+            Some(endpoint) => format!(" at {}:{}", endpoint.host, endpoint.port),
+            None => String::new(),
+        };
+
+        format!("another broker{location} has node.id {node}; give each node a unique ID")
     }
 
     /// Returns whether another broker's controlled shutdown may be waiting for this broker's next heartbeat. That
     /// shutdown is approved only after this broker reports a metadata offset that includes the new partition leaders.
     fn blocks_peer_shutdown(&self) -> bool {
         let image = self.broker.context.quorum.borrow_image();
-        let leaves = |other: &BrokerRegistration| {
+        let has_unreported_metadata = image.provenance().offset.0 > self.reported_metadata_offset;
+        let awaits_approval = |other: &BrokerRegistration| {
             other.is_shutting_down()
                 && !other.is_fenced()
                 && other.node() != self.broker.context.node_id
         };
-        image.provenance().offset.0 > self.reported_metadata_offset && image.brokers().any(leaves)
+
+        has_unreported_metadata && image.brokers().any(awaits_approval)
     }
 
+    /// Starts a registration attempt in the background.
     fn register(&mut self, now: MonotonicTime, requests: &mut BackgroundRequests) {
         let (sender, receiver) = oneshot::channel();
         let broker = Arc::clone(&self.broker);
 
-        let mut request = self.registration.clone();
-        if let Some(request) = &mut request.broker {
+        let mut registration = self.registration.clone();
+        if let Some(request) = &mut registration.broker {
             request
                 .unknown_tags
                 .push(RETRIED_REGISTRATION_TAG, Vec::new());
         }
 
         requests.add(async move {
-            // A node with the controller role also registers its controller endpoints. Both registrations are retried
-            // until they succeed.
-            let controller = match &request.controller {
-                Some(request) => register_controller(&broker, request).await,
-                None => Ok(()),
-            };
-            let response = match (controller, &request.broker) {
-                (Ok(()), Some(request)) => broker
-                    .context
-                    .controller
-                    .send_request(REGISTRATION_VERSION, request, CONTROLLER_REQUEST_TIMEOUT)
-                    .await
-                    .map(Some),
-                (Ok(()), None) => Ok(None),
-                (Err(error), _) => Err(error),
-            };
+            let response = send_registration(&broker, &registration).await;
             drop(sender.send(response));
         });
+
         self.stage = LifecycleStage::Registering(receiver);
         self.next = self.retry_at(now);
     }
 
+    /// Moves to the next stage according to the outcome of a registration. `Ok(None)` means that the node is a
+    /// controller only, and has registered as one.
     fn on_registration_response(
         &mut self,
         now: MonotonicTime,
-        resp: Result<Option<BrokerRegistrationResponse>, ApiError>,
+        result: Result<Option<BrokerRegistrationResponse>, ApiError>,
     ) {
         self.next = self.retry_at(now);
-        let code = match &resp {
+
+        let code = match &result {
             Ok(None) => ErrorCode::None,
             Ok(Some(response)) => {
                 ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError)
             }
             Err(error) => error.code,
         };
-        self.last_error = self.explain_error(code, resp.as_ref().err());
-        match (resp, code) {
+        self.last_error = self.explain_error(code, result.as_ref().err());
+
+        match (result, code) {
             (Ok(None), _) => {
                 self.stage = LifecycleStage::ControllerRegistered;
                 self.start_serving();
@@ -338,10 +353,8 @@ impl BrokerLifecycle {
                     epoch = response.broker_epoch,
                     "broker registered with the controller"
                 );
-                self.broker
-                    .context
-                    .epoch
-                    .store(response.broker_epoch, Ordering::Release);
+                let epoch = &self.broker.context.epoch;
+                epoch.store(response.broker_epoch, Ordering::Release);
                 self.stage = LifecycleStage::Registered;
             }
             // There is no controller yet, or it still has a session for a previous incarnation of this broker.
@@ -353,15 +366,16 @@ impl BrokerLifecycle {
             ) => {
                 self.stage = LifecycleStage::New;
             }
-            (resp, code) => {
-                let reason = resp.err().map(|error| error.message).unwrap_or_default();
+            (result, code) => {
+                let reason = result.err().map(|error| error.message).unwrap_or_default();
                 tracing::error!(?code, %reason, "the controller rejected this node's registration");
-                self.next = now.plus_millis(20 * RETRY_MS);
+                self.next = now.plus_millis(REJECTED_RETRY_MS);
                 self.stage = LifecycleStage::New;
             }
         }
     }
 
+    /// Starts a heartbeat in the background. Halts the node instead if the client listeners cannot be opened.
     fn send_heartbeat(
         &mut self,
         now: MonotonicTime,
@@ -369,62 +383,63 @@ impl BrokerLifecycle {
         want_shut_down: bool,
         requests: &mut BackgroundRequests,
     ) {
-        self.reported_offline_dir_count = offline.len();
+        let manager = &self.broker.replica_manager;
         let mut request = BrokerHeartbeatRequest {
             want_shut_down,
-            ..self.broker.replica_manager.build_heartbeat_request(offline)
+            ..manager.build_heartbeat_request(offline)
         };
+
         // Stay fenced until the controller knows which logs are damaged, so that it cannot elect them. The logs were
         // opened before the metadata offset in the request was published, so their reports are already queued.
-        request.want_fence |= !self.broker.context.was_ever_unfenced()
-            && self
-                .broker
-                .replica_manager
-                .partitions
-                .log_reports
-                .has_unsent();
+        if !self.broker.context.was_ever_unfenced() && manager.partitions.log_reports.has_unsent() {
+            request.want_fence = true;
+        }
+
+        self.reported_offline_dir_count = offline.len();
         self.reported_metadata_offset = request.current_metadata_offset;
+
+        // The controller takes a refused connection to an unfenced broker as a sign that its process has exited.
         let can_unfence = request.current_metadata_offset >= request.broker_epoch;
         if can_unfence && let Err(error) = self.listeners.listen() {
-            return self.broker.context.halt.set(error.to_string());
+            self.broker.context.halt.set(error.to_string());
+            return;
         }
+
         let (sender, receiver) = oneshot::channel();
         let broker = Arc::clone(&self.broker);
         requests.add(async move {
-            drop(
-                sender.send(
-                    broker
-                        .context
-                        .controller
-                        .heartbeat(HEARTBEAT_VERSION, &request, CONTROLLER_REQUEST_TIMEOUT)
-                        .await,
-                ),
-            );
+            let controller = &broker.context.controller;
+            let response = controller
+                .heartbeat(HEARTBEAT_VERSION, &request, CONTROLLER_REQUEST_TIMEOUT)
+                .await;
+            drop(sender.send(response));
         });
+
         self.stage = LifecycleStage::AwaitingHeartbeat(receiver);
         self.next = now.plus_millis(self.interval_ms);
     }
 
+    /// Acts on the outcome of a heartbeat: starts serving, finishes the shutdown, retries or registers again.
     fn on_heartbeat_response(
         &mut self,
         now: MonotonicTime,
-        resp: Result<BrokerHeartbeatResponse, ApiError>,
+        result: Result<BrokerHeartbeatResponse, ApiError>,
     ) {
         self.stage = LifecycleStage::Registered;
-        let code = match &resp {
+
+        let code = match &result {
             Ok(response) => {
                 ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError)
             }
             Err(error) => error.code,
         };
-        self.last_error = self.explain_error(code, resp.as_ref().err());
-        match (resp, code) {
+        self.last_error = self.explain_error(code, result.as_ref().err());
+
+        match (result, code) {
             (Ok(response), ErrorCode::None) => {
                 if response.should_shut_down {
-                    self.broker
-                        .context
-                        .lifecycle_stage
-                        .store(lifecycle_stage::SHUTDOWN_APPROVED, Ordering::Release);
+                    let node_stage = &self.broker.context.lifecycle_stage;
+                    node_stage.store(lifecycle_stage::SHUTDOWN_APPROVED, Ordering::Release);
                 } else if response.is_fenced {
                     self.next = self.retry_at(now);
                 } else {
@@ -445,8 +460,8 @@ impl BrokerLifecycle {
             (_, ErrorCode::NotController | ErrorCode::RequestTimedOut) => {
                 self.next = self.retry_at(now)
             }
-            (resp, code) => {
-                let reason = resp.err().map(|error| error.message).unwrap_or_default();
+            (result, code) => {
+                let reason = result.err().map(|error| error.message).unwrap_or_default();
                 tracing::error!(?code, %reason, "the controller rejected a heartbeat");
             }
         }
@@ -462,13 +477,14 @@ impl BrokerLifecycle {
     /// proves nothing, because it may come from a deposed controller that has not seen this registration.
     fn halt_if_replaced(&self) {
         let context = &self.broker.context;
-        let (node, epoch) = (context.node_id, context.epoch.load(Ordering::Acquire));
-        if context
-            .quorum
-            .borrow_image()
-            .broker(node)
-            .is_none_or(|registered| registered.epoch().0 > epoch)
-        {
+        let node = context.node_id;
+        let epoch = context.epoch.load(Ordering::Acquire);
+
+        let is_replaced = match context.quorum.borrow_image().broker(node) {
+            Some(registered) => registered.epoch().0 > epoch,
+            None => true,
+        };
+        if is_replaced {
             context.halt.set_replaced(format!(
                 "broker {node} has been replaced: the controller no longer accepts its epoch {epoch}, because another \
                  process registered with node.id {node} or the broker was unregistered. Do not restart this node while \
@@ -479,16 +495,39 @@ impl BrokerLifecycle {
 
     /// Starts serving clients, after the controller has unfenced the broker.
     fn start_serving(&mut self) {
-        let before = self.broker.context.lifecycle_stage.compare_exchange(
+        let transition = self.broker.context.lifecycle_stage.compare_exchange(
             lifecycle_stage::STARTING,
             lifecycle_stage::SERVING,
             Ordering::AcqRel,
             Ordering::Acquire,
         );
-        if before.is_ok()
-            && let Err(error) = self.listeners.start_accepting()
-        {
+        if transition.is_err() {
+            return;
+        }
+
+        if let Err(error) = self.listeners.start_accepting() {
             self.broker.context.halt.set(error.to_string());
         }
     }
+}
+
+/// Registers the node in each of its roles. Returns the response to the broker registration, if the node is a broker.
+async fn send_registration(
+    broker: &Broker,
+    registration: &RegistrationRequests,
+) -> Result<Option<BrokerRegistrationResponse>, ApiError> {
+    // A node with the controller role also registers its controller endpoints. Both registrations are retried
+    // until they succeed.
+    if let Some(request) = &registration.controller {
+        register_controller(broker, request).await?;
+    }
+
+    let Some(request) = &registration.broker else {
+        return Ok(None);
+    };
+    let controller = &broker.context.controller;
+    let response = controller
+        .send_request(REGISTRATION_VERSION, request, CONTROLLER_REQUEST_TIMEOUT)
+        .await?;
+    Ok(Some(response))
 }

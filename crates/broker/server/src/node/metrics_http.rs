@@ -48,11 +48,12 @@ pub(crate) struct MonitoredNode {
 /// is empty.
 pub(super) fn start_metrics_listener(
     address: &str,
-    observed: Arc<MonitoredNode>,
+    node: Arc<MonitoredNode>,
 ) -> Result<Option<RunningService>, StartError> {
     if address.is_empty() {
         return Ok(None);
     }
+
     let limits = ListenerLimits {
         connections: CONNECTIONS_MAX,
         max_connections_per_address: MAX_CONNECTIONS_PER_IP,
@@ -65,6 +66,7 @@ pub(super) fn start_metrics_listener(
         limits,
         ..ListenerOptions::default()
     };
+
     let listener = Listener::open(address, &options).map_err(|error| match error {
         ListenError::Bind(address, source) | ListenError::Address(address, source) => {
             StartError::Bind {
@@ -75,10 +77,11 @@ pub(super) fn start_metrics_listener(
         }
         error => StartError::Configuration(format!("thalweg.metrics.listen: {error}")),
     })?;
-    let serve = move |listener| http_server::serve(listener, router(observed));
-    RunningService::start("observation", listener.allowing_any_host(), serve)
-        .map(Some)
-        .map_err(StartError::Threads)
+
+    let serve = move |listener| http_server::serve(listener, router(node));
+    let service = RunningService::start("observation", listener.allowing_any_host(), serve)
+        .map_err(StartError::Threads)?;
+    Ok(Some(service))
 }
 
 impl MonitoredNode {
@@ -202,20 +205,22 @@ fn out_of_sync_reason(context: &NodeContext) -> Option<String> {
     if context.config.roles.controller && !context.quorum.is_voter() {
         return Some("not a voter of the metadata quorum".to_owned());
     }
-    let (image, node) = (context.image(), context.node_id);
-    let nodes = [node];
-    let mut behind = image
-        .topics()
-        .partitions_on(&nodes)
-        .filter(|(_, _, partition)| {
-            partition.leader != types::NodeId::NONE
-                && !partition.isr.contains(&node)
-                && !partition.adding.contains(&node)
-        });
+
+    let image = context.image();
+    let node = context.node_id;
+    let mut out_of_sync: usize = 0;
+    for (_, _, partition) in image.topics().partitions_on(&[node]) {
+        let has_leader = partition.leader != types::NodeId::NONE;
+        if has_leader && !partition.isr.contains(&node) && !partition.adding.contains(&node) {
+            out_of_sync += 1;
+        }
+    }
+    if out_of_sync == 0 {
+        return None;
+    }
+
     // The response names no partition, because this listener does not authenticate its clients.
-    behind
-        .next()
-        .map(|_| format!("out-of-sync replicas: {}", 1 + behind.count()))
+    Some(format!("out-of-sync replicas: {out_of_sync}"))
 }
 
 #[cfg(test)]

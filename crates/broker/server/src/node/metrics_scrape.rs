@@ -24,33 +24,39 @@ pub(crate) fn render_metrics(metrics: &Metrics) -> String {
 /// Renders all metrics as text. Computing group lag may send requests to other nodes.
 pub(crate) async fn render_all(broker: &Arc<Broker>, services: &[ServiceStatus]) -> String {
     update_gauges(broker);
-    let image = broker.context.image();
+
+    let context = &broker.context;
+    let image = context.image();
     let series_max =
-        usize::try_from(broker.context.config.get_i64("thalweg.metrics.series.max")).unwrap_or(0);
+        usize::try_from(context.config.get_i64("thalweg.metrics.series.max")).unwrap_or(0);
     let mut out = PrometheusWriter::new(series_max);
+
     process::write_process_metrics(&mut out);
     process::write_service_metrics(services, &mut out);
     health::write_health_metrics(broker, &mut out);
     write_node_metrics(broker, &image, &mut out);
     mirrors::write_mirror_metrics(broker, &image, &mut out);
     write_traffic_metrics(broker, &image, &mut out);
+
     let partition_lags = groups::write_local_group_metrics(broker, series_max, &mut out).await;
     write_partition_metrics(&leader_partitions(broker, &image), &mut out);
     groups::write_kminion_lag(&partition_lags, &mut out);
-    for (metric, series) in &broker
+
+    let client_series = broker
         .client_telemetry
-        .collect_series(broker.context.clock.monotonic())
-    {
+        .collect_series(context.clock.monotonic());
+    for (metric, series) in &client_series {
         out.write_client_metric(metric, series);
     }
-    let (exported, left_out) = out.finish();
-    set_gauge(&broker.context.metrics.omitted_series, left_out);
+
+    let (exported, omitted) = out.finish();
+    set_gauge(&context.metrics.omitted_series, omitted);
     // A maximum of zero turns these series off on purpose.
-    broker.context.metrics.limits.record(
-        HardLimit::MetricSeries,
-        u64::from(left_out > 0 && series_max > 0),
-    );
-    render_metrics(&broker.context.metrics) + &exported
+    let has_reached_limit = omitted > 0 && series_max > 0;
+    let limits = &context.metrics.limits;
+    limits.record(HardLimit::MetricSeries, u64::from(has_reached_limit));
+
+    render_metrics(&context.metrics) + &exported
 }
 
 fn set_gauge(gauge: &Gauge, value: impl TryInto<i64>) {
@@ -59,66 +65,60 @@ fn set_gauge(gauge: &Gauge, value: impl TryInto<i64>) {
 
 /// Updates the node's gauges.
 fn update_gauges(broker: &Broker) {
-    let (metrics, partitions) = (
-        &broker.context.metrics,
-        broker.replica_manager.partitions.all(),
-    );
-    set_gauge(&metrics.partitions, partitions.len());
-    set_gauge(
-        &metrics.log_size_bytes,
-        partitions
-            .iter()
-            .map(|partition| partition.size_bytes())
-            .sum::<u64>(),
-    );
-    set_gauge(
-        &metrics.offline_log_dirs,
-        broker
-            .replica_manager
-            .log_dirs
-            .iter()
-            .filter(|dir| dir.is_offline())
-            .count(),
-    );
-    set_gauge(
-        &metrics.full_log_dirs,
-        broker
-            .replica_manager
-            .log_dirs
-            .iter()
-            .filter(|dir| dir.space_budget.is_full())
-            .count(),
-    );
-    let blocked = partitions
-        .iter()
-        .filter_map(|partition| partition.follower_blocking_tombstone_removal());
-    set_gauge(
-        &metrics.cleaner.tombstone_removal_blocked_partitions,
-        blocked.count(),
-    );
-    broker.coordinators.groups.update_metrics();
-    broker.coordinators.transactions.update_txn_metrics();
-    broker.coordinators.share_states.update_share_metrics();
-    broker.context.metrics.share_groups.sessions.set(
-        i64::try_from(broker.coordinators.share_partitions.sessions().len()).unwrap_or(i64::MAX),
-    );
+    let metrics = &broker.context.metrics;
+    update_storage_gauges(broker);
+
+    let coordinators = &broker.coordinators;
+    coordinators.groups.update_metrics();
+    coordinators.transactions.update_txn_metrics();
+    coordinators.share_states.update_share_metrics();
+    let share_sessions = coordinators.share_partitions.sessions().len();
+    set_gauge(&metrics.share_groups.sessions, share_sessions);
+
     update_replica_gauges(broker);
     set_gauge(&metrics.fetch_sessions.sessions, broker.sessions.count());
     set_gauge(
         &metrics.fetch_sessions.cached_partitions,
         broker.sessions.cached_partitions(),
     );
-    set_gauge(
-        &metrics.replicas.damaged_replicas,
-        broker.replica_manager.partitions.damaged_replicas().len(),
-    );
-    metrics
-        .metadata_offset
-        .set(broker.context.quorum.borrow_image().provenance().offset.0);
+
+    let damaged = broker.replica_manager.partitions.damaged_replicas();
+    set_gauge(&metrics.replicas.damaged_replicas, damaged.len());
+
+    let metadata_offset = broker.context.quorum.borrow_image().provenance().offset;
+    metrics.metadata_offset.set(metadata_offset.0);
+
     set_gauge(&metrics.request_memory, broker.request_memory.used_bytes());
     set_gauge(
         &metrics.connections_awaiting_memory,
         broker.request_memory.waiter_count(),
+    );
+}
+
+/// Updates the gauges of the node's logs and log directories.
+fn update_storage_gauges(broker: &Broker) {
+    let metrics = &broker.context.metrics;
+
+    let partitions = broker.replica_manager.partitions.all();
+    let size_bytes: u64 = partitions
+        .iter()
+        .map(|partition| partition.size_bytes())
+        .sum();
+    set_gauge(&metrics.partitions, partitions.len());
+    set_gauge(&metrics.log_size_bytes, size_bytes);
+
+    let log_dirs = &broker.replica_manager.log_dirs;
+    let offline_dirs = log_dirs.iter().filter(|dir| dir.is_offline());
+    let full_dirs = log_dirs.iter().filter(|dir| dir.space_budget.is_full());
+    set_gauge(&metrics.offline_log_dirs, offline_dirs.count());
+    set_gauge(&metrics.full_log_dirs, full_dirs.count());
+
+    let blocked = partitions
+        .iter()
+        .filter_map(|partition| partition.follower_blocking_tombstone_removal());
+    set_gauge(
+        &metrics.cleaner.tombstone_removal_blocked_partitions,
+        blocked.count(),
     );
 }
 
@@ -131,64 +131,84 @@ fn led_partitions<'i>(
     image
         .topics()
         .partitions_on(std::slice::from_ref(node))
-        .filter(move |(_, _, one)| one.leader == *node)
+        .filter(move |(_, _, partition)| partition.leader == *node)
 }
 
 /// Counts this node's leaders and replicas. On the active controller, also updates the cluster-wide counts.
 fn update_replica_gauges(broker: &Broker) {
-    let (replicas, image) = (&broker.context.metrics.replicas, broker.context.image());
-    let is_active = broker.context.controller.is_local();
-    let offline = if is_active {
-        image
+    let metrics = &broker.context.metrics.replicas;
+    let image = broker.context.image();
+    let is_active_controller = broker.context.controller.is_local();
+    update_leader_gauges(broker, &image);
+
+    let mut offline_partitions = 0;
+    let mut fenced_brokers = 0;
+    if is_active_controller {
+        offline_partitions = image
             .topics()
             .partitions_in(PartitionCondition::Leaderless)
-            .count()
-    } else {
-        0
-    };
-    let (mut led, mut under_replicated, mut short, mut lag) = (0, 0, 0, 0);
-    for (topic, index, partition) in led_partitions(broker, &image) {
-        led += 1;
-        under_replicated += usize::from(partition.isr.len() < partition.replicas.len());
-        if partition.replicas.len() > 1
+            .count();
+        fenced_brokers = image.brokers().filter(|other| other.is_fenced()).count();
+    }
+
+    set_gauge(&metrics.offline_partitions, offline_partitions);
+    set_gauge(&metrics.fenced_brokers, fenced_brokers);
+    metrics
+        .active_controller
+        .set(i64::from(is_active_controller));
+}
+
+/// Updates the gauges of the partitions that this node leads according to `image`.
+fn update_leader_gauges(broker: &Broker, image: &MetadataImage) {
+    let mut leader_count = 0;
+    let mut under_replicated = 0;
+    let mut under_min_isr = 0;
+    let mut max_lag = 0;
+
+    for (topic, index, registration) in led_partitions(broker, image) {
+        leader_count += 1;
+        if registration.isr.len() < registration.replicas.len() {
+            under_replicated += 1;
+        }
+
+        if registration.replicas.len() > 1
             && let Some(partition) = broker.replica_manager.partitions.get(topic.id(), index)
         {
-            let (is_short, behind) = partition.under_min_isr_and_max_lag();
-            short += usize::from(is_short);
-            lag = lag.max(behind);
+            let (is_under_min_isr, lag) = partition.under_min_isr_and_max_lag();
+            if is_under_min_isr {
+                under_min_isr += 1;
+            }
+            max_lag = max_lag.max(lag);
         }
     }
-    set_gauge(&replicas.leader_count, led);
-    set_gauge(&replicas.under_replicated_partitions, under_replicated);
-    set_gauge(&replicas.under_min_isr_partitions, short);
-    set_gauge(&replicas.offline_partitions, offline);
-    set_gauge(
-        &replicas.fenced_brokers,
-        image
-            .brokers()
-            .filter(|broker| is_active && broker.is_fenced())
-            .count(),
-    );
-    replicas.lag_records.set(lag);
-    replicas.active_controller.set(i64::from(is_active));
+
+    let metrics = &broker.context.metrics.replicas;
+    set_gauge(&metrics.leader_count, leader_count);
+    set_gauge(&metrics.under_replicated_partitions, under_replicated);
+    set_gauge(&metrics.under_min_isr_partitions, under_min_isr);
+    metrics.lag_records.set(max_lag);
 }
 
 /// Writes node metrics, and cluster metrics if this node is the active controller.
 fn write_node_metrics(broker: &Broker, image: &MetadataImage, out: &mut PrometheusWriter) {
-    let (metrics, replicas) = (&broker.context.metrics, &broker.context.metrics.replicas);
-    let is_active = replicas.active_controller.get() == 1;
-    let brokers = image.brokers().filter(|broker| !broker.is_fenced()).count();
-    out.write("kafka_brokers", is_active.then_some(([], brokers)));
-    let this_broker = image
-        .broker(broker.context.node_id)
-        .and_then(|this_broker| this_broker.endpoint(&broker.context.inter_broker_listener));
-    let address = this_broker.map(|(host, port)| format!("{host}:{port}"));
-    out.write(
-        "kafka_broker_info",
-        address
-            .iter()
-            .map(|address| ([address as _, &broker.context.node_id as _], 1)),
-    );
+    let context = &broker.context;
+    let metrics = &context.metrics;
+    let replicas = &metrics.replicas;
+
+    let is_active_controller = replicas.active_controller.get() == 1;
+    if is_active_controller {
+        let unfenced = image.brokers().filter(|other| !other.is_fenced()).count();
+        out.write("kafka_brokers", [([], unfenced)]);
+    }
+
+    if let Some(registration) = image.broker(context.node_id)
+        && let Some((host, port)) = registration.endpoint(&context.inter_broker_listener)
+    {
+        let address = format!("{host}:{port}");
+        let labels: [&dyn Display; 2] = [&address, &context.node_id];
+        out.write("kafka_broker_info", [(labels, 1)]);
+    }
+
     for (name, gauge) in [
         (
             "kafka_controller_kafkacontroller_activecontrollercount",
@@ -225,16 +245,14 @@ fn write_node_metrics(broker: &Broker, image: &MetadataImage, out: &mut Promethe
 
 /// Writes produce and fetch counters, in total and per topic. The totals include topics that have since been deleted.
 fn write_traffic_metrics(broker: &Broker, image: &MetadataImage, out: &mut PrometheusWriter) {
-    let topics = image.topics().iter().filter_map(|topic| {
-        Some((
-            topic.name(),
-            broker
-                .replica_manager
-                .partitions
-                .topic_traffic_stats(topic.id())?,
-        ))
-    });
-    let topics: Vec<(&Arc<str>, Arc<TopicTraffic>)> = topics.collect();
+    let partitions = &broker.replica_manager.partitions;
+    let mut topics: Vec<(&Arc<str>, Arc<TopicTraffic>)> = Vec::new();
+    for topic in image.topics().iter() {
+        if let Some(traffic) = partitions.topic_traffic_stats(topic.id()) {
+            topics.push((topic.name(), traffic));
+        }
+    }
+
     let metrics = &broker.context.metrics;
     type TrafficCounterAccessor = fn(&TopicTraffic) -> &Counter;
     let rows: [(&str, u64, TrafficCounterAccessor); 5] = [
@@ -258,15 +276,15 @@ fn write_traffic_metrics(broker: &Broker, image: &MetadataImage, out: &mut Prome
             |traffic| &traffic.fetches,
         ),
     ];
-    for (name, all, count) in rows {
+
+    for (name, total, counter) in rows {
         let name = format!("kafka_server_brokertopicmetrics_{name}_total");
-        out.write(&name, [([], all)]);
-        out.write(
-            &name,
-            topics
-                .iter()
-                .map(|(topic, traffic)| ([topic as _], count(traffic).get())),
-        );
+        out.write(&name, [([], total)]);
+
+        let per_topic = topics
+            .iter()
+            .map(|(topic, traffic)| ([topic as &dyn Display], counter(traffic).get()));
+        out.write(&name, per_topic);
     }
 }
 
@@ -297,6 +315,7 @@ fn leader_partitions<'i>(
         let Some(partition) = broker.replica_manager.partitions.get(topic.id(), index) else {
             continue;
         };
+
         let view = partition.view(topic.id());
         led.push(LeaderPartitionStats {
             topic: topic.name(),
@@ -314,46 +333,56 @@ fn leader_partitions<'i>(
             bytes: partition.size_bytes(),
         });
     }
+
     led
 }
 
+/// Writes the metrics of the partitions that this node leads. The leader of partition 0 also writes those of its topic.
 fn write_partition_metrics(led: &[LeaderPartitionStats<'_>], out: &mut PrometheusWriter) {
-    let first = led.iter().filter(|one| one.index == 0);
-    out.write(
-        "kafka_topic_partitions",
-        first.map(|one| ([&one.topic as _], one.partition_count)),
-    );
+    let partition_counts = led
+        .iter()
+        .filter(|stats| stats.index == 0)
+        .map(|stats| ([&stats.topic as &dyn Display], stats.partition_count));
+    out.write("kafka_topic_partitions", partition_counts);
+
     type PartitionStatAccessor = fn(&LeaderPartitionStats<'_>) -> i64;
     let rows: [(&str, PartitionStatAccessor); 10] = [
-        ("kafka_topic_partition_current_offset", |one| {
-            one.high_watermark
+        ("kafka_topic_partition_current_offset", |stats| {
+            stats.high_watermark
         }),
-        ("kafka_topic_partition_oldest_offset", |one| one.log_start),
-        ("kafka_topic_partition_leader", |one| one.leader.into()),
-        ("kafka_topic_partition_leader_is_preferred", |one| {
-            one.is_preferred.into()
+        ("kafka_topic_partition_oldest_offset", |stats| {
+            stats.log_start
         }),
-        ("kafka_topic_partition_replicas", |one| one.replicas as i64),
-        ("kafka_topic_partition_in_sync_replica", |one| {
-            one.isr_size as i64
+        ("kafka_topic_partition_leader", |stats| stats.leader.into()),
+        ("kafka_topic_partition_leader_is_preferred", |stats| {
+            stats.is_preferred.into()
         }),
-        ("kafka_topic_partition_under_replicated_partition", |one| {
-            (one.isr_size < one.replicas).into()
+        ("kafka_topic_partition_replicas", |stats| {
+            stats.replicas as i64
         }),
-        ("kafka_cluster_partition_underminisr", |one| {
-            (one.isr_size < one.min_isr).into()
+        ("kafka_topic_partition_in_sync_replica", |stats| {
+            stats.isr_size as i64
         }),
-        ("kafka_cluster_partition_atminisr", |one| {
-            (one.isr_size == one.min_isr).into()
+        (
+            "kafka_topic_partition_under_replicated_partition",
+            |stats| (stats.isr_size < stats.replicas).into(),
+        ),
+        ("kafka_cluster_partition_underminisr", |stats| {
+            (stats.isr_size < stats.min_isr).into()
         }),
-        ("kafka_log_log_size", |one| {
-            i64::try_from(one.bytes).unwrap_or(i64::MAX)
+        ("kafka_cluster_partition_atminisr", |stats| {
+            (stats.isr_size == stats.min_isr).into()
+        }),
+        ("kafka_log_log_size", |stats| {
+            i64::try_from(stats.bytes).unwrap_or(i64::MAX)
         }),
     ];
+
     for (name, value) in rows {
-        let series = led
-            .iter()
-            .map(|one| ([&one.index as &dyn Display, &one.topic as _], value(one)));
+        let series = led.iter().map(|stats| {
+            let labels: [&dyn Display; 2] = [&stats.index, &stats.topic];
+            (labels, value(stats))
+        });
         out.write(name, series);
     }
 }

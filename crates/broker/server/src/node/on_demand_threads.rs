@@ -41,25 +41,26 @@ impl OnDemandThread {
         let ThreadState::NotStarted { is_needed, .. } = &mut *state else {
             return;
         };
-        if is_needed(broker)
-            && let ThreadState::NotStarted { name, body, .. } =
-                std::mem::replace(&mut *state, ThreadState::Finished)
-        {
-            let context = std::sync::Arc::clone(&broker.context);
-            let watched_body = move || {
-                let _watch = context.halt.watch_thread();
-                body();
-            };
+        if !is_needed(broker) {
+            return;
+        }
 
-            match std::thread::Builder::new()
-                .name(name.clone())
-                .spawn(watched_body)
-            {
-                Ok(thread) => *state = ThreadState::Running(thread),
-                Err(error) => broker
-                    .context
-                    .halt
-                    .set(format!("failed to start thread {name}: {error}")),
+        let previous = std::mem::replace(&mut *state, ThreadState::Finished);
+        let ThreadState::NotStarted { name, body, .. } = previous else {
+            unreachable!("the state was checked under the same lock");
+        };
+        let context = std::sync::Arc::clone(&broker.context);
+        let watched_body = move || {
+            let _watch = context.halt.watch_thread();
+            body();
+        };
+
+        let builder = std::thread::Builder::new().name(name.clone());
+        match builder.spawn(watched_body) {
+            Ok(thread) => *state = ThreadState::Running(thread),
+            Err(error) => {
+                let reason = format!("failed to start thread {name}: {error}");
+                broker.context.halt.set(reason);
             }
         }
     }

@@ -12,22 +12,33 @@ use tokio::sync::watch;
 /// The listeners that are not open yet.
 #[derive(Default)]
 pub(super) struct PendingListeners {
-    /// The listeners whose sockets are bound but not yet listening, as (name, address, socket).
-    reserved_sockets: Vec<(String, String, ReservedSocket)>,
+    /// The listeners whose sockets are bound but not yet listening.
+    reserved: Vec<ReservedListener>,
     accepting: watch::Sender<bool>,
+}
+
+struct ReservedListener {
+    name: String,
+    address: String,
+    socket: ReservedSocket,
 }
 
 impl PendingListeners {
     /// Adds a listener whose socket is bound but not yet listening.
     pub(super) fn add(&mut self, name: &str, listener: &Listener) -> Result<(), StartError> {
-        let address = listener
-            .local_addr()
-            .map_or_else(|_| String::new(), |address| address.to_string());
-        let opener = listener
+        let address = match listener.local_addr() {
+            Ok(address) => address.to_string(),
+            Err(_) => String::new(),
+        };
+        let socket = listener
             .listen_handle()
             .map_err(|source| bind_error(name, &address, source))?;
-        self.reserved_sockets
-            .push((name.to_owned(), address, opener));
+
+        self.reserved.push(ReservedListener {
+            name: name.to_owned(),
+            address,
+            socket,
+        });
         Ok(())
     }
 
@@ -38,12 +49,17 @@ impl PendingListeners {
 
     /// Starts listening. Does nothing on later calls.
     pub(super) fn listen(&mut self) -> Result<(), StartError> {
-        let mut reserved = self.reserved_sockets.drain(..);
-        reserved.try_for_each(|(name, address, opener)| {
-            opener
+        for ReservedListener {
+            name,
+            address,
+            socket,
+        } in self.reserved.drain(..)
+        {
+            socket
                 .listen()
-                .map_err(|error| bind_error(&name, &address, error))
-        })
+                .map_err(|error| bind_error(&name, &address, error))?;
+        }
+        Ok(())
     }
 
     /// Starts accepting connections, listening first if necessary.

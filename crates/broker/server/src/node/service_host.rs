@@ -24,15 +24,19 @@ impl ServiceHost {
     pub fn config(&self) -> Arc<NodeConfig> {
         let config = &self.broker.context.config;
         let dynamic = self.broker.authentication.applied_dynamic_configs();
+        if dynamic.is_empty() {
+            return Arc::clone(config);
+        }
+
         let pairs = dynamic
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()));
-        // If the dynamic configs are invalid, fall back to the static configuration. The error is not logged here,
-        // because the node already logs it (and keeps its previous settings).
-        let changed = (!dynamic.is_empty())
-            .then(|| config.with_dynamic_configs(pairs).ok())
-            .flatten();
-        changed.map_or_else(|| Arc::clone(config), Arc::new)
+        match config.with_dynamic_configs(pairs) {
+            Ok(changed) => Arc::new(changed),
+            // If the dynamic configs are invalid, fall back to the static configuration. The error is not logged here,
+            // because the node already logs it (and keeps its previous settings).
+            Err(_) => Arc::clone(config),
+        }
     }
 
     /// Returns the contents of the keystores and truststores that the node has accepted.
@@ -45,21 +49,22 @@ impl ServiceHost {
     /// because the TLS certificate names that host. The port is the one that the listener is bound to.
     #[must_use]
     pub fn listener_address(&self, listener: &str) -> String {
-        let found = self
-            .bound_addrs
-            .iter()
-            .find(|(name, _)| name == listener)
-            .or(self.bound_addrs.first());
-        let advertised = self
-            .broker
-            .context
-            .config
-            .listener(listener)
-            .map(|listener| listener.advertised_endpoint.host.as_str());
-        let host = advertised
-            .filter(|host| !host.is_empty())
-            .unwrap_or("localhost");
-        format!("{host}:{}", found.map_or(0, |(_, address)| address.port()))
+        let named = self.bound_addrs.iter().find(|(name, _)| name == listener);
+        let port = match named.or(self.bound_addrs.first()) {
+            Some((_, address)) => address.port(),
+            None => 0,
+        };
+
+        let host = match self.broker.context.config.listener(listener) {
+            Some(configured) => configured.advertised_endpoint.host.as_str(),
+            None => "",
+        };
+
+        if host.is_empty() {
+            format!("localhost:{port}")
+        } else {
+            format!("{host}:{port}")
+        }
     }
 
     /// Returns whether the ACLs allow `action`. If `api` is set, also records the decision in the audit log under that
@@ -67,41 +72,29 @@ impl ServiceHost {
     #[must_use]
     pub fn authorize(&self, api: Option<&str>, action: &Action<'_>) -> bool {
         let authorization = &self.broker.authorization;
-        api.map_or_else(
-            || authorization.is_allowed(action),
-            |api| authorization.authorize_background_action(api, action),
-        )
+        match api {
+            Some(api) => authorization.authorize_background_action(api, action),
+            None => authorization.is_allowed(action),
+        }
     }
 
     /// Records in the audit log that a service, such as the REST proxy, allowed or denied `action`. `api` is the name
     /// of the service.
     pub fn audit(&self, api: &str, action: &Action<'_>, is_allowed: bool) {
-        let Action {
-            principal,
-            host,
-            operation,
-            resource,
-        } = *action;
-        let (client_id, listener, decision_reason) = (
-            "",
-            "HTTP",
-            &"decided by the ACLs on the topic or the cluster",
-        );
         let decision = AuditEvent {
-            principal,
-            host,
-            client_id,
-            listener,
+            principal: action.principal,
+            host: action.host,
+            client_id: "",
+            listener: "HTTP",
             api,
-            operation,
-            resource,
+            operation: action.operation,
+            resource: action.resource,
             is_allowed,
-            decision_reason,
+            decision_reason: &"decided by the ACLs on the topic or the cluster",
         };
-        self.broker
-            .authorization
-            .audit
-            .record_non_kafka_decision(&decision);
+
+        let audit = &self.broker.authorization.audit;
+        audit.record_non_kafka_decision(&decision);
     }
 
     /// Records in the audit log that the service `api` rejected the credentials of a client at `host`.

@@ -4,7 +4,6 @@ use super::Node;
 use apis::Broker;
 use log_dirs::LogDirHandle;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
@@ -16,24 +15,18 @@ impl Node {
     #[must_use]
     pub fn state_summary(&self) -> Vec<String> {
         let broker = &*self.broker;
+
         let mut lines = vec![summarize_node(broker)];
-        lines.extend(
-            self.bound_addrs
-                .iter()
-                .map(|(name, address): &(String, SocketAddr)| {
-                    format!("listener {name}: {address}")
-                }),
-        );
+        for (name, address) in &self.bound_addrs {
+            lines.push(format!("listener {name}: {address}"));
+        }
         lines.push(summarize_requests(broker));
+
         lines.push(summarize_partitions(broker));
-        lines.extend(
-            broker
-                .replica_manager
-                .log_dirs
-                .iter()
-                .enumerate()
-                .map(|(at, handle)| log_dir(broker, at, handle)),
-        );
+        for (dir_index, handle) in broker.replica_manager.log_dirs.iter().enumerate() {
+            lines.push(summarize_log_dir(broker, dir_index, handle));
+        }
+
         lines.push(summarize_groups(broker));
         lines.push(summarize_transactions(broker));
         lines.push(summarize_threads(Path::new(PROC_TASK_DIR)));
@@ -42,29 +35,24 @@ impl Node {
 }
 
 fn summarize_node(broker: &Broker) -> String {
-    let health = match (
-        broker.replica_manager.unhealthy_reason(),
-        broker.context.is_ready(),
-    ) {
-        (Some(reason), _) => reason,
-        (None, true) => "ready".to_owned(),
-        (None, false) => "not ready".to_owned(),
+    let health = match broker.replica_manager.unhealthy_reason() {
+        Some(reason) => reason,
+        None if broker.context.is_ready() => "ready".to_owned(),
+        None => "not ready".to_owned(),
     };
-    let (epoch, metadata) = (
-        broker.context.epoch.load(Ordering::Acquire),
-        broker.context.image().provenance().offset,
-    );
+    let epoch = broker.context.epoch.load(Ordering::Acquire);
+    let metadata_offset = broker.context.image().provenance().offset;
+
     format!(
-        "node {} of cluster {}: {health}, epoch {epoch}, metadata offset {metadata}",
+        "node {} of cluster {}: {health}, epoch {epoch}, metadata offset {metadata_offset}",
         broker.context.node_id, broker.context.cluster_id
     )
 }
 
 fn summarize_requests(broker: &Broker) -> String {
-    let (memory, limit) = (
-        &broker.request_memory,
-        broker.context.config.request_memory_bytes,
-    );
+    let memory = &broker.request_memory;
+    let limit = broker.context.config.request_memory_bytes;
+
     format!(
         "connections: {}; incoming request memory: {} of {limit} bytes, {} waiting for memory",
         broker.context.metrics.connections.get(),
@@ -74,30 +62,35 @@ fn summarize_requests(broker: &Broker) -> String {
 }
 
 fn summarize_partitions(broker: &Broker) -> String {
-    let all = broker.replica_manager.partitions.snapshots();
-    let offline = all.iter().filter(|view| view.is_offline).count();
-    let uncommitted = all
+    let partitions = broker.replica_manager.partitions.snapshots();
+    let offline = partitions.iter().filter(|view| view.is_offline).count();
+    let uncommitted = partitions
         .iter()
         .filter(|view| view.high_watermark < view.log_end)
         .count();
     let topics = broker.context.image().topics().len();
+
     format!(
         "partitions: {} in {topics} topics; offline: {offline}; with uncommitted records: {uncommitted}",
-        all.len()
+        partitions.len()
     )
 }
 
-fn log_dir(broker: &Broker, at: usize, handle: &LogDirHandle) -> String {
-    let state = match (handle.is_offline(), handle.space_budget.is_full()) {
-        (true, _) => "offline",
-        (false, true) => "full (produce requests are rejected and followers pause)",
-        (false, false) => "online",
+fn summarize_log_dir(broker: &Broker, dir_index: usize, handle: &LogDirHandle) -> String {
+    let state = if handle.is_offline() {
+        "offline"
+    } else if handle.space_budget.is_full() {
+        "full (produce requests are rejected and followers pause)"
+    } else {
+        "online"
     };
-    let partitions = broker.replica_manager.partitions.in_dir(at);
+
+    let partitions = broker.replica_manager.partitions.in_dir(dir_index);
     let bytes: u64 = partitions
         .iter()
         .map(|partition| partition.size_bytes())
         .sum();
+
     format!(
         "log dir {}: {state}, {} partitions with {bytes} bytes",
         handle.dir.path().display(),
@@ -105,11 +98,13 @@ fn log_dir(broker: &Broker, at: usize, handle: &LogDirHandle) -> String {
     )
 }
 
-fn format_state_counts(all: &BTreeMap<&'static str, u64>) -> String {
-    let some = all.iter().filter(|(_, count)| **count > 0);
-    let words: Vec<String> = some
+fn format_state_counts(counts: &BTreeMap<&'static str, u64>) -> String {
+    let words: Vec<String> = counts
+        .iter()
+        .filter(|(_, count)| **count > 0)
         .map(|(state, count)| format!("{count} {state}"))
         .collect();
+
     if words.is_empty() {
         "none".to_owned()
     } else {
@@ -126,11 +121,10 @@ fn summarize_transactions(broker: &Broker) -> String {
 
 fn summarize_groups(broker: &Broker) -> String {
     let counts = broker.coordinators.groups.count_by_state();
-    let (classic, consumer, streams) = (
-        format_state_counts(&counts.classic),
-        format_state_counts(&counts.consumer),
-        format_state_counts(&counts.streams),
-    );
+    let classic = format_state_counts(&counts.classic);
+    let consumer = format_state_counts(&counts.consumer);
+    let streams = format_state_counts(&counts.streams);
+
     format!(
         "groups: classic {classic}; consumer {consumer}; streams {streams}; committed offsets {}",
         counts.offsets
@@ -139,21 +133,20 @@ fn summarize_groups(broker: &Broker) -> String {
 
 /// Lists each thread with its Linux state: R (running), S (sleeping) or D (waiting for disk).
 fn summarize_threads(dir: &Path) -> String {
-    let mut all = Vec::new();
-    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
-        // The thread may have just exited.
-        let stat = std::fs::read_to_string(entry.path().join("stat")).unwrap_or_default();
-        all.extend(format_thread_state(&stat));
-    }
-    all.sort();
-    format!(
-        "threads: {}",
-        if all.is_empty() {
-            "not available on this system".to_owned()
-        } else {
-            all.join(", ")
+    let mut threads = Vec::new();
+    if let Ok(entries) = std::fs::read_dir(dir) {
+        for entry in entries.flatten() {
+            // The thread may have just exited.
+            let stat = std::fs::read_to_string(entry.path().join("stat")).unwrap_or_default();
+            threads.extend(format_thread_state(&stat));
         }
-    )
+    }
+    if threads.is_empty() {
+        return "threads: not available on this system".to_owned();
+    }
+
+    threads.sort();
+    format!("threads: {}", threads.join(", "))
 }
 
 /// Formats `17 (loop-0) S 1 ..` as `loop-0 S`.

@@ -58,7 +58,8 @@ pub struct SteppedNode {
     heartbeat: HeartbeatThreadState,
     housekeeping: HousekeepingState,
     scrubber: Scrubber,
-    balancing: (LoadReporter, BalancerTask),
+    load_reporter: LoadReporter,
+    balancer: BalancerTask,
     /// For each committer, the group commit (one fsync shared by several logs) that is in progress.
     pending_commits: Vec<Option<GroupCommit>>,
     connections: u64,
@@ -85,6 +86,48 @@ impl BackgroundTasks {
             set: RefCell::default(),
             task_ready: Arc::new(TaskReadyFlag(AtomicBool::new(true))),
         })
+    }
+
+    fn spawn<F: Future + 'static>(&self, task: F) {
+        self.set.borrow().spawn_local(task);
+    }
+
+    /// Spawns the tasks for which a [`Node`](super::Node) has threads: replication, mirroring and tiered storage.
+    /// `bootstrap` is the address at which they reach this node.
+    fn spawn_subsystems(
+        &self,
+        broker: &Broker,
+        environment: &NodeEnvironment,
+        bootstrap: String,
+        is_cluster: bool,
+    ) {
+        if is_cluster || !broker.context.controllers.is_empty() {
+            self.spawn(Arc::clone(&broker.replicas).run(
+                Arc::clone(&broker.replica_manager),
+                broker.remote_log_manager.clone(),
+                FollowerSyncMode::CommittersOnly,
+                None,
+            ));
+        }
+
+        if environment.mirror_transport.is_some() && broker.context.config.roles.broker {
+            broker.mirrors.set_local_address(bootstrap.clone());
+            self.spawn(Arc::clone(&broker.mirrors).run_leaders());
+            self.spawn(Arc::clone(&broker.mirrors).run_coordinator(bootstrap.clone(), None));
+        }
+
+        if let Some(remote_logs) = broker.remote_log_manager.clone()
+            && let Some(deps) = &environment.tiered_storage
+        {
+            remote_logs.serve_reads_on_current_runtime();
+            let cluster = LocalClusterAccess {
+                bootstrap,
+                security: None,
+                transport: Some(Arc::clone(&deps.transport)),
+            };
+            let manager = Arc::clone(&broker.replica_manager);
+            self.spawn(tiers::run(manager, remote_logs, cluster));
+        }
     }
 }
 
@@ -115,53 +158,17 @@ impl SteppedNode {
             is_cluster,
             ..
         } = build_node(config, environment, &progress)?;
-        let tasks = BackgroundTasks::new();
+
         if is_cluster {
             broker.context.quorum.start()?;
         } else {
             broker.context.ready.store(true, Ordering::Release);
         }
-        if is_cluster || !broker.context.controllers.is_empty() {
-            let (replicas, manager) = (
-                Arc::clone(&broker.replicas),
-                Arc::clone(&broker.replica_manager),
-            );
-            tasks.set.borrow().spawn_local(replicas.run(
-                manager,
-                broker.remote_log_manager.clone(),
-                FollowerSyncMode::CommittersOnly,
-                None,
-            ));
-        }
-        let bootstrap = client_address(&addresses);
-        if environment.mirror_transport.is_some() && broker.context.config.roles.broker {
-            broker.mirrors.set_local_address(bootstrap.clone());
-            tasks
-                .set
-                .borrow()
-                .spawn_local(Arc::clone(&broker.mirrors).run_leaders());
-            tasks
-                .set
-                .borrow()
-                .spawn_local(Arc::clone(&broker.mirrors).run_coordinator(bootstrap.clone(), None));
-        }
-        if let Some((remote_logs, outside)) = broker
-            .remote_log_manager
-            .clone()
-            .zip(environment.tiered_storage.as_ref())
-        {
-            remote_logs.serve_reads_on_current_runtime();
-            let cluster = LocalClusterAccess {
-                bootstrap,
-                security: None,
-                transport: Some(Arc::clone(&outside.transport)),
-            };
-            tasks.set.borrow().spawn_local(tiers::run(
-                Arc::clone(&broker.replica_manager),
-                remote_logs,
-                cluster,
-            ));
-        }
+
+        let tasks = BackgroundTasks::new();
+        tasks.spawn_subsystems(&broker, environment, client_address(&addresses), is_cluster);
+
+        let committers = broker.replica_manager.log_dirs.len() * COMMITTERS_PER_DIR;
         Ok(SteppedNode {
             addresses,
             registration: registration.clone(),
@@ -174,10 +181,9 @@ impl SteppedNode {
             ),
             housekeeping: HousekeepingState::new(Arc::clone(&broker)),
             scrubber: Scrubber::new(&broker.replica_manager),
-            balancing: (LoadReporter::default(), BalancerTask::default()),
-            pending_commits: (0..broker.replica_manager.log_dirs.len() * COMMITTERS_PER_DIR)
-                .map(|_| None)
-                .collect(),
+            load_reporter: LoadReporter::default(),
+            balancer: BalancerTask::default(),
+            pending_commits: (0..committers).map(|_| None).collect(),
             connections: 0,
             broker,
         })
@@ -207,9 +213,14 @@ impl SteppedNode {
         Some(self.connect_to_listener(listener, remote))
     }
 
-    fn connect_to_listener(&mut self, listener: usize, remote: SocketAddr) -> SteppedConnection {
+    fn connect_to_listener(
+        &mut self,
+        listener_index: usize,
+        remote: SocketAddr,
+    ) -> SteppedConnection {
         self.connections += 1;
-        let (listener, local_addr) = &self.addresses[listener];
+
+        let (listener, local_addr) = &self.addresses[listener_index];
         let peer = ConnectionInfo {
             id: self.connections,
             remote,
@@ -217,6 +228,7 @@ impl SteppedNode {
             listener: Arc::from(listener.name.as_str()),
             certificate: None,
         };
+
         let session = self.service.create_session(&peer);
         let cx = ConnectionContext {
             peer,
@@ -226,6 +238,7 @@ impl SteppedNode {
             has_next_frame: false,
             queue_time: std::time::Duration::ZERO,
         };
+
         SteppedConnection {
             tasks: Rc::clone(&self.tasks),
             service: Rc::clone(&self.service),
@@ -243,6 +256,7 @@ impl SteppedNode {
         if !self.tasks.task_ready.0.swap(false, Ordering::AcqRel) {
             return false;
         }
+
         let waker = Waker::from(Arc::clone(&self.tasks.task_ready));
         let _all_done =
             Pin::new(&mut *self.tasks.set.borrow_mut()).poll(&mut Context::from_waker(&waker));
@@ -266,17 +280,19 @@ impl SteppedNode {
     #[must_use]
     pub fn coordinator_partition(&self, is_transactional: bool, key: &str) -> Option<(Uuid, i32)> {
         let image = self.broker.context.image();
-        let (topic, shard) = match is_transactional {
-            true => (
+        let (topic, index) = if is_transactional {
+            (
                 txn_coordinator::TransactionShardState::TOPIC,
                 TransactionCoordinator::partition_for(&image, key),
-            ),
-            false => (
+            )
+        } else {
+            (
                 group_coordinator::GroupShardState::TOPIC,
                 GroupCoordinator::partition_for(&image, key),
-            ),
+            )
         };
-        Some((image.topics().by_name(topic)?.id(), shard.ok()?))
+
+        Some((image.topics().by_name(topic)?.id(), index.ok()?))
     }
 
     /// Returns whether the controller allows this node to serve clients.
@@ -289,16 +305,17 @@ impl SteppedNode {
     /// that it has (broker, controller or both).
     #[must_use]
     pub fn is_registered(&self) -> bool {
-        let (image, node) = (self.broker.context.image(), self.broker.context.node_id);
+        let image = self.broker.context.image();
+        let node = self.broker.context.node_id;
         let RegistrationRequests { broker, controller } = &self.registration;
-        image.broker(node).map(|known| known.record.incarnation_id)
-            == broker
-                .as_ref()
-                .map(|registration| registration.incarnation_id)
-            && image.controller(node).map(|known| known.incarnation_id)
-                == controller
-                    .as_ref()
-                    .map(|registration| registration.incarnation_id)
+
+        let expected_broker = broker.as_ref().map(|request| request.incarnation_id);
+        let registered_broker = image.broker(node).map(|entry| entry.record.incarnation_id);
+
+        let expected_controller = controller.as_ref().map(|request| request.incarnation_id);
+        let registered_controller = image.controller(node).map(|entry| entry.incarnation_id);
+
+        registered_broker == expected_broker && registered_controller == expected_controller
     }
 
     /// Starts a controlled shutdown by asking the controller to move this node's leaderships. The node keeps serving
@@ -366,18 +383,15 @@ impl SteppedNode {
     /// Runs step 2 of a group commit (one fsync shared by several logs): syncs the collected writes to disk.
     pub fn sync_commit(&mut self, committer: usize) {
         let dir = committer % self.log_dirs();
-        if let Some(round) = &mut self.pending_commits[committer] {
-            let broker = &self.broker;
-            let handle = &broker.replica_manager.log_dirs[dir];
-            round.sync(&|tickets: &[PendingLogSync]| {
-                sync_group_commit(
-                    handle,
-                    &broker.context.metrics,
-                    broker.context.clock.as_ref(),
-                    tickets,
-                )
-            });
-        }
+        let Some(commit) = &mut self.pending_commits[committer] else {
+            return;
+        };
+
+        let context = &self.broker.context;
+        let handle = &self.broker.replica_manager.log_dirs[dir];
+        commit.sync(&|syncs: &[PendingLogSync]| {
+            sync_group_commit(handle, &context.metrics, context.clock.as_ref(), syncs)
+        });
     }
 
     /// Runs step 3 of a group commit (one fsync shared by several logs): tells the logs that the sync has finished.
@@ -404,23 +418,19 @@ impl SteppedNode {
     /// Runs one iteration of each periodic background task: heartbeats, housekeeping, the removal of deleted files, the
     /// scrub, and log flushing.
     pub fn run_housekeeping(&mut self) {
-        self.heartbeat.tick(self.broker.context.clock.monotonic());
-        self.housekeeping.tick(
-            self.broker.context.clock.monotonic(),
-            self.broker.context.clock.wall_time(),
-        );
+        let clock = &self.broker.context.clock;
+        self.heartbeat.tick(clock.monotonic());
+        self.housekeeping.tick(clock.monotonic(), clock.wall_time());
+
         remove_deleted_files(&self.broker, &|| true);
         self.scrub();
-        self.broker
-            .replica_manager
-            .log_dirs
-            .iter()
-            .enumerate()
-            .for_each(|(at, handle)| {
-                handle
-                    .flusher
-                    .run_once(|tasks| flush::run_flush(&self.broker.replica_manager, at, tasks))
-            });
+
+        let manager = &self.broker.replica_manager;
+        for (dir_index, handle) in manager.log_dirs.iter().enumerate() {
+            handle
+                .flusher
+                .run_once(|tasks| flush::run_flush(manager, dir_index, tasks));
+        }
     }
 
     /// Runs one iteration of the heartbeat thread, while the housekeeping thread stays blocked on the first log
@@ -432,8 +442,8 @@ impl SteppedNode {
 
     /// Runs one iteration of the two threads of automatic balancing.
     pub fn run_balancing(&mut self) {
-        self.balancing.0.tick(&self.broker);
-        self.balancing.1.tick(&self.broker);
+        self.load_reporter.tick(&self.broker);
+        self.balancer.tick(&self.broker);
     }
 
     /// Returns whether the node is out of service because one of its disks has stalled.
@@ -491,10 +501,12 @@ impl SteppedNode {
 
     /// Loads the queued coordinator shards. Returns false if there was none.
     pub fn load_coordinator_shards(&mut self) -> bool {
-        let (all, mut has_loaded) = (&self.broker.coordinators, false);
-        while all.groups.load_next_shard()
-            || all.transactions.load_next_shard()
-            || all.share_states.load_next_shard()
+        let coordinators = &self.broker.coordinators;
+
+        let mut has_loaded = false;
+        while coordinators.groups.load_next_shard()
+            || coordinators.transactions.load_next_shard()
+            || coordinators.share_states.load_next_shard()
         {
             has_loaded = true;
         }
@@ -511,20 +523,18 @@ impl SteppedNode {
     #[must_use]
     pub fn start_lag_sampler(&self) -> tokio::sync::oneshot::Sender<()> {
         let (stop, stopped) = tokio::sync::oneshot::channel();
+        let coordinators = Arc::clone(&self.broker.coordinators);
         self.tasks
-            .set
-            .borrow()
-            .spawn_local(coordinator_runtime::lag::run(
-                Arc::clone(&self.broker.coordinators),
-                stopped,
-            ));
+            .spawn(coordinator_runtime::lag::run(coordinators, stopped));
         stop
     }
 
     /// Starts the backup coordinator. Does nothing if the node has no tiered storage.
     pub fn start_backups(&self, environment: &NodeEnvironment) {
-        let remote_logs = self.broker.remote_log_manager.clone();
-        let Some((remote_logs, deps)) = remote_logs.zip(environment.tiered_storage.as_ref()) else {
+        let Some(remote_logs) = self.broker.remote_log_manager.clone() else {
+            return;
+        };
+        let Some(deps) = &environment.tiered_storage else {
             return;
         };
 
@@ -598,17 +608,17 @@ impl SteppedNode {
         if self.broker.context.quorum.is_sole_voter() && self.broker.context.quorum.is_active() {
             request_fencing(&self.broker)?;
         }
-        self.broker
-            .replica_manager
-            .log_dirs
-            .iter()
-            .for_each(|handle| handle.committer.close());
+
+        for handle in self.broker.replica_manager.log_dirs.iter() {
+            handle.committer.close();
+        }
         for committer in 0..self.committers() {
             while self.begin_commit(committer) {
                 self.sync_commit(committer);
                 self.finish_commit(committer);
             }
         }
+
         self.publish_metadata();
         close_logs_cleanly(&self.broker)
     }

@@ -42,25 +42,28 @@ pub(crate) fn lower_priority() {
     // Keep the current nice value if it is already higher, as it is when the whole process was started at low priority.
     let nice = rustix::process::getpriority_process(None)
         .map_or(BACKGROUND_NICE, |nice| nice.max(BACKGROUND_NICE));
-    if !set_sched_attr(SchedAttr {
+
+    let is_set = set_sched_attr(SchedAttr {
         nice,
         runtime: BACKGROUND_TIME_SLICE.as_nanos() as u64,
         ..SchedAttr::default()
-    }) {
+    });
+    if !is_set {
         // Fall back to `setpriority` if `sched_setattr` is rejected. If that fails too, this thread keeps the same
         // priority as all others.
         let _ = rustix::process::setpriority_process(None, nice);
     }
 }
 
-/// If `only` is true, switches the calling thread to `SCHED_IDLE`, so that it runs only when its core has nothing else
-/// to do. If false, restores the priority set by [`lower_priority`]. While at idle priority, the thread must not hold
-/// anything that other threads wait for.
-pub(super) fn set_idle_priority(only: bool) {
+/// If `is_idle` is true, switches the calling thread to `SCHED_IDLE`, so that it runs only when its core has nothing
+/// else to do. If false, restores the priority set by [`lower_priority`]. While at idle priority, the thread must not
+/// hold anything that other threads wait for.
+pub(super) fn set_idle_priority(is_idle: bool) {
     if !can_leave_sched_idle() {
         return;
     }
-    if only {
+
+    if is_idle {
         enter_sched_idle()
     } else {
         lower_priority()
@@ -83,14 +86,14 @@ fn enter_sched_idle() {
 )]
 fn can_leave_sched_idle() -> bool {
     static CAN_LEAVE_IDLE: OnceLock<bool> = OnceLock::new();
-    let tried = || {
+    let probe = || {
         enter_sched_idle();
         set_sched_attr(SchedAttr {
             nice: BACKGROUND_NICE,
             ..SchedAttr::default()
         })
     };
-    *CAN_LEAVE_IDLE.get_or_init(|| std::thread::spawn(tried).join().unwrap_or(false))
+    *CAN_LEAVE_IDLE.get_or_init(|| std::thread::spawn(probe).join().unwrap_or(false))
 }
 
 #[cfg(test)]

@@ -50,19 +50,22 @@ impl Node {
         sockets: Vec<network::Listener>,
     ) -> Result<PendingListeners, StartError> {
         let config = Arc::clone(&self.broker.context.config);
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let client_loops = if config.threads == 0 {
-            cores
+            available_cores()
         } else {
             config.threads
         };
+
         let (trigger, shutdown) = ShutdownTrigger::new();
         self.shutdown_trigger = Some(trigger);
+
         let sockets = config.listeners.iter().zip(sockets);
         let (for_controllers, for_clients) =
             sockets.partition(|(listener, _)| listener.is_controller);
-        self.start_event_loops(CONTROLLER_LOOP_NAME, 1, for_controllers, &shutdown)?
-            .start_accepting()?;
+        let mut controller_listeners =
+            self.start_event_loops(CONTROLLER_LOOP_NAME, 1, for_controllers, &shutdown)?;
+        controller_listeners.start_accepting()?;
+
         let mut listeners = self.start_event_loops("loop", client_loops, for_clients, &shutdown)?;
         if self.broker.context.was_ever_unfenced() {
             listeners.start_accepting()?;
@@ -78,24 +81,28 @@ impl Node {
         sockets: Vec<(&config::Listener, network::Listener)>,
         shutdown: &ShutdownSignal,
     ) -> Result<PendingListeners, StartError> {
-        let (mut pending, mut acceptors) = (PendingListeners::default(), Vec::new());
-        let mut loops: Vec<Vec<ConnectionLoop>> = (0..count).map(|_| Vec::new()).collect();
+        let mut pending = PendingListeners::default();
+        let mut acceptors = Vec::new();
+        let mut shares_by_loop: Vec<Vec<ConnectionLoop>> = (0..count).map(|_| Vec::new()).collect();
         for (listener, socket) in sockets {
             pending.add(&listener.name, &socket)?;
+
             let (acceptor, shares) = socket.split(count);
             acceptors.push((acceptor, pending.subscribe_to_accepting()));
-            loops
-                .iter_mut()
-                .zip(shares)
-                .for_each(|(all, share)| all.push(share));
+            for (loop_shares, share) in shares_by_loop.iter_mut().zip(shares) {
+                loop_shares.push(share);
+            }
         }
-        for (at, shares) in loops
-            .into_iter()
-            .enumerate()
-            .filter(|(_, shares)| !shares.is_empty())
-        {
-            let (acceptors, shutdown) = (std::mem::take(&mut acceptors), shutdown.clone());
-            let thread_name = format!("{name}-{at}");
+
+        for (loop_index, shares) in shares_by_loop.into_iter().enumerate() {
+            if shares.is_empty() {
+                continue;
+            }
+
+            // The first loop takes all acceptors.
+            let acceptors = std::mem::take(&mut acceptors);
+            let shutdown = shutdown.clone();
+            let thread_name = format!("{name}-{loop_index}");
             let loop_name = thread_name.clone();
             let body = move |broker: &Arc<Broker>| {
                 if name == CONTROLLER_LOOP_NAME {
@@ -103,11 +110,13 @@ impl Node {
                 }
                 run_event_loop(broker, &loop_name, shares, acceptors, &shutdown);
             };
-            self.event_loops.push(
-                self.spawn_critical_thread(thread_name, body)
-                    .map_err(StartError::Threads)?,
-            );
+
+            let thread = self
+                .spawn_critical_thread(thread_name, body)
+                .map_err(StartError::Threads)?;
+            self.event_loops.push(thread);
         }
+
         Ok(pending)
     }
 
@@ -121,7 +130,9 @@ impl Node {
         if !authentication.has_credentials() {
             return Ok(());
         }
-        let (first_pass, passed) = std::sync::mpsc::sync_channel::<()>(0);
+
+        // Nothing is sent on this channel. Dropping the sender ends the wait below.
+        let (first_pass, first_pass_done) = std::sync::mpsc::sync_channel::<()>(0);
         let mut first_pass = Some(first_pass);
         let clock = Arc::clone(&self.broker.context.clock);
         let mut next_warning_at_ms = i64::MIN;
@@ -138,58 +149,56 @@ impl Node {
             drop(first_pass.take());
             CREDENTIALS_INTERVAL
         });
-        std::thread::Builder::new()
-            .name("credentials".into())
-            .spawn(body)?;
-        let _disconnected = passed.recv();
+        spawn_thread("credentials", body)?;
+
+        let _disconnected = first_pass_done.recv();
         Ok(())
     }
 
     /// Starts two threads for each log directory: a disk sync thread (`Committer`) and the background flush thread
     /// (`Flusher`). Prepares further disk sync threads, which start once commits could run concurrently.
     pub(super) fn start_committers(&mut self) -> std::io::Result<()> {
-        let threads = self
-            .broker
-            .context
-            .config
-            .get_i64("thalweg.log.sync.threads.per.data.dir");
-        for at in 0..self.broker.replica_manager.log_dirs.len() {
-            let first = self.spawn_critical_thread(format!("committer-{at}"), move |broker| {
-                run_committer(broker, at)
-            });
-            self.committers.push(first?);
-            for number in 1..usize::try_from(threads).unwrap_or(1) {
-                let broker = Arc::clone(&self.broker);
-                let body = move || {
-                    let _panic_guard = broker.context.halt.panic_guard("a disk sync thread");
-                    run_committer(&broker, at);
-                };
-                let is_needed = move |broker: &Broker| {
-                    broker.replica_manager.log_dirs[at]
-                        .committer
-                        .wanted_threads()
-                        > number
-                };
-                let thread =
-                    OnDemandThread::new(format!("committer-{at}-{number}"), is_needed, body);
-                self.on_demand_committers.push(Arc::new(thread));
+        let config = &self.broker.context.config;
+        let threads_per_dir = config.get_i64("thalweg.log.sync.threads.per.data.dir");
+        let threads_per_dir = usize::try_from(threads_per_dir).unwrap_or(1);
+
+        for dir_index in 0..self.broker.replica_manager.log_dirs.len() {
+            let body = move |broker: &Arc<Broker>| run_committer(broker, dir_index);
+            let committer = self.spawn_critical_thread(format!("committer-{dir_index}"), body)?;
+            self.committers.push(committer);
+
+            for thread_index in 1..threads_per_dir {
+                self.register_committer_thread(dir_index, thread_index);
             }
-            self.flushers.push(self.spawn_critical_thread(
-                format!("flusher-{at}"),
-                move |broker| {
-                    broker.replica_manager.log_dirs[at]
-                        .flusher
-                        .run(|tasks| flush::run_flush(&broker.replica_manager, at, tasks));
-                },
-            )?);
+
+            let body = move |broker: &Arc<Broker>| run_flusher(broker, dir_index);
+            let flusher = self.spawn_critical_thread(format!("flusher-{dir_index}"), body)?;
+            self.flushers.push(flusher);
         }
+
         Ok(())
     }
 
+    /// Prepares a further disk sync thread, which starts once its log directory wants more than `thread_index` threads.
+    fn register_committer_thread(&mut self, dir_index: usize, thread_index: usize) {
+        let broker = Arc::clone(&self.broker);
+        let body = move || {
+            let _panic_guard = broker.context.halt.panic_guard("a disk sync thread");
+            run_committer(&broker, dir_index);
+        };
+        let is_needed = move |broker: &Broker| {
+            let committer = &broker.replica_manager.log_dirs[dir_index].committer;
+            committer.wanted_threads() > thread_index
+        };
+
+        let name = format!("committer-{dir_index}-{thread_index}");
+        let thread = OnDemandThread::new(name, is_needed, body);
+        self.on_demand_committers.push(Arc::new(thread));
+    }
+
     pub(super) fn start_publisher(&mut self) -> std::io::Result<()> {
-        self.publisher_thread = Some(self.spawn_critical_thread("metadata".into(), |broker| {
-            broker.context.quorum.run_publisher()
-        })?);
+        let body = |broker: &Arc<Broker>| broker.context.quorum.run_publisher();
+        self.publisher_thread = Some(self.spawn_critical_thread("metadata".into(), body)?);
         Ok(())
     }
 
@@ -197,6 +206,7 @@ impl Node {
         if is_cluster {
             self.broker.context.quorum.start()?;
         }
+
         let thread = self.spawn_critical_thread("quorum".into(), |broker| {
             broker.context.quorum.run_event_loop()
         });
@@ -204,28 +214,27 @@ impl Node {
         Ok(())
     }
 
+    /// Starts the thread that runs the replica fetchers.
     pub(super) fn start_replicas(&mut self) -> std::io::Result<()> {
         let runtime = self.broker.context.new_event_loop("replicas")?;
-        let (end, ended) = oneshot::channel::<()>();
-        let (broker, cores) = (
-            Arc::clone(&self.broker),
-            std::thread::available_parallelism().map_or(1, usize::from),
-        );
+        let (stop_sender, stopped) = oneshot::channel::<()>();
+        let broker = Arc::clone(&self.broker);
+        let cores = available_cores();
+
         let body = move || {
-            let tasks = tokio::task::LocalSet::new();
-            tasks.block_on(&runtime, async move {
-                tokio::select! {
-                    () = Arc::clone(&broker.replicas).run(Arc::clone(&broker.replica_manager), broker.remote_log_manager.clone(), FollowerSyncMode::FetcherOrCommitters, Some(cores)) => {}
-                    _ = ended => {}
-                }
+            tokio::task::LocalSet::new().block_on(&runtime, async move {
+                let fetchers = Arc::clone(&broker.replicas).run(
+                    Arc::clone(&broker.replica_manager),
+                    broker.remote_log_manager.clone(),
+                    FollowerSyncMode::FetcherOrCommitters,
+                    Some(cores),
+                );
+                run_until_stopped(fetchers, stopped).await;
             });
         };
-        self.cluster.push(
-            std::thread::Builder::new()
-                .name("replicas".into())
-                .spawn(body)?,
-        );
-        self.replication_shutdown = Some(end);
+
+        self.cluster.push(spawn_thread("replicas", body)?);
+        self.replication_shutdown = Some(stop_sender);
         Ok(())
     }
 
@@ -235,24 +244,24 @@ impl Node {
         let Some(remote_logs) = self.broker.remote_log_manager.clone() else {
             return Ok(());
         };
+
         let (bootstrap, security) = self.internal_client_config()?;
-        let (broker, cluster) = (
-            Arc::clone(&self.broker),
-            tiers::LocalClusterAccess {
-                bootstrap,
-                security,
-                transport: None,
-            },
-        );
-        let copying = Arc::clone(&remote_logs);
+        let cluster = tiers::LocalClusterAccess {
+            bootstrap,
+            security,
+            transport: None,
+        };
+        let broker = Arc::clone(&self.broker);
+        let uploader = Arc::clone(&remote_logs);
         self.start_tiering_thread("tier-copies", async move || {
             tiers::start_backups(
                 Arc::clone(&broker.context),
-                Arc::clone(&copying),
+                Arc::clone(&uploader),
                 cluster.clone(),
             );
-            tiers::run(Arc::clone(&broker.replica_manager), copying, cluster).await
+            tiers::run(Arc::clone(&broker.replica_manager), uploader, cluster).await
         })?;
+
         self.start_tiering_thread("tier-reads", async move || {
             remote_logs.serve_reads_on_current_runtime();
             std::future::pending().await
@@ -266,34 +275,27 @@ impl Node {
         if !config.roles.broker || config.value("thalweg.group.lag.history") != Some("true") {
             return;
         }
+
         let coordinators = Arc::clone(&self.broker.coordinators);
         let has_groups = |broker: &Broker| {
-            broker
-                .context
-                .quorum
-                .borrow_image()
-                .topics()
-                .by_name(GroupShardState::TOPIC)
-                .is_some()
+            let image = broker.context.quorum.borrow_image();
+            image.topics().by_name(GroupShardState::TOPIC).is_some()
         };
-        self.register_event_loop_thread("lag", has_groups, async move |ended| {
+
+        self.register_event_loop_thread("lag", has_groups, async move |stopped| {
             thread_priority::lower_priority();
-            lag::run(coordinators, ended).await;
+            lag::run(coordinators, stopped).await;
         });
     }
 
     /// Prepares the two threads of cluster mirroring, which start once the cluster has a mirror.
     pub(super) fn register_mirror_threads(&mut self) {
-        let (is_needed, broker) = (
-            |broker: &Broker| broker.mirrors.is_needed(),
-            Arc::clone(&self.broker),
-        );
-        self.register_event_loop_thread("mirror-fetch", is_needed, async move |ended| {
+        let is_needed = |broker: &Broker| broker.mirrors.is_needed();
+
+        let broker = Arc::clone(&self.broker);
+        self.register_event_loop_thread("mirror-fetch", is_needed, async move |stopped| {
             let _panic_guard = broker.context.halt.panic_guard("the mirror fetchers");
-            tokio::select! {
-                () = Arc::clone(&broker.mirrors).run_leaders() => {}
-                _ = ended => {}
-            }
+            run_until_stopped(Arc::clone(&broker.mirrors).run_leaders(), stopped).await;
         });
 
         let broker = Arc::clone(&self.broker);
@@ -302,17 +304,19 @@ impl Node {
             .listener_address(&broker.context.inter_broker_listener);
         broker.mirrors.set_local_address(bootstrap.clone());
 
-        self.register_event_loop_thread("mirror-sync", is_needed, async move |ended| {
+        self.register_event_loop_thread("mirror-sync", is_needed, async move |stopped| {
             let _panic_guard = broker.context.halt.panic_guard("the mirror coordinator");
-            match broker.authentication.internal_client_security() {
-                Ok(security) => tokio::select! {
-                    () = Arc::clone(&broker.mirrors).run_coordinator(bootstrap, security) => {}
-                    _ = ended => {}
-                },
+
+            let security = match broker.authentication.internal_client_security() {
+                Ok(security) => security,
                 Err(error) => {
-                    tracing::error!(%error, "the mirror coordinator cannot connect to the inter-broker listener")
+                    tracing::error!(%error, "the mirror coordinator cannot connect to the inter-broker listener");
+                    return;
                 }
-            }
+            };
+
+            let coordinator = Arc::clone(&broker.mirrors).run_coordinator(bootstrap, security);
+            run_until_stopped(coordinator, stopped).await;
         });
     }
 
@@ -323,31 +327,36 @@ impl Node {
         is_needed: fn(&Broker) -> bool,
         work: impl AsyncFnOnce(oneshot::Receiver<()>) + Send + 'static,
     ) {
-        let (end, ended) = oneshot::channel::<()>();
-        let (runtime_sender, runtime) = std::sync::mpsc::sync_channel::<tokio::runtime::Runtime>(1);
+        let (stop_sender, stopped) = oneshot::channel::<()>();
+        let (runtime_sender, runtime_receiver) = std::sync::mpsc::sync_channel(1);
         let body = move || {
-            let runtime = runtime
+            let runtime: tokio::runtime::Runtime = runtime_receiver
                 .recv()
                 .expect("the runtime is built before the thread starts");
-            tokio::task::LocalSet::new().block_on(&runtime, work(ended));
+            tokio::task::LocalSet::new().block_on(&runtime, work(stopped));
         };
+
         // Building a runtime fails while the process has no free file descriptor, so retry it on each tick.
         let can_start = move |broker: &Broker| {
             if !is_needed(broker) {
                 return false;
             }
+
             let built = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build();
-            if let Err(error) = &built {
-                tracing::warn!(thread = name, %error, "failed to start a thread; retrying");
+            match built {
+                Ok(runtime) => runtime_sender.try_send(runtime).is_ok(),
+                Err(error) => {
+                    tracing::warn!(thread = name, %error, "failed to start a thread; retrying");
+                    false
+                }
             }
-            built.is_ok_and(|runtime| runtime_sender.try_send(runtime).is_ok())
         };
-        self.on_demand_event_loops.push((
-            end,
-            Arc::new(OnDemandThread::new(name.into(), can_start, body)),
-        ));
+
+        let thread = OnDemandThread::new(name.into(), can_start, body);
+        self.on_demand_event_loops
+            .push((stop_sender, Arc::new(thread)));
     }
 
     /// Runs `work` on a dedicated thread until the node stops.
@@ -361,79 +370,71 @@ impl Node {
             .enable_all()
             .thread_name(format!("{name}-io"))
             .on_thread_start(thread_priority::lower_priority)
-            .build();
-        let runtime = runtime.map_err(StartError::Threads)?;
-        let (end, ended) = oneshot::channel::<()>();
+            .build()
+            .map_err(StartError::Threads)?;
+
+        let (stop_sender, stopped) = oneshot::channel::<()>();
         let context = Arc::clone(&self.broker.context);
         let body = move || {
             let _watch = context.halt.watch_thread();
             thread_priority::lower_priority();
             let tasks = tokio::task::LocalSet::new();
             tasks.block_on(&runtime, async move {
-                tokio::select! {
-                    () = work() => {}
-                    _ = ended => {}
-                }
+                run_until_stopped(work(), stopped).await;
             });
         };
-        let thread = std::thread::Builder::new()
-            .name(name.into())
-            .spawn(body)
-            .map_err(StartError::Threads)?;
-        self.tiering_threads.push((end, thread));
+
+        let thread = spawn_thread(name, body).map_err(StartError::Threads)?;
+        self.tiering_threads.push((stop_sender, thread));
         Ok(())
     }
 
     /// Starts the housekeeping thread, which also starts the on-demand threads when they are needed.
     pub(super) fn start_housekeeping(&mut self) -> std::io::Result<()> {
-        let mut background = HousekeepingState::new(Arc::clone(&self.broker));
         let broker = Arc::clone(&self.broker);
-        let prepared: Vec<_> = self
-            .on_demand_threads
-            .iter()
-            .chain(self.on_demand_event_loops.iter().map(|(_, thread)| thread))
-            .cloned()
-            .collect();
+        let mut housekeeping = HousekeepingState::new(Arc::clone(&broker));
         let mut pools = PoolSchedule::default();
-        let committers = self.on_demand_committers.clone();
         let short_tick = self.short_tick_interval();
+
+        let committers = self.on_demand_committers.clone();
+        let mut on_demand_threads = self.on_demand_threads.clone();
+        for (_, thread) in &self.on_demand_event_loops {
+            on_demand_threads.push(Arc::clone(thread));
+        }
+
         let body = self.tick_loop(move |_| {
             let _panic_guard = broker.context.halt.panic_guard("housekeeping");
+
             // Start these first, because the tick may wait for the disk.
-            committers
-                .iter()
-                .for_each(|thread| thread.start_if_needed(&broker));
-            background.tick(
-                broker.context.clock.monotonic(),
-                broker.context.clock.wall_time(),
-            );
-            prepared
-                .iter()
-                .for_each(|thread| thread.start_if_needed(&broker));
+            for thread in &committers {
+                thread.start_if_needed(&broker);
+            }
+
+            let clock = &broker.context.clock;
+            housekeeping.tick(clock.monotonic(), clock.wall_time());
+
+            for thread in &on_demand_threads {
+                thread.start_if_needed(&broker);
+            }
             pools.tick(&broker);
+
             if broker.context.is_ready() {
                 TICK_INTERVAL
             } else {
                 short_tick
             }
         });
-        self.housekeeping_threads.push(
-            std::thread::Builder::new()
-                .name("housekeeping".into())
-                .spawn(body)?,
-        );
+        self.housekeeping_threads
+            .push(spawn_thread("housekeeping", body)?);
+
         self.start_log_dir_mover()
     }
 
     /// Returns the tick interval of a node that waits for the controller: [`SHORT_TICK_INTERVAL`], or the heartbeat
     /// interval if that is shorter.
     fn short_tick_interval(&self) -> Duration {
-        let heartbeat_ms = self
-            .broker
-            .context
-            .config
-            .get_i64("broker.heartbeat.interval.ms")
-            .max(1);
+        let config = &self.broker.context.config;
+        let heartbeat_ms = config.get_i64("broker.heartbeat.interval.ms").max(1);
         SHORT_TICK_INTERVAL.min(Duration::from_millis(heartbeat_ms.unsigned_abs()))
     }
 
@@ -446,93 +447,101 @@ impl Node {
         let broker = Arc::clone(&self.broker);
         let mut heartbeat = HeartbeatThreadState::new(Arc::clone(&broker), registration, listeners);
         let short_tick = self.short_tick_interval();
+
         let body = self.tick_loop(move |_| {
             let _panic_guard = broker.context.halt.panic_guard("the heartbeat thread");
             telemetry::enable_nonblocking_logging();
+
             heartbeat.tick(broker.context.clock.monotonic());
+
             if broker.context.lifecycle_stage.load(Ordering::Acquire) == lifecycle_stage::SERVING {
                 TICK_INTERVAL
             } else {
                 short_tick
             }
         });
-        self.housekeeping_threads.push(
-            std::thread::Builder::new()
-                .name("heartbeat".into())
-                .spawn(body)?,
-        );
+
+        self.housekeeping_threads
+            .push(spawn_thread("heartbeat", body)?);
         Ok(())
     }
 
     /// Prepares on-demand threads for slow work: deleting many thousands of directories and verifying logs. This work
     /// must not delay housekeeping, which checks the ISRs.
     pub(super) fn register_on_demand_threads(&mut self) {
+        self.register_deletion_thread();
+        self.register_scrubber_thread();
+        self.register_balancing_threads();
+    }
+
+    /// Prepares a thread that runs `body` once `is_needed` returns true.
+    fn register_thread(
+        &mut self,
+        name: &str,
+        is_needed: impl FnMut(&Broker) -> bool + Send + 'static,
+        body: impl FnOnce() + Send + 'static,
+    ) {
+        let thread = OnDemandThread::new(name.into(), is_needed, body);
+        self.on_demand_threads.push(Arc::new(thread));
+    }
+
+    /// Prepares the thread that removes the files of deleted segments and topics.
+    fn register_deletion_thread(&mut self) {
         let broker = Arc::clone(&self.broker);
         let body = self.tick_loop(move |should_continue| {
             let _panic_guard = broker.context.halt.panic_guard("the file deletion thread");
             remove_deleted_files(&broker, should_continue);
             TICK_INTERVAL
         });
-        let has_deleted = |broker: &Broker| {
-            broker
-                .replica_manager
-                .log_dirs
-                .iter()
-                .any(|handle| !handle.deletions.is_empty())
+
+        let has_deletions = |broker: &Broker| {
+            let log_dirs = &broker.replica_manager.log_dirs;
+            log_dirs.iter().any(|handle| !handle.deletions.is_empty())
         };
-        self.on_demand_threads.push(Arc::new(OnDemandThread::new(
-            "deletions".into(),
-            has_deleted,
-            body,
-        )));
-        self.register_scrubber_thread();
-        self.register_balancing_threads();
+        self.register_thread("deletions", has_deletions, body);
     }
 
     /// Prepares the two threads of automatic balancing.
     fn register_balancing_threads(&mut self) {
-        let (broker, mut reporter) = (Arc::clone(&self.broker), LoadReporter::default());
+        let broker = Arc::clone(&self.broker);
+        let mut reporter = LoadReporter::default();
         let body = self.tick_loop(move |_| {
             let _panic_guard = broker.context.halt.panic_guard("the load report thread");
             reporter.tick(&broker)
         });
-        let thread = OnDemandThread::new("load-reports".into(), LoadReporter::is_needed, body);
-        self.on_demand_threads.push(Arc::new(thread));
-        let (broker, mut task) = (Arc::clone(&self.broker), BalancerTask::default());
+        self.register_thread("load-reports", LoadReporter::is_needed, body);
+
+        let broker = Arc::clone(&self.broker);
+        let mut task = BalancerTask::default();
         let body = self.tick_loop(move |_| {
             let _panic_guard = broker.context.halt.panic_guard("the balancer");
             task.tick(&broker)
         });
-        self.on_demand_threads.push(Arc::new(OnDemandThread::new(
-            "balancer".into(),
-            BalancerTask::is_needed,
-            body,
-        )));
+        self.register_thread("balancer", BalancerTask::is_needed, body);
     }
 
     /// Prepares the thread that verifies the checksums of the logs.
     fn register_scrubber_thread(&mut self) {
         let broker = Arc::clone(&self.broker);
-        let (mut scrubber, schedule) = (
-            Scrubber::new(&broker.replica_manager),
-            Scrubber::new(&broker.replica_manager),
-        );
-        let mut is_new = true;
+        let mut scrubber = Scrubber::new(&broker.replica_manager);
+        // The thread body owns `scrubber`, so a second instance decides when the thread starts.
+        let schedule = Scrubber::new(&broker.replica_manager);
+
+        let mut is_first_tick = true;
         let body = self.tick_loop(move |_| {
             let _panic_guard = broker.context.halt.panic_guard("the scrubber");
-            if std::mem::take(&mut is_new) {
+            if is_first_tick {
+                is_first_tick = false;
                 thread_priority::lower_priority();
             }
+
             scrubber
                 .step(&broker.replica_manager)
                 .unwrap_or(SCRUBBER_IDLE_INTERVAL)
         });
+
         let is_needed = move |broker: &Broker| schedule.is_needed(&broker.replica_manager);
-        self.on_demand_threads.push(Arc::new(OnDemandThread::new(
-            "scrubber".into(),
-            is_needed,
-            body,
-        )));
+        self.register_thread("scrubber", is_needed, body);
     }
 
     /// Starts the thread that moves replicas between log directories, if there are several.
@@ -540,22 +549,20 @@ impl Node {
         if self.broker.context.config.log_dirs.len() < 2 {
             return Ok(());
         }
+
         let broker = Arc::clone(&self.broker);
         let body = self.tick_loop(move |_| {
-            match broker
-                .replica_manager
-                .partitions
-                .run_move_step(&broker.replica_manager)
-            {
-                true => Duration::ZERO,
-                false => partition::IDLE_SLEEP,
+            let manager = &broker.replica_manager;
+            let has_worked = manager.partitions.run_move_step(manager);
+            if has_worked {
+                Duration::ZERO
+            } else {
+                partition::IDLE_SLEEP
             }
         });
-        self.housekeeping_threads.push(
-            std::thread::Builder::new()
-                .name("log-dir-moves".into())
-                .spawn(body)?,
-        );
+
+        self.housekeeping_threads
+            .push(spawn_thread("log-dir-moves", body)?);
         Ok(())
     }
 
@@ -565,31 +572,26 @@ impl Node {
     where
         W: FnMut(&dyn Fn() -> bool) -> Duration + Send + 'static,
     {
-        let stop = Arc::clone(&self.stop_signal);
+        let stop_signal = Arc::clone(&self.stop_signal);
         let context = Arc::clone(&self.broker.context);
+
         move || {
             let _watch = context.halt.watch_thread();
-            let (is_stopping, condvar) = &*stop;
-            let should_continue = || !*is_stopping.lock();
+            let should_continue = || !stop_signal.is_stopping();
             while should_continue() {
                 let pause = work(&should_continue);
-                let mut is_stopping = is_stopping.lock();
-                if !*is_stopping {
-                    let _timed_out = condvar.wait_for(&mut is_stopping, pause);
-                }
+                stop_signal.sleep(pause);
             }
         }
     }
 
     pub(super) fn start_coordinators(&mut self) -> std::io::Result<()> {
         let body = |broker: &Arc<Broker>| {
-            broker
-                .coordinators
-                .waker
-                .run(broker.context.clock.as_ref(), || {
-                    broker.coordinators.run_once()
-                })
+            let coordinators = &broker.coordinators;
+            let clock = broker.context.clock.as_ref();
+            coordinators.waker.run(clock, || coordinators.run_once());
         };
+
         self.coordinators = Some(self.spawn_critical_thread("coordinators".into(), body)?);
         Ok(())
     }
@@ -600,7 +602,9 @@ impl Node {
         name: String,
         body: impl FnOnce(&Arc<Broker>) + Send + 'static,
     ) -> std::io::Result<JoinHandle<()>> {
-        let (broker, part) = (Arc::clone(&self.broker), format!("thread {name}"));
+        let broker = Arc::clone(&self.broker);
+        let part = format!("thread {name}");
+
         std::thread::Builder::new().name(name).spawn(move || {
             let _panic_guard = broker.context.halt.panic_guard(&part);
             body(&broker);
@@ -608,9 +612,35 @@ impl Node {
     }
 }
 
-/// Runs one of the disk sync threads of log directory `at`.
-fn run_committer(broker: &Broker, at: usize) {
-    let handle = &broker.replica_manager.log_dirs[at];
+fn spawn_thread(
+    name: &str,
+    body: impl FnOnce() + Send + 'static,
+) -> std::io::Result<JoinHandle<()>> {
+    std::thread::Builder::new().name(name.into()).spawn(body)
+}
+
+fn available_cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// Runs `work` until it completes, or until the sender of `stopped` is dropped.
+async fn run_until_stopped(work: impl Future<Output = ()>, stopped: oneshot::Receiver<()>) {
+    tokio::select! {
+        () = work => {}
+        _ = stopped => {}
+    }
+}
+
+/// Runs the background flush thread of a log directory.
+fn run_flusher(broker: &Broker, dir_index: usize) {
+    let manager = &broker.replica_manager;
+    let flusher = &manager.log_dirs[dir_index].flusher;
+    flusher.run(|tasks| flush::run_flush(manager, dir_index, tasks));
+}
+
+/// Runs one of the disk sync threads of a log directory.
+fn run_committer(broker: &Broker, dir_index: usize) {
+    let handle = &broker.replica_manager.log_dirs[dir_index];
     let sync = |tickets: &[PendingLogSync]| {
         sync_group_commit(
             handle,
@@ -619,6 +649,7 @@ fn run_committer(broker: &Broker, at: usize) {
             tickets,
         )
     };
+
     handle
         .committer
         .run(&sync, &|error| handle.set_offline(error));
@@ -633,37 +664,49 @@ fn run_event_loop(
     acceptors: Vec<(network::Acceptor, watch::Receiver<bool>)>,
     shutdown: &ShutdownSignal,
 ) {
+    let halt = &broker.context.halt;
     let runtime = match broker.context.new_event_loop(name) {
         Ok(runtime) => runtime,
         Err(error) => {
-            return broker
-                .context
-                .halt
-                .set(format!("failed to create an event loop: {error}"));
+            halt.set(format!("failed to create an event loop: {error}"));
+            return;
         }
     };
+
     let tasks = tokio::task::LocalSet::new();
     let service = Rc::new(NodeService::new(Arc::clone(broker)));
-    let all: Vec<_> = shares
-        .into_iter()
-        .map(|share| tasks.spawn_local(share.run(Rc::clone(&service), shutdown.clone())))
-        .collect();
-    for (acceptor, mut accepting) in acceptors {
-        let shutdown = shutdown.clone();
-        tasks.spawn_local(async move {
-            let is_open = accepting.wait_for(|accepting| *accepting).await.is_ok();
-            if is_open && let Err(error) = acceptor.run(shutdown).await {
-                tracing::error!(%error, "a listener stopped accepting connections");
-            }
-        });
+    let mut serving_tasks = Vec::new();
+    for share in shares {
+        let serve = share.run(Rc::clone(&service), shutdown.clone());
+        serving_tasks.push(tasks.spawn_local(serve));
     }
+    for (acceptor, accepting) in acceptors {
+        tasks.spawn_local(accept_once_open(acceptor, accepting, shutdown.clone()));
+    }
+
     tasks.block_on(&runtime, async {
-        for task in all {
+        for task in serving_tasks {
             if let Err(error) = task.await {
-                broker.context.halt.set(format!(
+                halt.set(format!(
                     "an event loop stopped serving one of the listeners: {error}"
                 ));
             }
         }
     });
+}
+
+/// Waits until `accepting` becomes `true`, and then accepts connections until shutdown.
+async fn accept_once_open(
+    acceptor: network::Acceptor,
+    mut accepting: watch::Receiver<bool>,
+    shutdown: ShutdownSignal,
+) {
+    let is_open = accepting.wait_for(|accepting| *accepting).await.is_ok();
+    if !is_open {
+        return;
+    }
+
+    if let Err(error) = acceptor.run(shutdown).await {
+        tracing::error!(%error, "a listener stopped accepting connections");
+    }
 }

@@ -19,55 +19,50 @@ impl LogReportSender {
     /// Sends the reports that the active controller has not acknowledged, if there are any.
     pub(super) fn send(&self, broker: &Arc<Broker>, requests: &mut BackgroundRequests) {
         let epoch = BrokerEpoch(broker.context.epoch.load(Ordering::Acquire));
-        if epoch.0 < 0 || Arc::strong_count(&self.0) > 1 {
+        let is_in_flight = Arc::strong_count(&self.0) > 1;
+        if epoch.0 < 0 || is_in_flight {
             return;
         }
-        let controller_epoch = broker.context.quorum.epoch();
-        let reports = broker
-            .replica_manager
-            .partitions
-            .log_reports
-            .next_batch(controller_epoch, epoch);
+
+        let log_reports = &broker.replica_manager.partitions.log_reports;
+        let reports = log_reports.next_batch(broker.context.quorum.epoch(), epoch);
         if reports.is_empty() {
             return;
         }
-        let (broker, in_flight) = (Arc::clone(broker), Arc::clone(&self.0));
+
+        let broker = Arc::clone(broker);
+        let in_flight = Arc::clone(&self.0);
         requests.add(async move {
-            use ErrorCode::{
-                BrokerIdNotRegistered, KafkaStorageError, NotController, RequestTimedOut,
-                StaleBrokerEpoch,
-            };
-            let request = LogReport::build_request(broker.context.node_id, epoch, &reports);
-            let code = match broker
-                .context
-                .controller
-                .send_request(0, &request, REQUEST_TIMEOUT)
-                .await
-            {
-                Ok(response) => ErrorCode::from_code(response.error_code)
-                    .unwrap_or(ErrorCode::UnknownServerError),
-                Err(error) => error.code,
-            };
-            match code {
-                NotController
-                | RequestTimedOut
-                | StaleBrokerEpoch
-                | BrokerIdNotRegistered
-                | KafkaStorageError => {
-                    return;
-                }
-                // A Kafka controller returns UNSUPPORTED_VERSION if the metadata does not record log directories.
-                ErrorCode::None | ErrorCode::UnsupportedVersion => {}
-                _ => tracing::error!(?code, "the controller rejected this broker's log reports"),
-            }
-            broker
-                .replica_manager
-                .partitions
-                .log_reports
-                .mark_processed(&reports);
+            send_reports(&broker, epoch, &reports).await;
             drop(in_flight);
         });
     }
+}
+
+/// Sends one batch of log reports. After a retriable error they stay pending, and are sent again on a later tick.
+async fn send_reports(broker: &Broker, epoch: BrokerEpoch, reports: &[LogReport]) {
+    let request = LogReport::build_request(broker.context.node_id, epoch, reports);
+    let controller = &broker.context.controller;
+    let code = match controller.send_request(0, &request, REQUEST_TIMEOUT).await {
+        Ok(response) => {
+            ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError)
+        }
+        Err(error) => error.code,
+    };
+
+    match code {
+        ErrorCode::NotController
+        | ErrorCode::RequestTimedOut
+        | ErrorCode::StaleBrokerEpoch
+        | ErrorCode::BrokerIdNotRegistered
+        | ErrorCode::KafkaStorageError => return,
+        // A Kafka controller returns UNSUPPORTED_VERSION if the metadata does not record log directories.
+        ErrorCode::None | ErrorCode::UnsupportedVersion => {}
+        _ => tracing::error!(?code, "the controller rejected this broker's log reports"),
+    }
+
+    let log_reports = &broker.replica_manager.partitions.log_reports;
+    log_reports.mark_processed(reports);
 }
 
 /// If this node is the active controller, elects leaders for the partitions that can be recovered.
@@ -79,16 +74,14 @@ pub(super) fn recover_partitions(broker: &Broker, now: MonotonicTime) -> Result<
         events = result.response;
         result.records
     })?;
+
     let elected = events
         .iter()
         .filter(|(_, event)| matches!(event, RecoveryEvent::Elected { .. }))
         .count();
-    broker
-        .context
-        .metrics
-        .replicas
-        .unclean_recoveries
-        .add(elected as u64);
+    let metrics = &broker.context.metrics.replicas;
+    metrics.unclean_recoveries.add(elected as u64);
+
     for (partition, event) in &events {
         match event {
             RecoveryEvent::Elected {
@@ -102,5 +95,6 @@ pub(super) fn recover_partitions(broker: &Broker, now: MonotonicTime) -> Result<
             }
         }
     }
+
     Ok(())
 }

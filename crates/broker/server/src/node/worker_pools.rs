@@ -13,20 +13,12 @@ use types::MonotonicTime;
 impl Node {
     /// Gives each pool its job.
     pub(super) fn start_worker_pools(&self) {
-        let (context, manager) = (
-            &self.broker.context,
-            Arc::clone(&self.broker.replica_manager),
-        );
-        let threads = DynamicConfig::new(&context.config, &context.image()).cold_read_threads();
-        self.broker.replica_manager.prefetcher.workers.start(
-            "cold-reads".to_owned(),
-            threads,
-            move || {
-                let _panic_guard = manager.context.halt.panic_guard("a cold read thread");
-                manager.prefetcher.read_next_range();
-            },
-        );
-        (0..self.broker.replica_manager.log_dirs.len()).for_each(|at| self.start_cleaners(at));
+        self.start_cold_readers();
+
+        for dir_index in 0..self.broker.replica_manager.log_dirs.len() {
+            self.start_cleaners(dir_index);
+        }
+
         let coordinators = &self.broker.coordinators;
         self.start_loaders(
             "group-loader",
@@ -45,34 +37,41 @@ impl Node {
         );
     }
 
-    fn start_cleaners(&self, at: usize) {
-        let (manager, stop) = (
-            Arc::clone(&self.broker.replica_manager),
-            Arc::clone(&self.stop_signal),
-        );
+    fn start_cold_readers(&self) {
+        let context = &self.broker.context;
+        let threads = DynamicConfig::new(&context.config, &context.image()).cold_read_threads();
+
+        let manager = Arc::clone(&self.broker.replica_manager);
+        let job = move || {
+            let _panic_guard = manager.context.halt.panic_guard("a cold read thread");
+            manager.prefetcher.read_next_range();
+        };
+
+        let workers = &self.broker.replica_manager.prefetcher.workers;
+        workers.start("cold-reads".to_owned(), threads, job);
+    }
+
+    /// Starts the cleaner pool of a log directory. Each run of its job compacts one log.
+    fn start_cleaners(&self, dir_index: usize) {
+        let manager = Arc::clone(&self.broker.replica_manager);
+        let stop_signal = Arc::clone(&self.stop_signal);
         let threads = cleaner::threads_per_dir(&manager);
-        cleaner::workers(&self.broker.replica_manager, at).start(
-            format!("cleaner-{at}"),
-            threads,
-            move || {
-                let sleep = |time: Duration| {
-                    let mut is_stopping = stop.0.lock();
-                    if !*is_stopping && !time.is_zero() {
-                        let _timed_out = stop.1.wait_for(&mut is_stopping, time);
-                    }
-                    !*is_stopping
-                };
-                if sleep(Duration::ZERO) {
-                    thread_priority::lower_priority();
-                    let set_idle_priority = &thread_priority::set_idle_priority;
-                    let thread = cleaner::CleanerThreadControl {
-                        sleep: &sleep,
-                        set_idle_priority,
-                    };
-                    cleaner::clean_dirtiest_log(&manager, at, thread);
-                }
-            },
-        );
+
+        let job = move || {
+            if stop_signal.is_stopping() {
+                return;
+            }
+
+            thread_priority::lower_priority();
+            let control = cleaner::CleanerThreadControl {
+                sleep: &|duration: Duration| stop_signal.sleep(duration),
+                set_idle_priority: &thread_priority::set_idle_priority,
+            };
+            cleaner::clean_dirtiest_log(&manager, dir_index, control);
+        };
+
+        let workers = cleaner::workers(&self.broker.replica_manager, dir_index);
+        workers.start(format!("cleaner-{dir_index}"), threads, job);
     }
 
     fn start_loaders<M: CoordinatorStateMachine>(
@@ -81,8 +80,10 @@ impl Node {
         size_config: &str,
         shards: &Arc<Coordinator<M>>,
     ) {
-        let (context, coordinator) = (Arc::clone(&self.broker.context), Arc::clone(shards));
+        let context = Arc::clone(&self.broker.context);
+        let coordinator = Arc::clone(shards);
         let threads = usize::try_from(context.config.get_i64(size_config)).unwrap_or(1);
+
         shards.loaders.start(name.to_owned(), threads, move || {
             let _panic_guard = context.halt.panic_guard("a coordinator's loader thread");
             coordinator.load_next_shard();
@@ -100,7 +101,9 @@ impl Node {
     /// Waits for the cleaner threads. The stop signal must be set, so that they abandon their compactions.
     pub(super) fn stop_cleaners(&self) {
         let manager = &self.broker.replica_manager;
-        (0..manager.log_dirs.len()).for_each(|at| cleaner::workers(manager, at).close());
+        for dir_index in 0..manager.log_dirs.len() {
+            cleaner::workers(manager, dir_index).close();
+        }
     }
 }
 
@@ -113,12 +116,12 @@ pub(super) struct PoolSchedule {
 impl PoolSchedule {
     /// Applies the configured pool sizes, and wakes the cleaners once per `log.cleaner.backoff.ms`.
     pub(super) fn tick(&mut self, broker: &Broker) {
-        let (manager, image) = (&broker.replica_manager, broker.context.image());
+        let manager = &broker.replica_manager;
+        let image = broker.context.image();
         let config = DynamicConfig::new(&broker.context.config, &image);
-        manager
-            .prefetcher
-            .workers
-            .set_max_threads(config.cold_read_threads());
+        let cold_readers = &manager.prefetcher.workers;
+        cold_readers.set_max_threads(config.cold_read_threads());
+
         let now = broker.context.clock.monotonic();
         let is_due = self
             .cleaners_woken_at
@@ -126,13 +129,17 @@ impl PoolSchedule {
         if is_due {
             self.cleaners_woken_at = Some(now);
         }
-        if manager.partitions.may_have_compacted_topics() {
-            let threads = cleaner::threads_per_dir(manager);
-            for workers in (0..manager.log_dirs.len()).map(|at| cleaner::workers(manager, at)) {
-                workers.set_max_threads(threads);
-                if is_due {
-                    workers.wake();
-                }
+
+        if !manager.partitions.may_have_compacted_topics() {
+            return;
+        }
+
+        let threads = cleaner::threads_per_dir(manager);
+        for dir_index in 0..manager.log_dirs.len() {
+            let workers = cleaner::workers(manager, dir_index);
+            workers.set_max_threads(threads);
+            if is_due {
+                workers.wake();
             }
         }
     }

@@ -55,30 +55,28 @@ impl MetadataDerivedSettings {
         metrics: &Arc<Metrics>,
     ) -> Result<MetadataDerivedSettings, ConfigError> {
         let quotas = ConnectionQuotas::new(connection_limits(config, &MetadataImage::default())?);
-        let (authorization, throttle) = (
-            Arc::new(Authorization::new(config, clock)?),
-            Arc::new(ClientQuotaManager::new(config)),
-        );
-        let (replicas, authentication) = (Arc::clone(replicas), Arc::clone(authentication));
+        let authorization = Arc::new(Authorization::new(config, clock)?);
+        let throttle = Arc::new(ClientQuotaManager::new(config));
+
         let recently_fenced = Arc::new(RecentlyFencedBrokers::new(
             Arc::clone(clock),
             config.get_i64("broker.session.timeout.ms"),
         ));
-        let (node, listener) = (NodeId(config.node_id), config.inter_broker_listener());
         let broker_watches = Arc::new(BrokerWatches::new(
-            node,
-            listener,
+            NodeId(config.node_id),
+            config.inter_broker_listener(),
             Arc::clone(&peers.liveness_probes),
             Arc::clone(clock),
         ));
+
         Ok(MetadataDerivedSettings {
             quotas,
             authorization,
             throttle,
             recently_fenced,
             broker_watches,
-            replicas,
-            authentication,
+            replicas: Arc::clone(replicas),
+            authentication: Arc::clone(authentication),
             metrics: Arc::clone(metrics),
         })
     }
@@ -87,46 +85,51 @@ impl MetadataDerivedSettings {
     fn on_metadata_change(
         &self,
         config: &NodeConfig,
-        new: &MetadataImage,
+        image: &MetadataImage,
         changes: &MetadataChanges,
         is_first: bool,
     ) {
         if is_first || changes.acls {
-            self.authorization.on_metadata_update(new);
+            self.authorization.on_metadata_update(image);
         }
+
         if is_first {
-            let topics = new.config_resources(TOPIC_CONFIGS);
-            self.authorization.on_topic_configs_update(new, topics);
+            let topics = image.config_resources(TOPIC_CONFIGS);
+            self.authorization.on_topic_configs_update(image, topics);
         } else if !changes.configs.is_empty() || !changes.topic_layouts.is_empty() {
-            let changed = changes
+            let topics = changes
                 .configs
                 .iter()
-                .filter(|(kind, _)| *kind == TOPIC_CONFIGS);
-            let topics = changed.map(|(_, name)| name.as_str());
-            self.authorization.on_topic_configs_update(new, topics);
+                .filter(|(kind, _)| *kind == TOPIC_CONFIGS)
+                .map(|(_, name)| name.as_str());
+            self.authorization.on_topic_configs_update(image, topics);
         }
+
         if is_first || changes.quotas {
-            self.throttle.on_metadata_update(new);
+            self.throttle.on_metadata_update(image);
         }
+
         if is_first || !changes.brokers.is_empty() {
-            self.recently_fenced.on_metadata_update(new);
+            self.recently_fenced.on_metadata_update(image);
             if config.roles.broker {
-                self.broker_watches.on_metadata_update(new);
+                self.broker_watches.on_metadata_update(image);
             }
         }
-        let is_broker = |(kind, _): &(i8, String)| *kind == node_context::BROKER_CONFIGS;
-        let has_other_configs = is_first || changes.configs.iter().any(is_broker);
-        if has_other_configs {
-            self.replicas.reconfigure(config, new);
-            self.authentication.on_metadata_update(new);
 
-            let slow_threshold_ms = DynamicConfig::new(config, new).slow_request_threshold_ms();
+        let is_broker_config = |(kind, _): &(i8, String)| *kind == node_context::BROKER_CONFIGS;
+        let has_new_broker_configs = is_first || changes.configs.iter().any(is_broker_config);
+        if has_new_broker_configs {
+            self.replicas.reconfigure(config, image);
+            self.authentication.on_metadata_update(image);
+
+            let slow_threshold_ms = DynamicConfig::new(config, image).slow_request_threshold_ms();
             self.metrics
                 .requests
                 .set_slow_threshold_ms(slow_threshold_ms);
         }
-        if has_other_configs || changes.quotas || !changes.brokers.is_empty() {
-            match connection_limits(config, new) {
+
+        if has_new_broker_configs || changes.quotas || !changes.brokers.is_empty() {
+            match connection_limits(config, image) {
                 Ok(limits) => self.quotas.set_limits(limits),
                 Err(reason) => {
                     tracing::error!(%reason, "invalid connection limits; keeping the current ones")
@@ -196,21 +199,24 @@ impl MetadataListener for MetadataSubscriber {
         self.state_changes.on_metadata_update(image, changes);
         self.policies
             .on_metadata_change(&self.config, image, changes, is_first);
-        let everything;
+
+        let with_all_topics;
         let changes = if is_first {
             self.partitions.resolve_duplicate_dirs(image);
             // Treat every topic as changed, because topics loaded from a snapshot are not listed in `changes`.
-            everything = changes.with_all_topics(image);
-            &everything
+            with_all_topics = changes.with_all_topics(image);
+            &with_all_topics
         } else {
             changes
         };
+
         let changes = self.partitions.changes_to_apply(image, changes);
-        let opened =
+        let opened_partitions =
             self.partitions
                 .on_metadata_update(&self.config, image, &changes, self.dirs_per_step);
         self.notify_partition_users(image, &changes);
-        if opened >= MEMORY_RELEASE_MIN_PARTITIONS {
+
+        if opened_partitions >= MEMORY_RELEASE_MIN_PARTITIONS {
             (self.release_memory)(true);
         }
     }
@@ -237,26 +243,33 @@ fn connection_limits(
 ) -> Result<QuotaLimits, ConfigError> {
     let value = |name: &str| node_context::broker_config(config, image, name).unwrap_or_default();
     let limit = |name: &str| value(name).parse().unwrap_or(usize::MAX);
-    let (mut per_ip_overrides, mut per_host_overrides) = (BTreeMap::new(), Vec::new());
-    for word in config::list_items(&value("max.connections.per.ip.overrides")) {
-        let count = |text: &str| usize::try_from(text.parse::<i64>().ok()?).ok();
-        let parts = word.rsplit_once(':').filter(|(host, _)| !host.is_empty());
-        let (host, max) = parts.and_then(|(host, max)| Some((host, count(max)?))).ok_or_else(|| {
-            format!("invalid entry `{word}` in max.connections.per.ip.overrides: expected ADDRESS:COUNT")
-        })?;
+
+    let mut per_ip_overrides = BTreeMap::new();
+    let mut per_host_overrides = Vec::new();
+    for entry in config::list_items(&value("max.connections.per.ip.overrides")) {
+        let Some((host, max)) = parse_connection_override(entry) else {
+            let message = format!(
+                "invalid entry `{entry}` in max.connections.per.ip.overrides: expected ADDRESS:COUNT"
+            );
+            return Err(message.into());
+        };
+
         if let Ok(ip) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
             per_ip_overrides.insert(ip.to_canonical(), max);
         } else {
             per_host_overrides.push((host.to_owned(), max));
         }
     }
-    let other_brokers = image
+
+    let broker_hosts = image
         .brokers()
-        .filter(|broker| broker.node().0 != config.node_id);
-    let endpoints =
-        other_brokers.filter_map(|broker| broker.endpoint(config.inter_broker_listener()));
+        .filter(|broker| broker.node().0 != config.node_id)
+        .filter_map(|broker| broker.endpoint(config.inter_broker_listener()))
+        .map(|(host, _)| host.to_owned())
+        .collect();
+
     Ok(QuotaLimits {
-        broker_hosts: endpoints.map(|(host, _)| host.to_owned()).collect(),
+        broker_hosts,
         connections_max: limit("max.connections"),
         max_connections_per_ip: limit("max.connections.per.ip"),
         per_ip_overrides,
@@ -268,4 +281,15 @@ fn connection_limits(
         creation_rates: throttle::build_quota_table(image),
         window: node_context::quota_window(config, ""),
     })
+}
+
+/// Parses an `ADDRESS:COUNT` entry of `max.connections.per.ip.overrides`.
+fn parse_connection_override(entry: &str) -> Option<(&str, usize)> {
+    let (host, count) = entry.rsplit_once(':')?;
+    if host.is_empty() {
+        return None;
+    }
+
+    let count: i64 = count.parse().ok()?;
+    Some((host, usize::try_from(count).ok()?))
 }

@@ -43,6 +43,7 @@ pub(super) fn configure_listener(
 ) {
     options.send_buffer_bytes = buffer_bytes(config, "socket.send.buffer.bytes");
     options.receive_buffer_bytes = buffer_bytes(config, "socket.receive.buffer.bytes");
+
     let has_other_broker_listener = config
         .listeners
         .iter()

@@ -101,6 +101,7 @@ impl StateChangeLog {
         }
     }
 
+    /// Returns the lines to log for one metadata update, and keeps `image` for the next comparison.
     fn describe_update(
         &mut self,
         image: &MetadataImage,
@@ -109,21 +110,28 @@ impl StateChangeLog {
         let Some(before) = self.previous.replace(image.clone()) else {
             return Vec::new();
         };
+
         // On a single node, every restart fences the broker and takes all partitions offline.
-        if image.brokers().all(|broker| broker.node() == self.node)
-            && changes.brokers.iter().eq([&self.node])
-        {
+        let is_only_broker = image.brokers().all(|broker| broker.node() == self.node);
+        if is_only_broker && changes.brokers.iter().eq([&self.node]) {
             return Vec::new();
         }
-        let brokers = changes.brokers.iter();
-        let mut lines: Vec<LogLine> = brokers
-            .filter_map(|node| describe_broker(*node, before.broker(*node), image.broker(*node)))
-            .collect();
+
+        let mut lines = Vec::new();
+        for &node in &changes.brokers {
+            lines.extend(describe_broker(
+                node,
+                before.broker(node),
+                image.broker(node),
+            ));
+        }
+
         let groups = self.group_changes(&before, image, changes);
         let is_cluster_stopping = image.brokers().all(BrokerRegistration::is_shutting_down);
         for (change, group) in groups.iter().take(MAX_GROUPS_PER_UPDATE) {
             lines.extend(describe_group(*change, group, is_cluster_stopping));
         }
+
         let omitted: usize = groups
             .values()
             .skip(MAX_GROUPS_PER_UPDATE)
@@ -135,9 +143,11 @@ impl StateChangeLog {
                 text: format!("and {omitted} more leader and ISR changes"),
             });
         }
+
         lines
     }
 
+    /// Groups the changed partitions that this node logs by how they changed.
     fn group_changes(
         &self,
         before: &MetadataImage,
@@ -145,25 +155,27 @@ impl StateChangeLog {
         changes: &MetadataChanges,
     ) -> BTreeMap<PartitionChange, ChangeGroup> {
         let mut groups: BTreeMap<PartitionChange, ChangeGroup> = BTreeMap::new();
-        let topics = changes
-            .topics
-            .iter()
-            .filter_map(|id| before.topics().by_id(*id).zip(image.topics().by_id(*id)));
-        for (old_topic, topic) in topics {
+
+        for &id in &changes.topics {
+            let Some(old_topic) = before.topics().by_id(id) else {
+                continue;
+            };
+            let Some(topic) = image.topics().by_id(id) else {
+                continue;
+            };
+
             for (index, new) in changes.partitions_of(topic) {
                 let Some(old) = old_topic.partition(index) else {
                     continue;
                 };
-                let is_hosted =
-                    || old.replicas.contains(&self.node) || new.replicas.contains(&self.node);
-                if old.partition_epoch == new.partition_epoch
-                    || !(self.is_controller || is_hosted())
-                {
+                if old.partition_epoch == new.partition_epoch || !self.logs_partition(old, new) {
                     continue;
                 }
+
                 let name = || format!("{}-{index}", topic.name());
                 for change in partition_changes(image, old, new) {
                     tracing::debug!("{change} partition={} {}", name(), describe_state(new));
+
                     let group = groups.entry(change).or_default();
                     group.count += 1;
                     if group.first.len() < MAX_EXAMPLES {
@@ -172,10 +184,17 @@ impl StateChangeLog {
                 }
             }
         }
+
         groups
+    }
+
+    /// Returns whether this node is a controller, or has or had a replica of the partition.
+    fn logs_partition(&self, old: &PartitionRegistration, new: &PartitionRegistration) -> bool {
+        self.is_controller || old.replicas.contains(&self.node) || new.replicas.contains(&self.node)
     }
 }
 
+/// Returns how a partition's leader and ISR differ between `old` and `new`.
 fn partition_changes(
     image: &MetadataImage,
     old: &PartitionRegistration,
@@ -183,36 +202,60 @@ fn partition_changes(
 ) -> Vec<PartitionChange> {
     let mut changes = Vec::new();
     if new.leader != old.leader {
-        changes.push(if new.leader == NodeId::NONE {
-            PartitionChange::Offline { from: old.leader }
-        } else if new.leader_recovery_state > old.leader_recovery_state && new.replicas.len() > 1 {
-            PartitionChange::UncleanElection { to: new.leader }
-        } else {
-            PartitionChange::Leader {
-                from: old.leader,
-                to: new.leader,
-            }
-        });
+        changes.push(leader_change(old, new));
     }
-    for removed in old
-        .isr
-        .iter()
-        .copied()
-        .filter(|node| !new.isr.contains(node))
-    {
-        let reason = match image.broker(removed) {
-            _ if !new.replicas.contains(&removed) => "the replica was reassigned",
-            Some(broker) if broker.is_shutting_down() => "the broker is shutting down",
-            _ if !image.is_alive(removed) => "the broker is fenced",
-            _ if image.offline_replicas(new).contains(&removed) => "the log dir is offline",
-            _ if image.is_slow_replica(new, removed) => "the disk is slow",
-            _ => "the replica fell behind",
-        };
-        changes.push(PartitionChange::IsrShrank { removed, reason });
+
+    for &removed in old.isr.iter() {
+        if !new.isr.contains(&removed) {
+            let reason = isr_removal_reason(image, new, removed);
+            changes.push(PartitionChange::IsrShrank { removed, reason });
+        }
     }
-    let added = new.isr.iter().filter(|node| !old.isr.contains(node));
-    changes.extend(added.map(|added| PartitionChange::IsrExpanded { added: *added }));
+
+    for &added in new.isr.iter() {
+        if !old.isr.contains(&added) {
+            changes.push(PartitionChange::IsrExpanded { added });
+        }
+    }
+
     changes
+}
+
+/// Classifies the change of a partition whose leader differs between `old` and `new`.
+fn leader_change(old: &PartitionRegistration, new: &PartitionRegistration) -> PartitionChange {
+    if new.leader == NodeId::NONE {
+        PartitionChange::Offline { from: old.leader }
+    } else if new.leader_recovery_state > old.leader_recovery_state && new.replicas.len() > 1 {
+        PartitionChange::UncleanElection { to: new.leader }
+    } else {
+        PartitionChange::Leader {
+            from: old.leader,
+            to: new.leader,
+        }
+    }
+}
+
+/// Returns the likely reason why broker `removed` has left the ISR of `partition`.
+fn isr_removal_reason(
+    image: &MetadataImage,
+    partition: &PartitionRegistration,
+    removed: NodeId,
+) -> &'static str {
+    let broker = image.broker(removed);
+
+    if !partition.replicas.contains(&removed) {
+        "the replica was reassigned"
+    } else if broker.is_some_and(BrokerRegistration::is_shutting_down) {
+        "the broker is shutting down"
+    } else if !image.is_alive(removed) {
+        "the broker is fenced"
+    } else if image.offline_replicas(partition).contains(&removed) {
+        "the log dir is offline"
+    } else if image.is_slow_replica(partition, removed) {
+        "the disk is slow"
+    } else {
+        "the replica fell behind"
+    }
 }
 
 fn describe_state(partition: &PartitionRegistration) -> String {
@@ -225,13 +268,20 @@ fn describe_state(partition: &PartitionRegistration) -> String {
     )
 }
 
+/// Returns one line for each partition of a small group, or one shared line for a large group.
 fn describe_group(
     change: PartitionChange,
     group: &ChangeGroup,
     is_cluster_stopping: bool,
 ) -> Vec<LogLine> {
-    let is_warning = matches!(change, PartitionChange::UncleanElection { .. })
-        || matches!(change, PartitionChange::Offline { .. }) && !is_cluster_stopping;
+    let is_warning = match change {
+        PartitionChange::UncleanElection { .. } => true,
+        PartitionChange::Offline { .. } => !is_cluster_stopping,
+        PartitionChange::Leader { .. }
+        | PartitionChange::IsrShrank { .. }
+        | PartitionChange::IsrExpanded { .. } => false,
+    };
+
     if group.count > MAX_INDIVIDUAL_LINES {
         let names: Vec<&str> = group.first.iter().map(|(name, _)| name.as_str()).collect();
         let text = format!(
@@ -241,13 +291,16 @@ fn describe_group(
         );
         return vec![LogLine { is_warning, text }];
     }
-    let texts = group
-        .first
-        .iter()
-        .map(|(name, state)| format!("{change} partition={name} {state}"));
-    texts.map(|text| LogLine { is_warning, text }).collect()
+
+    let mut lines = Vec::new();
+    for (name, state) in &group.first {
+        let text = format!("{change} partition={name} {state}");
+        lines.push(LogLine { is_warning, text });
+    }
+    lines
 }
 
+/// Returns the line for a change of a broker's registration, or `None` if the change is not logged.
 fn describe_broker(
     node: NodeId,
     old: Option<&BrokerRegistration>,
@@ -256,30 +309,37 @@ fn describe_broker(
     let was_active = old.is_some_and(|old| !old.is_fenced());
     let was_shutting_down = old.is_some_and(BrokerRegistration::is_shutting_down);
     let is_new_process = old.map(BrokerRegistration::epoch) != new.map(BrokerRegistration::epoch);
-    let (is_warning, event) = match new {
-        None => (false, "broker unregistered"),
-        Some(_) if was_active && is_new_process => {
-            (true, "broker fenced: a new process registered with its ID")
-        }
-        Some(new) if was_active && new.is_fenced() => {
-            match was_shutting_down || new.is_shutting_down() {
-                true => (false, "broker fenced: it shut down"),
-                false => (
-                    true,
-                    "broker fenced: it exited or missed heartbeats (the active controller logs which)",
-                ),
-            }
-        }
-        Some(new) if !was_active && !new.is_fenced() => (false, "broker unfenced"),
-        Some(new) if new.is_shutting_down() && !was_shutting_down => {
-            (false, "broker started a controlled shutdown")
-        }
-        Some(_) => return None,
-    };
-    Some(LogLine {
+    let line = |is_warning: bool, event: &str| LogLine {
         is_warning,
         text: format!("{event} broker={node}"),
-    })
+    };
+
+    let Some(new) = new else {
+        return Some(line(false, "broker unregistered"));
+    };
+    if was_active && is_new_process {
+        return Some(line(
+            true,
+            "broker fenced: a new process registered with its ID",
+        ));
+    }
+
+    if was_active && new.is_fenced() {
+        if was_shutting_down || new.is_shutting_down() {
+            return Some(line(false, "broker fenced: it shut down"));
+        }
+        let event =
+            "broker fenced: it exited or missed heartbeats (the active controller logs which)";
+        return Some(line(true, event));
+    }
+
+    if !was_active && !new.is_fenced() {
+        return Some(line(false, "broker unfenced"));
+    }
+    if new.is_shutting_down() && !was_shutting_down {
+        return Some(line(false, "broker started a controlled shutdown"));
+    }
+    None
 }
 
 #[cfg(test)]

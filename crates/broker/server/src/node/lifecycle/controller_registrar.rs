@@ -34,37 +34,49 @@ impl ControllerRegistrar {
     ) {
         // Delay the first check by one interval, because the node may not have read its own registration from the
         // metadata log yet.
-        if now < *self.next.get_or_insert(now.plus_millis(CHECK_MS)) {
+        let next_check = *self.next.get_or_insert(now.plus_millis(CHECK_MS));
+        if now < next_check {
             return;
         }
         self.next = Some(now.plus_millis(CHECK_MS));
+
         let image = broker.context.image();
-        let listed = image.controller(broker.context.node_id);
-        let has_records = image
+        let supports_registration = image
             .metadata_version()
             .is_some_and(MetadataVersion::has_controller_registration);
-        if !has_records
-            || listed.is_some_and(|listed| listed.incarnation_id == request.incarnation_id)
-        {
+        if !supports_registration {
             return;
         }
-        if let Some(at) = listed.and_then(|listed| listed.end_points.first())
-            && !request
-                .listeners
-                .iter()
-                .any(|listener| listener.host == at.host && listener.port == at.port)
-        {
-            let at = format!("{}:{}", at.host, at.port);
-            tracing::warn!(%at, "another controller has registered with this node.id; give each node a unique ID");
-            self.next = Some(now.plus_millis(DUPLICATE_ID_CHECK_INTERVAL_MS));
+
+        if let Some(registered) = image.controller(broker.context.node_id) {
+            if registered.incarnation_id == request.incarnation_id {
+                return;
+            }
+
+            if let Some(endpoint) = registered.end_points.first()
+                && !has_listener(request, &endpoint.host, endpoint.port)
+            {
+                let address = format!("{}:{}", endpoint.host, endpoint.port);
+                tracing::warn!(at = %address, "another controller has registered with this node.id; give each node a unique ID");
+                self.next = Some(now.plus_millis(DUPLICATE_ID_CHECK_INTERVAL_MS));
+            }
         }
-        let (broker, request) = (Arc::clone(broker), request.clone());
+
+        let broker = Arc::clone(broker);
+        let request = request.clone();
         requests.add(async move {
             if let Err(error) = register_controller(&broker, &request).await {
                 tracing::warn!(%error, "failed to register with the active controller; retrying");
             }
         });
     }
+}
+
+fn has_listener(request: &ControllerRegistrationRequest<'_>, host: &str, port: u16) -> bool {
+    request
+        .listeners
+        .iter()
+        .any(|listener| listener.host == host && listener.port == port)
 }
 
 /// Registers this node's controller endpoints with the active controller (KIP-919).
@@ -77,6 +89,7 @@ pub(super) async fn register_controller(
         .controller
         .send_request(0, request, CONTROLLER_REQUEST_TIMEOUT)
         .await?;
+
     match ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError) {
         // Treat UNSUPPORTED_VERSION as success. Before `metadata.version` 3.7-IV0, Kafka does not store controller
         // registrations, so this node runs without one.

@@ -39,23 +39,24 @@ impl RegistrationDeadlines {
         code: ErrorCode,
         limit_ms: Option<i64>,
     ) -> FailureAction {
-        self.rejected_since = PERMANENT_ERRORS
-            .contains(&code)
-            .then(|| self.rejected_since.unwrap_or(now));
-        if self
-            .rejected_since
-            .zip(limit_ms)
-            .is_some_and(|(since, limit_ms)| now >= since.plus_millis(limit_ms))
-        {
-            return FailureAction::GiveUp;
+        if PERMANENT_ERRORS.contains(&code) {
+            let rejected_since = *self.rejected_since.get_or_insert(now);
+            if let Some(limit_ms) = limit_ms
+                && now >= rejected_since.plus_millis(limit_ms)
+            {
+                return FailureAction::GiveUp;
+            }
+        } else {
+            self.rejected_since = None;
         }
-        if now
-            < *self
-                .next_warning_at
-                .get_or_insert(now.plus_millis(FIRST_WARNING_DELAY_MS))
-        {
+
+        let next_warning_at = *self
+            .next_warning_at
+            .get_or_insert(now.plus_millis(FIRST_WARNING_DELAY_MS));
+        if now < next_warning_at {
             return FailureAction::Wait;
         }
+
         self.next_warning_at = Some(now.plus_millis(WARNING_INTERVAL_MS));
         FailureAction::Warn
     }

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 use telemetry::PrometheusWriter;
-use types::Timestamp;
+use types::{Offset, Timestamp};
 
 /// Writes metrics for the groups that this node coordinates, for at most `max_partitions` partitions. Returns the lag
 /// of the partitions that were included.
@@ -22,37 +22,50 @@ pub(super) async fn write_local_group_metrics(
     out: &mut PrometheusWriter,
 ) -> Vec<GroupPartitionLag> {
     let groups = lag::matching_groups(&broker.coordinators, |_| true);
-    let all = groups
+    let mut partitions: Vec<GroupPartitionLag> = groups
         .iter()
-        .flat_map(|(id, reading)| lag::consumed_partitions(id, reading));
-    let mut partitions: Vec<GroupPartitionLag> = all.take(max_partitions).collect();
+        .flat_map(|(id, view)| lag::consumed_partitions(id, view))
+        .take(max_partitions)
+        .collect();
+
     lag::compute_lag(&broker.coordinators, &mut partitions, false).await;
-    partitions.sort_by(|one, other| {
-        (&one.group, &one.topic, one.partition).cmp(&(&other.group, &other.topic, other.partition))
+    partitions.sort_by(|left, right| {
+        (&left.group, &left.topic, left.partition).cmp(&(
+            &right.group,
+            &right.topic,
+            right.partition,
+        ))
     });
+
     write_group_metrics(broker, &groups, out);
     write_topic_metrics(&partitions, broker.context.clock.wall_time(), out);
-    let lags = partitions
-        .iter()
-        .filter_map(|entry| Some((lag_label_values(entry), entry.count.records?)));
-    out.write("kafka_consumergroup_lag", lags);
-    let committed = partitions.iter().map(|entry| {
-        (
-            lag_label_values(entry),
-            committed_offset(entry).unwrap_or(-1),
-        )
+    write_partition_lag("kafka_consumergroup_lag", &partitions, out);
+
+    let committed_offsets = partitions.iter().map(|entry| {
+        let offset = committed_offset(entry).unwrap_or(Offset::NONE.0);
+        (lag_label_values(entry), offset)
     });
-    out.write("kafka_consumergroup_current_offset", committed);
+    out.write("kafka_consumergroup_current_offset", committed_offsets);
+
     partitions
 }
 
 /// Writes the per-partition lag again, under the metric name that the kminion monitoring tool uses. Call this after the
 /// other group metrics have been written.
 pub(super) fn write_kminion_lag(partitions: &[GroupPartitionLag], out: &mut PrometheusWriter) {
+    write_partition_lag(
+        "kminion_kafka_consumer_group_topic_partition_lag",
+        partitions,
+        out,
+    );
+}
+
+/// Writes metric `name` for each partition whose lag is known.
+fn write_partition_lag(name: &str, partitions: &[GroupPartitionLag], out: &mut PrometheusWriter) {
     let lags = partitions
         .iter()
         .filter_map(|entry| Some((lag_label_values(entry), entry.count.records?)));
-    out.write("kminion_kafka_consumer_group_topic_partition_lag", lags);
+    out.write(name, lags);
 }
 
 fn lag_label_values(entry: &GroupPartitionLag) -> [&dyn Display; 3] {
@@ -65,6 +78,7 @@ fn committed_offset(entry: &GroupPartitionLag) -> Option<i64> {
     entry.committed.filter(|offset| *offset >= 0)
 }
 
+/// Writes the member count, the protocol and the state of each group.
 fn write_group_metrics(
     broker: &Broker,
     groups: &[(Arc<str>, GroupLagView)],
@@ -74,30 +88,21 @@ fn write_group_metrics(
         "kafka_consumergroup_members",
         "kminion_kafka_consumer_group_members",
     ] {
-        out.write(
-            name,
-            groups
-                .iter()
-                .map(|(id, reading)| ([id as &dyn Display], reading.members)),
-        );
+        let members = groups
+            .iter()
+            .map(|(id, view)| ([id as &dyn Display], view.members));
+        out.write(name, members);
     }
-    let info = groups.iter().map(|(id, reading)| {
-        let GroupLagView {
-            protocol,
-            protocol_type,
-            state,
-            ..
-        } = reading;
-        (
-            [
-                &broker.context.node_id as &dyn Display,
-                id,
-                protocol,
-                protocol_type,
-                state,
-            ],
-            1,
-        )
+
+    let info = groups.iter().map(|(id, view)| {
+        let labels: [&dyn Display; 5] = [
+            &broker.context.node_id,
+            id,
+            &view.protocol,
+            &view.protocol_type,
+            &view.state,
+        ];
+        (labels, 1)
     });
     out.write("kminion_kafka_consumer_group_info", info);
 }
@@ -108,45 +113,66 @@ fn write_topic_metrics(
     now: Timestamp,
     out: &mut PrometheusWriter,
 ) {
-    let mut sums: BTreeMap<(&str, &str), (TotalLag, f64)> = BTreeMap::new();
+    let mut sums_by_topic: BTreeMap<(&str, &str), TopicSums> = BTreeMap::new();
     for entry in partitions {
-        let (sum, offsets) = sums.entry((&entry.group, &entry.topic)).or_default();
-        sum.add_partition(&entry.count, now);
-        // Sum as floating point, because clients can commit arbitrarily large offsets and an integer sum could
-        // overflow.
-        *offsets += committed_offset(entry).unwrap_or(0) as f64;
+        let sums = sums_by_topic
+            .entry((&entry.group, &entry.topic))
+            .or_default();
+        sums.total.add_partition(&entry.count, now);
+        sums.committed_offsets += committed_offset(entry).unwrap_or(0) as f64;
     }
-    type LagValueAccessor = fn(&(TotalLag, f64)) -> Option<f64>;
-    let known: LagValueAccessor = |(sum, _)| {
-        sum.lag
-            .records
-            .filter(|_| sum.unreachable_partitions == 0)
-            .map(|records| records as f64)
-    };
-    let offsets: LagValueAccessor = |(_, offsets)| Some(*offsets);
-    let rows: [(&str, LagValueAccessor); 8] = [
-        ("kafka_consumergroup_lag_sum", known),
+
+    type SumAccessor = fn(&TopicSums) -> Option<f64>;
+    let lag_records: SumAccessor = TopicSums::lag_records;
+    let offsets: SumAccessor = |sums| Some(sums.committed_offsets);
+    let rows: [(&str, SumAccessor); 8] = [
+        ("kafka_consumergroup_lag_sum", lag_records),
         ("kafka_consumergroup_current_offset_sum", offsets),
-        ("kminion_kafka_consumer_group_topic_lag", known),
+        ("kminion_kafka_consumer_group_topic_lag", lag_records),
         ("kminion_kafka_consumer_group_topic_offset_sum", offsets),
-        ("thalweg_group_lag_records", known),
-        ("thalweg_group_lag_seconds", |(sum, _)| {
-            sum.lag
-                .time_lag_ms
-                .filter(|_| sum.unreachable_partitions == 0)
-                .map(|waiting| waiting as f64 / 1e3)
+        ("thalweg_group_lag_records", lag_records),
+        ("thalweg_group_lag_seconds", TopicSums::lag_seconds),
+        ("thalweg_group_lost_records", |sums| {
+            omit_zero(sums.total.deleted_unread_offsets)
         }),
-        ("thalweg_group_lost_records", |(sum, _)| {
-            (sum.deleted_unread_offsets > 0).then_some(sum.deleted_unread_offsets as f64)
-        }),
-        ("thalweg_group_records_in_transactions", |(sum, _)| {
-            (sum.unstable_offsets > 0).then_some(sum.unstable_offsets as f64)
+        ("thalweg_group_records_in_transactions", |sums| {
+            omit_zero(sums.total.unstable_offsets)
         }),
     ];
+
     for (name, value) in rows {
-        let series = sums.iter().filter_map(|((group, topic), sums)| {
+        let series = sums_by_topic.iter().filter_map(|((group, topic), sums)| {
             Some(([group as &dyn Display, topic], value(sums)?))
         });
         out.write(name, series);
     }
+}
+
+/// The sums over the partitions that one group consumes of one topic.
+#[derive(Default)]
+struct TopicSums {
+    total: TotalLag,
+    /// This sum is floating point, because clients can commit arbitrarily large offsets and an integer sum could
+    /// overflow.
+    committed_offsets: f64,
+}
+
+impl TopicSums {
+    fn lag_records(&self) -> Option<f64> {
+        if self.total.unreachable_partitions > 0 {
+            return None;
+        }
+        Some(self.total.lag.records? as f64)
+    }
+
+    fn lag_seconds(&self) -> Option<f64> {
+        if self.total.unreachable_partitions > 0 {
+            return None;
+        }
+        Some(self.total.lag.time_lag_ms? as f64 / 1e3)
+    }
+}
+
+fn omit_zero(count: u64) -> Option<f64> {
+    (count > 0).then_some(count as f64)
 }

@@ -3,6 +3,7 @@
 use apis::Broker;
 use metadata::MetadataImage;
 use protocol::mirror::MirrorLag;
+use std::fmt::Display;
 use telemetry::PrometheusWriter;
 
 pub(super) fn write_mirror_metrics(
@@ -21,42 +22,45 @@ pub(super) fn write_mirror_metrics(
             .map(|(name, state)| ([name as _, state as _], 1)),
     );
 
-    let active = image
-        .mirrors()
-        .filter(|mirror| !mirror.state.is_finished())
-        .map(|mirror| broker.mirrors.describe(mirror));
-    let mirrors: Vec<_> = active
-        .filter_map(|mirror| Some((mirror.name, mirror.progress?)))
-        .collect();
-    let seconds = |millis: i64| millis as f64 / 1_000.0;
-    out.write(
-        "thalweg_mirror_problems",
-        mirrors
-            .iter()
-            .map(|(name, one)| ([name as _], one.problems.len())),
-    );
-    out.write(
-        "thalweg_mirror_failed_partitions",
-        mirrors
-            .iter()
-            .map(|(name, one)| ([name as _], one.lag().failed_partitions)),
-    );
-    let transactional = mirrors.iter().filter(|(_, one)| one.has_transactions());
-    let points =
-        transactional.map(|(name, one)| ([name as _], seconds(one.recovery_point_time.max(0))));
-    out.write("thalweg_mirror_recovery_point_timestamp_seconds", points);
+    let mut progress_by_mirror = Vec::new();
+    for mirror in image.mirrors().filter(|mirror| !mirror.state.is_finished()) {
+        let description = broker.mirrors.describe(mirror);
+        if let Some(progress) = description.progress {
+            progress_by_mirror.push((description.name, progress));
+        }
+    }
 
-    let topics = mirrors
+    let problems = progress_by_mirror
         .iter()
-        .flat_map(|(name, one)| std::iter::repeat(name).zip(one.current_topics()));
-    let lags: Vec<_> = topics
-        .map(|(name, topic)| {
-            (
-                [name as _, &topic.name as _],
-                MirrorLag::of(&topic.partitions),
-            )
-        })
-        .collect();
+        .map(|(name, progress)| ([name as _], progress.problems.len()));
+    out.write("thalweg_mirror_problems", problems);
+
+    let failed = progress_by_mirror
+        .iter()
+        .map(|(name, progress)| ([name as _], progress.lag().failed_partitions));
+    out.write("thalweg_mirror_failed_partitions", failed);
+
+    let recovery_points = progress_by_mirror
+        .iter()
+        .filter(|(_, progress)| progress.has_transactions())
+        .map(|(name, progress)| ([name as _], seconds(progress.recovery_point_time.max(0))));
+    out.write(
+        "thalweg_mirror_recovery_point_timestamp_seconds",
+        recovery_points,
+    );
+
+    let mut lags = Vec::new();
+    for (name, progress) in &progress_by_mirror {
+        for topic in progress.current_topics() {
+            let labels: [&dyn Display; 2] = [name, &topic.name];
+            lags.push((labels, MirrorLag::of(&topic.partitions)));
+        }
+    }
+    write_lag_metrics(&lags, out);
+}
+
+/// Writes the lag of each mirrored topic. The labels are the names of the mirror and the topic.
+fn write_lag_metrics(lags: &[([&dyn Display; 2], MirrorLag)], out: &mut PrometheusWriter) {
     out.write(
         "thalweg_mirror_lag_seconds",
         lags.iter()
@@ -66,4 +70,8 @@ pub(super) fn write_mirror_metrics(
         "thalweg_mirror_lag_records",
         lags.iter().map(|(labels, lag)| (*labels, lag.records)),
     );
+}
+
+fn seconds(millis: i64) -> f64 {
+    millis as f64 / 1_000.0
 }
