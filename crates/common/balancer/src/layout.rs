@@ -2,7 +2,7 @@
 //!
 //! Brokers and partitions are identified by their index. Sums are `i128`, so no reported size can overflow them.
 
-use crate::model::{ClusterLoad, Location, PlannedReassignment, Reason};
+use crate::model::{ClusterLoad, Location, PlannedReassignment, Reason, ReplicaAssignment};
 use crate::space::{BrokerSpace, DiskLimits, FreeSpace};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ const MIN_TOLERANCE_BYTES: i128 = 16 << 20;
 pub(crate) const MIN_GAIN_BYTES: i128 = 1 << 20;
 
 /// The goals that moving a replica can serve, in order of priority.
-const GOALS: [Reason; 5] = [
+pub(crate) const GOALS: [Reason; 5] = [
     Reason::Racks,
     Reason::DiskSpace,
     Reason::TopicReplicas,
@@ -56,6 +56,22 @@ pub(crate) struct BrokerState {
     rack: Option<usize>,
 }
 
+impl BrokerState {
+    fn add_replica(&mut self, location: Location, size_bytes: i128) {
+        self.replicas += 1;
+        self.topic_replicas += 1;
+        self.bytes += size_bytes;
+        self.space.add(location, size_bytes);
+    }
+
+    fn remove_replica(&mut self, location: Location, size_bytes: i128) {
+        self.replicas -= 1;
+        self.topic_replicas -= 1;
+        self.bytes -= size_bytes;
+        self.space.add(location, -size_bytes);
+    }
+}
+
 pub(crate) struct PartitionState {
     pub(crate) replicas: Vec<usize>,
     pub(crate) size_bytes: i128,
@@ -88,64 +104,44 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
+    /// Creates the working copy of `cluster`. The `drained` broker is not eligible, and its bytes count toward the mean
+    /// of the eligible brokers.
     pub(crate) fn new(cluster: &ClusterLoad, drained: Option<i32>) -> Self {
-        let mut ids: BTreeSet<i32> = cluster.brokers.keys().copied().collect();
-        ids.extend(
-            cluster
-                .assignments
-                .iter()
-                .flat_map(|assignment| assignment.replicas.iter().copied()),
-        );
-        let index: BTreeMap<i32, usize> = ids.iter().copied().zip(0..).collect();
-        let limits = DiskLimits::for_cluster(cluster);
-
-        let mut racks: BTreeMap<&str, usize> = BTreeMap::new();
-        let mut brokers = Vec::new();
-        for (at, id) in ids.into_iter().enumerate() {
-            let known = cluster.brokers.get(&id);
-            let rack = known.and_then(|broker| broker.rack.as_deref());
-            brokers.push(BrokerState {
-                id,
-                is_eligible: known.is_some_and(|broker| broker.is_eligible) && drained != Some(id),
-                bytes: 0,
-                replicas: 0,
-                topic_replicas: 0,
-                space: match known {
-                    Some(broker) => BrokerSpace::new(broker, limits),
-                    None => BrokerSpace::unlimited(),
-                },
-                rack: rack.map(|name| *racks.entry(name).or_insert(at)),
-            });
-        }
+        let mut brokers = empty_brokers(cluster, drained);
+        let index_by_id: BTreeMap<i32, usize> =
+            brokers.iter().map(|broker| broker.id).zip(0..).collect();
 
         let mut partitions = Vec::new();
-        for (at, assignment) in cluster.assignments.iter().enumerate() {
-            let replicas: Vec<usize> = assignment.replicas.iter().map(|id| index[id]).collect();
+        for (index, assignment) in cluster.assignments.iter().enumerate() {
+            let replicas: Vec<usize> = assignment
+                .replicas
+                .iter()
+                .map(|id| index_by_id[id])
+                .collect();
             let size_bytes = i128::from(assignment.size_bytes);
-            let mut locations = Vec::new();
             for broker in &replicas {
                 brokers[*broker].bytes += size_bytes;
                 brokers[*broker].replicas += 1;
-                if let Some(known) = cluster.brokers.get(&brokers[*broker].id) {
-                    locations.push((*broker, known.location_of(assignment)));
-                }
             }
+
             partitions.push(PartitionState {
+                locations: replica_locations(cluster, assignment, &replicas),
                 replicas,
                 size_bytes,
-                is_pinned: cluster.pinned.contains(&at),
-                locations,
+                is_pinned: cluster.pinned.contains(&index),
                 reason: None,
             });
         }
+
         let eligible: Vec<usize> = (0..brokers.len())
-            .filter(|at| brokers[*at].is_eligible)
+            .filter(|broker| brokers[*broker].is_eligible)
             .collect();
-        let movable = brokers
+        let movable_bytes: i128 = brokers
             .iter()
-            .filter(|broker| broker.is_eligible || drained == Some(broker.id));
-        let mean_bytes =
-            movable.map(|broker| broker.bytes).sum::<i128>() / eligible.len().max(1) as i128;
+            .filter(|broker| broker.is_eligible || drained == Some(broker.id))
+            .map(|broker| broker.bytes)
+            .sum();
+        let mean_bytes = movable_bytes / eligible.len().max(1) as i128;
         let tolerance_bytes = (mean_bytes * TOLERANCE_PERCENT / 100).max(MIN_TOLERANCE_BYTES)
             + retention_noise_bytes(cluster, eligible.len());
 
@@ -163,8 +159,9 @@ impl Layout {
         for broker in &mut self.brokers {
             broker.topic_replicas = 0;
         }
-        for at in topic {
-            for broker in &self.partitions[*at].replicas {
+
+        for index in topic {
+            for broker in &self.partitions[*index].replicas {
                 self.brokers[*broker].topic_replicas += 1;
             }
         }
@@ -179,11 +176,11 @@ impl Layout {
         racks.collect::<BTreeSet<usize>>().len() > 1
     }
 
-    /// Returns whether another replica of partition `at` is known to be in the rack of `broker`.
-    pub(crate) fn shares_rack(&self, at: usize, broker: usize) -> bool {
+    /// Returns whether another replica of partition `index` is known to be in the rack of `broker`.
+    pub(crate) fn shares_rack(&self, index: usize, broker: usize) -> bool {
         let rack = self.brokers[broker].rack;
         let is_neighbor = |other: &usize| *other != broker && self.brokers[*other].rack == rack;
-        rack.is_some() && self.partitions[at].replicas.iter().any(is_neighbor)
+        rack.is_some() && self.partitions[index].replicas.iter().any(is_neighbor)
     }
 
     /// Returns the number of pairs of `replicas` that share a rack in the worst case, in which the brokers without a
@@ -208,34 +205,36 @@ impl Layout {
             most_in_one_rack = most_in_one_rack.max(earlier + 1);
         }
 
+        // Each broker without a rack conflicts with the replicas of the fullest rack, and with the other such brokers.
         conflicts + unknown * most_in_one_rack + unknown * (unknown - 1) / 2
     }
 
-    /// Returns how many bytes the disk that holds the replica of partition `at` on `broker` is above the limit, or 0.
-    pub(crate) fn excess_bytes(&self, at: usize, broker: usize) -> i128 {
-        let location = self.partitions[at].location_on(broker);
+    /// Returns how many bytes the disk that holds the replica of partition `index` on `broker` is above the limit,
+    /// or 0.
+    pub(crate) fn excess_bytes(&self, index: usize, broker: usize) -> i128 {
+        let location = self.partitions[index].location_on(broker);
         (-self.brokers[broker].space.at(location).below_limit).max(0)
     }
 
-    /// Returns whether the disk that would take partition `at` on broker `to` can grow by `bytes` without using the
+    /// Returns whether the disk that would take partition `index` on broker `to` can grow by `bytes` without using the
     /// headroom below the limit.
-    pub(crate) fn has_spare_space(&self, at: usize, to: usize, bytes: i128) -> bool {
-        bytes <= self.available_space(at, to).below_headroom.max(0)
+    pub(crate) fn has_spare_space(&self, index: usize, to: usize, bytes: i128) -> bool {
+        bytes <= self.available_space(index, to).below_headroom.max(0)
     }
 
-    fn available_space(&self, at: usize, to: usize) -> FreeSpace {
-        let location = self.partitions[at].location_on(to);
+    fn available_space(&self, index: usize, to: usize) -> FreeSpace {
+        let location = self.partitions[index].location_on(to);
         self.brokers[to].space.available_at(location)
     }
 
-    /// Returns the effect on the rack goal of moving a replica of partition `at`, or `None` if the partition is pinned,
-    /// or if broker `to` already has a replica or has no space for one.
-    pub(crate) fn rack_cost(&self, at: usize, from: usize, to: usize) -> Option<i128> {
-        let partition = &self.partitions[at];
+    /// Returns the effect on the rack goal of moving a replica of partition `index`, or `None` if the partition is
+    /// pinned, or if broker `to` already has a replica or has no space for one.
+    pub(crate) fn rack_cost(&self, index: usize, from: usize, to: usize) -> Option<i128> {
+        let partition = &self.partitions[index];
         if partition.is_pinned || partition.replicas.contains(&to) {
             return None;
         }
-        if partition.size_bytes > self.available_space(at, to).below_ceiling.max(0) {
+        if partition.size_bytes > self.available_space(index, to).below_ceiling.max(0) {
             return None;
         }
         if self.brokers[from].rack == self.brokers[to].rack {
@@ -249,37 +248,48 @@ impl Layout {
         Some(self.rack_conflicts(after) - self.rack_conflicts(before))
     }
 
-    /// Returns the effect of moving a replica of partition `at`, or `None` if the move is impossible.
-    pub(crate) fn move_cost(&self, at: usize, from: usize, to: usize) -> Option<MoveCost> {
-        let racks = self.rack_cost(at, from, to)?;
+    /// Returns the effect of moving a replica of partition `index`, or `None` if the move is impossible.
+    pub(crate) fn move_cost(&self, index: usize, from: usize, to: usize) -> Option<MoveCost> {
+        let racks = self.rack_cost(index, from, to)?;
         let source = &self.brokers[from];
         let target = &self.brokers[to];
-        let size = self.partitions[at].size_bytes;
+        let size = self.partitions[index].size_bytes;
 
         // Relieving one disk never justifies filling another beyond the limit.
-        let overflow = size - self.available_space(at, to).below_limit.max(0);
+        let overflow = size - self.available_space(index, to).below_limit.max(0);
         let disk = if overflow > 0 {
             overflow
         } else {
-            -self.excess_bytes(at, from).min(size)
+            -self.excess_bytes(index, from).min(size)
         };
 
+        // The sum of the squared counts falls exactly if the source has at least two replicas more than the target.
         let topic = target.topic_replicas + 1 - source.topic_replicas;
-        Some(MoveCost([
-            racks,
-            disk,
-            topic,
-            self.byte_cost(from, to, size),
-            target.replicas + 1 - source.replicas,
-        ]))
+        let bytes = self.byte_cost(from, to, size);
+        let count = target.replicas + 1 - source.replicas;
+        Some(MoveCost([racks, disk, topic, bytes, count]))
+    }
+
+    /// Returns the cost and the target of each possible move of the replica of partition `index` on broker `from`.
+    pub(crate) fn possible_moves(
+        &self,
+        index: usize,
+        from: usize,
+    ) -> impl Iterator<Item = (MoveCost, usize)> {
+        self.eligible
+            .iter()
+            .filter_map(move |to| Some((self.move_cost(index, from, *to)?, *to)))
     }
 
     /// Returns the effect on the byte goal of moving `bytes` between two brokers. A negligible improvement counts as 0.
     pub(crate) fn byte_cost(&self, from: usize, to: usize, bytes: i128) -> i128 {
-        let (source, target) = (self.brokers[from].bytes, self.brokers[to].bytes);
-        let before = self.byte_imbalance(source) + self.byte_imbalance(target);
-        let cost =
-            self.byte_imbalance(source - bytes) + self.byte_imbalance(target + bytes) - before;
+        let source_bytes = self.brokers[from].bytes;
+        let target_bytes = self.brokers[to].bytes;
+        let before = self.byte_imbalance(source_bytes) + self.byte_imbalance(target_bytes);
+        let after =
+            self.byte_imbalance(source_bytes - bytes) + self.byte_imbalance(target_bytes + bytes);
+
+        let cost = after - before;
         if cost > -MIN_GAIN_BYTES {
             cost.max(0)
         } else {
@@ -292,27 +302,22 @@ impl Layout {
         ((bytes - self.mean_bytes).abs() - self.tolerance_bytes).max(0)
     }
 
-    /// Moves a replica of partition `at`. The new replica takes the old one's position in the replica list.
-    pub(crate) fn move_replica(&mut self, at: usize, from: usize, to: usize, reason: Reason) {
-        let partition = &mut self.partitions[at];
+    /// Moves a replica of partition `index`. The new replica takes the old one's position in the replica list.
+    pub(crate) fn move_replica(&mut self, index: usize, from: usize, to: usize, reason: Reason) {
+        let partition = &mut self.partitions[index];
         let replica = partition
             .replicas
             .iter_mut()
             .find(|broker| **broker == from);
         *replica.expect("the source broker should have a replica") = to;
-        partition.reason = Some(
-            partition
-                .reason
-                .map_or(reason, |earlier| earlier.min(reason)),
-        );
-        for (broker, sign) in [(from, -1_i128), (to, 1)] {
-            let location = partition.location_on(broker);
-            let (broker, bytes) = (&mut self.brokers[broker], sign * partition.size_bytes);
-            broker.replicas += sign;
-            broker.topic_replicas += sign;
-            broker.bytes += bytes;
-            broker.space.add(location, bytes);
-        }
+
+        partition.reason = match partition.reason {
+            Some(earlier) => Some(earlier.min(reason)),
+            None => Some(reason),
+        };
+
+        self.brokers[from].remove_replica(partition.location_on(from), partition.size_bytes);
+        self.brokers[to].add_replica(partition.location_on(to), partition.size_bytes);
     }
 
     /// Returns the differences from `cluster`, sorted by reason.
@@ -322,46 +327,100 @@ impl Layout {
             let target_replicas: Vec<i32> = partition
                 .replicas
                 .iter()
-                .map(|at| self.brokers[*at].id)
+                .map(|broker| self.brokers[*broker].id)
                 .collect();
-            if target_replicas != current.replicas {
-                let is_copied = target_replicas
-                    .iter()
-                    .any(|broker| !current.replicas.contains(broker));
-                let reason = partition
-                    .reason
-                    .filter(|_| is_copied)
-                    .unwrap_or(Reason::Leaders);
-                plan.push(PlannedReassignment {
-                    current: current.clone(),
-                    target_replicas,
-                    reason,
-                });
+            if target_replicas == current.replicas {
+                continue;
             }
+
+            // Moves that cancel each other out leave only a new order of the replicas.
+            let is_copied = target_replicas
+                .iter()
+                .any(|broker| !current.replicas.contains(broker));
+            let reason = match partition.reason {
+                Some(reason) if is_copied => reason,
+                _ => Reason::Leaders,
+            };
+
+            plan.push(PlannedReassignment {
+                current: current.clone(),
+                target_replicas,
+                reason,
+            });
         }
+
         plan.sort_by_key(|planned| planned.reason);
         plan
     }
+}
+
+/// Returns the brokers that `cluster` lists or that have a replica, sorted by ID. Their replicas are not counted yet.
+fn empty_brokers(cluster: &ClusterLoad, drained: Option<i32>) -> Vec<BrokerState> {
+    let mut ids: BTreeSet<i32> = cluster.brokers.keys().copied().collect();
+    for assignment in &cluster.assignments {
+        ids.extend(&assignment.replicas);
+    }
+
+    let limits = DiskLimits::for_cluster(cluster);
+    let mut first_in_rack: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut brokers = Vec::new();
+    for (index, id) in ids.into_iter().enumerate() {
+        let mut state = BrokerState {
+            id,
+            is_eligible: false,
+            bytes: 0,
+            replicas: 0,
+            topic_replicas: 0,
+            space: BrokerSpace::unlimited(),
+            rack: None,
+        };
+
+        if let Some(broker) = cluster.brokers.get(&id) {
+            state.is_eligible = broker.is_eligible && drained != Some(id);
+            state.space = BrokerSpace::new(broker, limits);
+            if let Some(rack) = &broker.rack {
+                state.rack = Some(*first_in_rack.entry(rack).or_insert(index));
+            }
+        }
+        brokers.push(state);
+    }
+
+    brokers
+}
+
+/// Returns the location of each replica whose broker `cluster` lists. `replicas` has the index of each broker of
+/// `assignment`.
+fn replica_locations(
+    cluster: &ClusterLoad,
+    assignment: &ReplicaAssignment,
+    replicas: &[usize],
+) -> Vec<(usize, Location)> {
+    let mut locations = Vec::new();
+    for (id, index) in assignment.replicas.iter().zip(replicas) {
+        if let Some(broker) = cluster.brokers.get(id) {
+            locations.push((*index, broker.location_of(assignment)));
+        }
+    }
+    locations
 }
 
 /// Returns the partitions of each topic. Topics with large partitions come first, because they need the fewest moves to
 /// free a disk or to even out bytes.
 pub(crate) fn group_by_topic(cluster: &ClusterLoad) -> Vec<Vec<usize>> {
     let mut by_name: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
-    for (at, assignment) in cluster.assignments.iter().enumerate() {
+    for (index, assignment) in cluster.assignments.iter().enumerate() {
         by_name
             .entry(assignment.topic.as_str())
             .or_default()
-            .push(at);
+            .push(index);
     }
+
     let mut topics: Vec<Vec<usize>> = by_name.into_values().collect();
     topics.sort_by_cached_key(|topic| {
-        Reverse(
-            topic
-                .iter()
-                .map(|at| cluster.assignments[*at].size_bytes)
-                .max(),
-        )
+        let sizes = topic
+            .iter()
+            .map(|index| cluster.assignments[*index].size_bytes);
+        Reverse(sizes.max())
     });
     topics
 }

@@ -12,17 +12,17 @@ type LedPartitions = BTreeMap<usize, BTreeSet<usize>>;
 /// Changes preferred leaders until no chain within a topic improves their spread.
 pub(crate) fn balance(layout: &mut Layout, topics: &[Vec<usize>]) {
     let mut totals = vec![0_usize; layout.brokers.len()];
-    for leader in layout
-        .partitions
-        .iter()
-        .filter_map(|partition| partition.replicas.first())
-    {
-        totals[*leader] += 1;
+    for partition in &layout.partitions {
+        if let Some(leader) = partition.replicas.first() {
+            totals[*leader] += 1;
+        }
     }
+
     loop {
         let mut has_changed = false;
         for topic in topics {
-            has_changed |= balance_topic(layout, topic, &mut totals);
+            let has_topic_changed = balance_topic(layout, topic, &mut totals);
+            has_changed |= has_topic_changed;
         }
         if !has_changed {
             return;
@@ -33,38 +33,49 @@ pub(crate) fn balance(layout: &mut Layout, topics: &[Vec<usize>]) {
 /// Repeatedly relieves the broker that leads the most partitions of a topic. Returns whether any leader changed.
 fn balance_topic(layout: &mut Layout, topic: &[usize], totals: &mut [usize]) -> bool {
     let mut led = LedPartitions::new();
-    for at in topic {
-        if let Some(leader) = layout.partitions[*at]
-            .replicas
-            .first()
-            .filter(|at| layout.brokers[**at].is_eligible)
+    for index in topic {
+        if let Some(leader) = layout.partitions[*index].replicas.first()
+            && layout.brokers[*leader].is_eligible
         {
-            led.entry(*leader).or_default().insert(*at);
+            led.entry(*leader).or_default().insert(*index);
         }
     }
+
+    // The brokers that may still be relieved.
     let mut sources: BTreeSet<usize> = led.keys().copied().collect();
     let mut has_changed = false;
-    while let Some(from) = sources
-        .iter()
-        .copied()
-        .max_by_key(|broker| leader_counts(&led, totals, *broker))
-    {
+    loop {
+        let busiest = sources
+            .iter()
+            .copied()
+            .max_by_key(|broker| leader_counts(&led, totals, *broker));
+        let Some(from) = busiest else {
+            return has_changed;
+        };
+
         let Some(chain) = find_chain(layout, &led, totals, from) else {
             sources.remove(&from);
             continue;
         };
-        for (at, leader) in chain {
-            let replicas = &mut layout.partitions[at].replicas;
-            let position = replicas.iter().position(|broker| *broker == leader);
-            led.entry(replicas[0]).or_default().remove(&at);
-            led.entry(leader).or_default().insert(at);
-            totals[replicas[0]] -= 1;
-            totals[leader] += 1;
-            replicas.swap(0, position.expect("the new leader should be a replica"));
+
+        for (index, new_leader) in chain {
+            let old_leader =
+                make_preferred_leader(&mut layout.partitions[index].replicas, new_leader);
+            led.entry(old_leader).or_default().remove(&index);
+            led.entry(new_leader).or_default().insert(index);
+            totals[old_leader] -= 1;
+            totals[new_leader] += 1;
         }
         has_changed = true;
     }
-    has_changed
+}
+
+/// Swaps `leader` with the first of `replicas`. Returns the previous preferred leader.
+fn make_preferred_leader(replicas: &mut [usize], leader: usize) -> usize {
+    let previous = replicas[0];
+    let position = replicas.iter().position(|broker| *broker == leader);
+    replicas.swap(0, position.expect("the new leader should be a replica"));
+    previous
 }
 
 /// Returns the number of partitions that a broker leads in the topic and in total.
@@ -83,36 +94,65 @@ fn find_chain(
     // Maps each broker that the search has reached to the partition that it would take over.
     let mut reached: BTreeMap<usize, usize> = BTreeMap::new();
     let mut frontier = vec![from];
+
     loop {
-        let mut next = Vec::new();
-        let partitions = frontier
-            .iter()
-            .filter_map(|broker| led.get(broker))
-            .flatten();
-        for at in partitions.filter(|at| !layout.partitions[**at].is_pinned) {
-            for follower in layout.partitions[*at].replicas[1..].iter().copied() {
-                if follower != from
-                    && layout.brokers[follower].is_eligible
-                    && !reached.contains_key(&follower)
-                {
-                    reached.insert(follower, *at);
-                    next.push(follower);
-                }
-            }
-        }
-        let mut to = next
+        frontier = reach_followers(layout, led, from, &frontier, &mut reached);
+        let to = frontier
             .iter()
             .copied()
             .min_by_key(|broker| leader_counts(led, totals, *broker))?;
+
         let (in_topic, in_total) = leader_counts(led, totals, to);
         if (in_topic + 1, in_total + 1) < leader_counts(led, totals, from) {
-            let mut chain = Vec::new();
-            while let Some(at) = reached.get(&to) {
-                chain.push((*at, to));
-                to = layout.partitions[*at].replicas[0];
-            }
-            return Some(chain);
+            return Some(trace_chain(layout, &reached, to));
         }
-        frontier = next;
     }
+}
+
+/// Adds the eligible followers of the partitions that `leaders` lead to `reached`, except for `origin`, where the
+/// search started. Returns those that are new.
+fn reach_followers(
+    layout: &Layout,
+    led: &LedPartitions,
+    origin: usize,
+    leaders: &[usize],
+    reached: &mut BTreeMap<usize, usize>,
+) -> Vec<usize> {
+    let mut new_followers = Vec::new();
+
+    for index in leaders
+        .iter()
+        .filter_map(|leader| led.get(leader))
+        .flatten()
+    {
+        let partition = &layout.partitions[*index];
+        if partition.is_pinned {
+            continue;
+        }
+
+        for follower in partition.replicas[1..].iter().copied() {
+            let is_new = follower != origin && !reached.contains_key(&follower);
+            if is_new && layout.brokers[follower].is_eligible {
+                reached.insert(follower, *index);
+                new_followers.push(follower);
+            }
+        }
+    }
+
+    new_followers
+}
+
+/// Follows the search back from broker `end` to its origin. Returns each partition on the way with its new leader.
+fn trace_chain(
+    layout: &Layout,
+    reached: &BTreeMap<usize, usize>,
+    end: usize,
+) -> Vec<(usize, usize)> {
+    let mut chain = Vec::new();
+    let mut broker = end;
+    while let Some(index) = reached.get(&broker) {
+        chain.push((*index, broker));
+        broker = layout.partitions[*index].replicas[0];
+    }
+    chain
 }

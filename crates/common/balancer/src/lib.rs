@@ -46,40 +46,48 @@ pub fn plan_drain(cluster: &ClusterLoad, node: i32) -> Result<Vec<PlannedReassig
     let Some(from) = layout.brokers.iter().position(|broker| broker.id == node) else {
         return Ok(Vec::new());
     };
+
     for topic in layout::group_by_topic(cluster) {
         layout.select_topic(&topic);
-        for at in topic {
-            let replicas = &layout.partitions[at].replicas;
-            if !replicas.contains(&from) || layout.partitions[at].is_pinned {
+        for index in topic {
+            let partition = &layout.partitions[index];
+            if !partition.replicas.contains(&from) || partition.is_pinned {
                 continue;
             }
-            let Some(to) = best_target(&layout, at, from) else {
-                let ReplicaAssignment {
-                    topic, partition, ..
-                } = &cluster.assignments[at];
-                return Err(
-                    if layout
-                        .eligible
-                        .iter()
-                        .all(|broker| replicas.contains(broker))
-                    {
-                        format!(
-                            "{topic}-{partition} has a replica on every other broker that is available: add a broker, or \
-                         reduce the topic's replication factor"
-                        )
-                    } else {
-                        format!(
-                            "{topic}-{partition} would fill the disks of any other broker to more than \
-                         {DISK_CEILING_PERCENT}%: add a broker, or free disk space"
-                        )
-                    },
-                );
+
+            let Some(to) = best_target(&layout, index, from) else {
+                return Err(describe_drain_failure(&layout, cluster, index));
             };
-            layout.move_replica(at, from, to, Reason::Drain);
-            replace_missing_brokers(&mut layout, cluster, at, Reason::Drain);
+            layout.move_replica(index, from, to, Reason::Drain);
+            replace_missing_brokers(&mut layout, cluster, index, Reason::Drain);
         }
     }
+
     Ok(layout.into_plan(cluster))
+}
+
+/// Explains why no eligible broker can take a replica of partition `index`.
+fn describe_drain_failure(layout: &Layout, cluster: &ClusterLoad, index: usize) -> String {
+    let ReplicaAssignment {
+        topic, partition, ..
+    } = &cluster.assignments[index];
+    let replicas = &layout.partitions[index].replicas;
+    let is_on_every_broker = layout
+        .eligible
+        .iter()
+        .all(|broker| replicas.contains(broker));
+
+    if is_on_every_broker {
+        format!(
+            "{topic}-{partition} has a replica on every other broker that is available: add a \
+             broker, or reduce the topic's replication factor"
+        )
+    } else {
+        format!(
+            "{topic}-{partition} would fill the disks of any other broker to more than \
+             {DISK_CEILING_PERCENT}%: add a broker, or free disk space"
+        )
+    }
 }
 
 /// Plans only the [urgent](Reason::is_urgent) reassignments. They replace the replicas on brokers missing from
@@ -92,8 +100,8 @@ pub fn plan_urgent(cluster: &ClusterLoad) -> Vec<PlannedReassignment> {
 
     for topic in &topics {
         layout.select_topic(topic);
-        for at in topic {
-            replace_missing_brokers(&mut layout, cluster, *at, Reason::DeadBroker);
+        for index in topic {
+            replace_missing_brokers(&mut layout, cluster, *index, Reason::DeadBroker);
         }
     }
 
@@ -101,22 +109,24 @@ pub fn plan_urgent(cluster: &ClusterLoad) -> Vec<PlannedReassignment> {
     layout.into_plan(cluster)
 }
 
-/// Moves the replicas of partition `at` off the brokers that `cluster` does not list, where possible.
-fn replace_missing_brokers(layout: &mut Layout, cluster: &ClusterLoad, at: usize, reason: Reason) {
-    for from in layout.partitions[at].replicas.clone() {
+/// Moves the replicas of partition `index` off the brokers that `cluster` does not list, where possible.
+fn replace_missing_brokers(
+    layout: &mut Layout,
+    cluster: &ClusterLoad,
+    index: usize,
+    reason: Reason,
+) {
+    for from in layout.partitions[index].replicas.clone() {
         if !cluster.brokers.contains_key(&layout.brokers[from].id)
-            && let Some(to) = best_target(layout, at, from)
+            && let Some(to) = best_target(layout, index, from)
         {
-            layout.move_replica(at, from, to, reason);
+            layout.move_replica(index, from, to, reason);
         }
     }
 }
 
-/// Returns the best new broker for the replica of partition `at` on broker `from`, or `None` if no broker can take it.
-fn best_target(layout: &Layout, at: usize, from: usize) -> Option<usize> {
-    let targets = layout
-        .eligible
-        .iter()
-        .filter_map(|to| Some((layout.move_cost(at, from, *to)?, *to)));
-    targets.min().map(|(_, to)| to)
+/// Returns the best new broker for the replica of partition `index` on broker `from`, if any broker can take it.
+fn best_target(layout: &Layout, index: usize, from: usize) -> Option<usize> {
+    let (_, to) = layout.possible_moves(index, from).min()?;
+    Some(to)
 }

@@ -36,11 +36,15 @@ pub fn plan_log_dir_move(
     dirs: &[OnlineLogDir],
     replicas: &[MovableReplica],
 ) -> Option<PlannedLogDirMove> {
-    let room_of = |(index, dir): (usize, &OnlineLogDir)| {
-        let disk = dir.disk.filter(|_| !dir.is_cordoned)?;
-        Some((disk.bytes_below(MAX_TARGET_PERCENT), index))
-    };
-    let (room_bytes, target_dir) = dirs.iter().enumerate().filter_map(room_of).max()?;
+    let mut targets = Vec::new();
+    for (index, dir) in dirs.iter().enumerate() {
+        if !dir.is_cordoned
+            && let Some(disk) = dir.disk
+        {
+            targets.push((disk.bytes_below(MAX_TARGET_PERCENT), index));
+        }
+    }
+    let (room_bytes, target_dir) = targets.into_iter().max()?;
 
     let mut candidates = Vec::new();
     for (index, replica) in replicas.iter().enumerate() {

@@ -3,7 +3,7 @@
 //! A sweep visits each partition and moves at most one of its replicas, so that old and new brokers end up sharing
 //! partitions. A sweep costs at most O(replicas x brokers).
 
-use crate::layout::{BrokerState, Layout, MIN_GAIN_BYTES};
+use crate::layout::{BrokerState, GOALS, Layout, MIN_GAIN_BYTES};
 use crate::model::Reason;
 use std::collections::BTreeMap;
 
@@ -19,91 +19,116 @@ enum Sources {
     AboveMinimum,
 }
 
+/// A broker and its partitions of one topic by ascending size, which may include some that have since moved away.
+#[derive(Clone, Copy)]
+struct Hosted<'a> {
+    broker: usize,
+    partitions: &'a [usize],
+}
+
 /// Moves replicas until no move or swap improves a goal.
 pub(crate) fn balance(layout: &mut Layout, topics: &[Vec<usize>]) {
     if layout.eligible.len() < 2 {
         return;
     }
+
     loop {
-        let mut has_moved = false;
-        for goal in [
-            Reason::Racks,
-            Reason::DiskSpace,
-            Reason::TopicReplicas,
-            Reason::Bytes,
-            Reason::ReplicaCount,
-        ] {
-            for sources in [Sources::AboveMean, Sources::AboveMinimum] {
-                while sweep(layout, topics, goal, sources) {
-                    has_moved = true;
-                }
-            }
+        if move_replicas(layout, topics) {
+            continue;
         }
+
         // A swap copies two replicas, so it is the last resort.
-        if !has_moved {
-            for topic in topics {
-                has_moved |= swap_replicas(layout, topic);
-            }
+        let mut has_swapped = false;
+        for topic in topics {
+            let has_topic_swapped = swap_replicas(layout, topic);
+            has_swapped |= has_topic_swapped;
         }
-        if !has_moved {
+        if !has_swapped {
             return;
         }
     }
+}
+
+/// Sweeps for each goal in turn, until no move improves it. Returns whether any replica moved.
+fn move_replicas(layout: &mut Layout, topics: &[Vec<usize>]) -> bool {
+    let mut has_moved = false;
+    for goal in GOALS {
+        for sources in [Sources::AboveMean, Sources::AboveMinimum] {
+            while sweep(layout, topics, goal, sources) {
+                has_moved = true;
+            }
+        }
+    }
+    has_moved
 }
 
 /// Moves replicas off the disks that are above the limit, also those of brokers that are not eligible.
 pub(crate) fn relieve_disks(layout: &mut Layout, topics: &[Vec<usize>]) {
     for topic in topics {
         layout.select_topic(topic);
-        for at in topic.iter().copied() {
-            for from in layout.partitions[at].replicas.clone() {
-                if layout.excess_bytes(at, from) == 0 {
-                    continue;
-                }
+        for index in topic {
+            relieve_partition_disks(layout, *index);
+        }
+    }
+}
 
-                // The best target for the racks may be too full, so this is not simply the move with the lowest cost.
-                let costs = layout
-                    .eligible
-                    .iter()
-                    .filter_map(|to| Some((layout.move_cost(at, from, *to)?, *to)));
-                let best = costs
-                    .filter(|(cost, _)| cost.improves(Reason::DiskSpace))
-                    .min();
-                if let Some((_, to)) = best {
-                    layout.move_replica(at, from, to, Reason::DiskSpace);
-                }
-            }
+/// Moves each replica of partition `index` whose disk is above the limit, if a move improves on that.
+fn relieve_partition_disks(layout: &mut Layout, index: usize) {
+    for from in layout.partitions[index].replicas.clone() {
+        if layout.excess_bytes(index, from) == 0 {
+            continue;
+        }
+
+        // The best target for the racks may be too full, so this is not simply the move with the lowest cost.
+        let moves = layout.possible_moves(index, from);
+        let best = moves
+            .filter(|(cost, _)| cost.improves(Reason::DiskSpace))
+            .min();
+        if let Some((_, to)) = best {
+            layout.move_replica(index, from, to, Reason::DiskSpace);
         }
     }
 }
 
 /// Makes the best move for `goal` in each partition. Returns whether any replica moved.
 fn sweep(layout: &mut Layout, topics: &[Vec<usize>], goal: Reason, sources: Sources) -> bool {
-    if (goal == Reason::Racks && !layout.has_racks())
-        || (goal == Reason::Bytes && has_even_bytes(layout))
-    {
+    let has_nothing_to_improve = match goal {
+        Reason::Racks => !layout.has_racks(),
+        Reason::Bytes => has_even_bytes(layout),
+        _ => false,
+    };
+    if has_nothing_to_improve {
         return false;
     }
+
     let mut has_moved = false;
     for topic in topics {
         layout.select_topic(topic);
-        let loads = layout
-            .eligible
-            .iter()
-            .map(|broker| load(&layout.brokers[*broker], goal));
-        let brokers = layout.eligible.len() as i128;
-        let threshold = match sources {
-            Sources::AboveMean => (loads.sum::<i128>() + brokers - 1) / brokers,
-            Sources::AboveMinimum => loads.min().unwrap_or(0) + 1,
-        };
-        for at in topic {
-            if let Some((from, to)) = best_move(layout, *at, goal, threshold) {
-                layout.move_replica(*at, from, to, goal);
+        let threshold = source_threshold(layout, goal, sources);
+
+        for index in topic {
+            if let Some((from, to)) = best_move(layout, *index, goal, threshold) {
+                layout.move_replica(*index, from, to, goal);
                 has_moved = true;
             }
         }
     }
+
     has_moved
+}
+
+/// Returns the load that a broker must exceed to lose a replica: the mean rounded up, or one more than the minimum.
+fn source_threshold(layout: &Layout, goal: Reason, sources: Sources) -> i128 {
+    let loads = layout
+        .eligible
+        .iter()
+        .map(|broker| load(&layout.brokers[*broker], goal));
+    let brokers = layout.eligible.len() as i128;
+
+    match sources {
+        Sources::AboveMean => (loads.sum::<i128>() + brokers - 1) / brokers,
+        Sources::AboveMinimum => loads.min().unwrap_or(0) + 1,
+    }
 }
 
 /// Returns the quantity that `goal` evens out, or 0 if the goal is not an even distribution.
@@ -121,29 +146,57 @@ fn load(broker: &BrokerState, goal: Reason) -> i128 {
     }
 }
 
-/// Returns the source and target of the best move of partition `at` that improves `goal`.
-fn best_move(layout: &Layout, at: usize, goal: Reason, threshold: i128) -> Option<(usize, usize)> {
-    let is_source = |from: usize| {
-        let broker = &layout.brokers[from];
-        if goal == Reason::Racks {
-            layout.shares_rack(at, from)
-        } else if goal == Reason::DiskSpace {
-            layout.excess_bytes(at, from) > 0
-        } else {
-            load(broker, goal) > threshold
+/// Returns the source and target of the best move of partition `index` that improves `goal`.
+fn best_move(
+    layout: &Layout,
+    index: usize,
+    goal: Reason,
+    threshold: i128,
+) -> Option<(usize, usize)> {
+    let partition = &layout.partitions[index];
+    let may_use_headroom = goal <= Reason::DiskSpace;
+
+    let mut best = None;
+    for from in partition.replicas.iter().copied() {
+        if !is_source(layout, index, from, goal, threshold) {
+            continue;
         }
-    };
-    let replicas = layout.partitions[at].replicas.iter().copied();
-    let sources = replicas.filter(|from| layout.brokers[*from].is_eligible && is_source(*from));
-    let moves = sources.flat_map(|from| layout.eligible.iter().map(move |to| (from, *to)));
-    let size_bytes = layout.partitions[at].size_bytes;
-    let moves = moves
-        .filter(|(_, to)| goal <= Reason::DiskSpace || layout.has_spare_space(at, *to, size_bytes));
-    let costs = moves.filter_map(|(from, to)| Some((layout.move_cost(at, from, to)?, from, to)));
-    costs
-        .filter(|(cost, _, _)| cost.improves(goal))
-        .min()
-        .map(|(_, from, to)| (from, to))
+
+        for to in layout.eligible.iter().copied() {
+            let has_space =
+                may_use_headroom || layout.has_spare_space(index, to, partition.size_bytes);
+            if has_space
+                && let Some(cost) = layout.move_cost(index, from, to)
+                && cost.improves(goal)
+            {
+                keep_min(&mut best, (cost, from, to));
+            }
+        }
+    }
+
+    let (_, from, to) = best?;
+    Some((from, to))
+}
+
+/// Returns whether moving the replica of partition `index` off broker `from` may serve `goal`.
+fn is_source(layout: &Layout, index: usize, from: usize, goal: Reason, threshold: i128) -> bool {
+    let broker = &layout.brokers[from];
+    if !broker.is_eligible {
+        return false;
+    }
+
+    match goal {
+        Reason::Racks => layout.shares_rack(index, from),
+        Reason::DiskSpace => layout.excess_bytes(index, from) > 0,
+        _ => load(broker, goal) > threshold,
+    }
+}
+
+/// Replaces `min` with `candidate` if that is less, or if there is no minimum yet.
+fn keep_min<T: Ord>(min: &mut Option<T>, candidate: T) {
+    if min.as_ref().is_none_or(|min| candidate < *min) {
+        *min = Some(candidate);
+    }
 }
 
 fn has_even_bytes(layout: &Layout) -> bool {
@@ -157,88 +210,109 @@ fn has_even_bytes(layout: &Layout) -> bool {
 /// whether any replicas were exchanged.
 fn swap_replicas(layout: &mut Layout, topic: &[usize]) -> bool {
     let mut by_size = topic.to_vec();
-    by_size.sort_by_key(|at| layout.partitions[*at].size_bytes);
-    let size_range = layout.partitions[by_size[by_size.len() - 1]].size_bytes
-        - layout.partitions[by_size[0]].size_bytes;
+    by_size.sort_by_key(|index| layout.partitions[*index].size_bytes);
+
     // A swap can improve both brokers, so its gain is at most twice the difference in size.
-    if 2 * size_range < MIN_GAIN_BYTES || has_even_bytes(layout) {
+    let smallest_bytes = layout.partitions[by_size[0]].size_bytes;
+    let largest_bytes = layout.partitions[by_size[by_size.len() - 1]].size_bytes;
+    if 2 * (largest_bytes - smallest_bytes) < MIN_GAIN_BYTES || has_even_bytes(layout) {
         return false;
     }
+
     layout.select_topic(topic);
-    let mut hosted: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
-    for at in by_size {
-        for broker in layout.partitions[at]
-            .replicas
-            .iter()
-            .filter(|broker| layout.brokers[**broker].is_eligible)
-        {
-            hosted.entry(*broker).or_default().push(at);
-        }
-    }
+    let by_broker = group_by_eligible_broker(layout, &by_size);
+    let hosts = by_broker.iter().map(|(broker, partitions)| Hosted {
+        broker: *broker,
+        partitions,
+    });
+
     let mut has_swapped = false;
-    for (from, on_source) in &hosted {
-        for (to, on_target) in &hosted {
-            if let Some((large, small)) = best_swap(layout, (*from, on_source), (*to, on_target)) {
-                layout.move_replica(large, *from, *to, Reason::Bytes);
-                layout.move_replica(small, *to, *from, Reason::Bytes);
+    for source in hosts.clone() {
+        for target in hosts.clone() {
+            if let Some((large, small)) = best_swap(layout, source, target) {
+                layout.move_replica(large, source.broker, target.broker, Reason::Bytes);
+                layout.move_replica(small, target.broker, source.broker, Reason::Bytes);
                 has_swapped = true;
             }
         }
     }
+
     has_swapped
 }
 
+/// Returns those of `partitions` that each eligible broker has a replica of, in the same order.
+fn group_by_eligible_broker(layout: &Layout, partitions: &[usize]) -> BTreeMap<usize, Vec<usize>> {
+    let mut by_broker: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+    for index in partitions {
+        for broker in &layout.partitions[*index].replicas {
+            if layout.brokers[*broker].is_eligible {
+                by_broker.entry(*broker).or_default().push(*index);
+            }
+        }
+    }
+    by_broker
+}
+
 /// Returns the large partition of `source` and the small partition of `target` whose exchange evens out bytes the most.
-/// Each argument is a broker and its partitions by ascending size, which may include some that have since moved away.
-fn best_swap(
-    layout: &Layout,
-    source: (usize, &Vec<usize>),
-    target: (usize, &Vec<usize>),
-) -> Option<(usize, usize)> {
-    let (from, to) = (source.0, target.0);
-    let (more, fewer) = (layout.brokers[from].bytes, layout.brokers[to].bytes);
-    if more <= fewer || layout.byte_imbalance(more) + layout.byte_imbalance(fewer) == 0 {
+fn best_swap(layout: &Layout, source: Hosted<'_>, target: Hosted<'_>) -> Option<(usize, usize)> {
+    let from = source.broker;
+    let to = target.broker;
+
+    let source_bytes = layout.brokers[from].bytes;
+    let target_bytes = layout.brokers[to].bytes;
+    let imbalance = layout.byte_imbalance(source_bytes) + layout.byte_imbalance(target_bytes);
+    if source_bytes <= target_bytes || imbalance == 0 {
         return None;
     }
-    let can_move = |at: usize, from: usize, to: usize| {
-        layout.partitions[at].replicas.contains(&from) && layout.rack_cost(at, from, to) == Some(0)
-    };
-    let largest = source
-        .1
-        .iter()
-        .rev()
+
+    let largest = swap_candidates(layout, source.partitions.iter().rev(), from, to);
+    let smallest = swap_candidates(layout, target.partitions.iter(), to, from);
+
+    let mut best = None;
+    for large in largest {
+        for small in smallest.iter().copied() {
+            let bytes = layout.partitions[large].size_bytes - layout.partitions[small].size_bytes;
+            let cost = layout.byte_cost(from, to, bytes);
+            if cost < 0 && swap_fits(layout, large, small, from, to) {
+                keep_min(&mut best, (cost, large, small));
+            }
+        }
+    }
+
+    let (_, large, small) = best?;
+    Some((large, small))
+}
+
+/// Returns the first few of `partitions` that can move from broker `from` to broker `to` without affecting the racks.
+fn swap_candidates<'a>(
+    layout: &Layout,
+    partitions: impl Iterator<Item = &'a usize>,
+    from: usize,
+    to: usize,
+) -> Vec<usize> {
+    partitions
         .copied()
-        .filter(|at| can_move(*at, from, to))
-        .take(MAX_SWAP_CANDIDATES);
-    let smallest: Vec<usize> = target
-        .1
-        .iter()
-        .copied()
-        .filter(|at| can_move(*at, to, from))
+        .filter(|index| layout.partitions[*index].replicas.contains(&from))
+        .filter(|index| layout.rack_cost(*index, from, to) == Some(0))
         .take(MAX_SWAP_CANDIDATES)
-        .collect();
-    let pairs = largest.flat_map(|large| smallest.iter().map(move |small| (large, *small)));
-    let swaps = pairs.filter_map(|(large, small)| {
-        let bytes = layout.partitions[large].size_bytes - layout.partitions[small].size_bytes;
-        let cost = layout.byte_cost(from, to, bytes);
-        (cost < 0 && swap_fits(layout, large, small, from, to)).then_some((cost, large, small))
-    });
-    swaps.min().map(|(_, large, small)| (large, small))
+        .collect()
 }
 
 /// Returns whether partition `large` can move from broker `from` to broker `to`, and partition `small` the other way,
 /// without using the headroom of a disk. The replica that leaves a broker may not free the disk that the other one
 /// fills.
 fn swap_fits(layout: &Layout, large: usize, small: usize, from: usize, to: usize) -> bool {
-    let fits = |arriving: usize, leaving: usize, broker: usize| {
-        let mut bytes = layout.partitions[arriving].size_bytes;
-        if layout.partitions[arriving].location_on(broker)
-            == layout.partitions[leaving].location_on(broker)
-        {
-            bytes -= layout.partitions[leaving].size_bytes;
-        }
-        layout.has_spare_space(arriving, broker, bytes)
-    };
+    exchange_fits(layout, to, large, small) && exchange_fits(layout, from, small, large)
+}
 
-    fits(large, small, to) && fits(small, large, from)
+/// Returns whether `broker` has spare space for partition `arriving` if it loses partition `leaving`.
+fn exchange_fits(layout: &Layout, broker: usize, arriving: usize, leaving: usize) -> bool {
+    let added = &layout.partitions[arriving];
+    let removed = &layout.partitions[leaving];
+
+    let mut bytes = added.size_bytes;
+    if added.location_on(broker) == removed.location_on(broker) {
+        bytes -= removed.size_bytes;
+    }
+    layout.has_spare_space(arriving, broker, bytes)
 }

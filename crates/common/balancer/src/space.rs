@@ -159,6 +159,7 @@ impl BrokerSpace {
         self.update_bound();
     }
 
+    /// Recomputes the lower bound for the free space of the disk that a new replica gets.
     fn update_bound(&mut self) {
         // A broker uses a cordoned directory only if it has no other.
         let has_open_dir = self.dirs.iter().any(|dir| !dir.is_cordoned);
@@ -170,6 +171,7 @@ impl BrokerSpace {
             return;
         };
 
+        // The emptiest of any `count` disks has at least its share of their free space, wherever the added bytes went.
         let mut free_bytes = -self.added_bytes;
         let mut below_ceiling = i128::MIN;
         for (count, dir) in (1..).zip(&candidates) {
