@@ -174,8 +174,7 @@ impl MetadataImage {
     /// Returns the topic's `min.insync.replicas`, or `None` if it may depend on the leader's own configuration.
     fn known_min_isr(&self, topic: &TopicImage) -> Option<usize> {
         let configured = |kind: i8, resource: &str| {
-            let mut configs = self.configs(kind, resource);
-            let (_, value) = configs.find(|(name, _)| *name == "min.insync.replicas")?;
+            let value = self.config(kind, resource, "min.insync.replicas")?;
             value.trim().parse().ok()
         };
 

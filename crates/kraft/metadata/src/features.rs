@@ -136,14 +136,17 @@ impl MetadataVersion {
     /// that release.
     #[must_use]
     pub fn from_name(name: &str) -> Option<MetadataVersion> {
-        let release = |full: &str| full.split('-').next().unwrap_or(full).to_owned();
         // A patch release such as 4.1.2 has the same level as its minor release, 4.1.
-        let minor: String = name.split('.').take(2).collect::<Vec<_>>().join(".");
-        let found = METADATA_VERSION_NAMES
-            .iter()
-            .rev()
-            .find(|(_, full)| *full == name || release(full) == name || release(full) == minor);
-        found.map(|(level, _)| MetadataVersion(*level))
+        let minor_release = name.split('.').take(2).collect::<Vec<_>>().join(".");
+
+        for (level, level_name) in METADATA_VERSION_NAMES.iter().rev() {
+            let release = level_name.split('-').next().unwrap_or(level_name);
+            if *level_name == name || release == name || release == minor_release {
+                return Some(MetadataVersion(*level));
+            }
+        }
+
+        None
     }
 
     /// Returns the numeric level.
@@ -178,17 +181,19 @@ impl MetadataVersion {
     /// Returns the initial feature levels of a new cluster at this `metadata.version`, as (name, level) pairs.
     /// `metadata.version` itself is not included.
     pub fn initial_features(self) -> impl Iterator<Item = (&'static str, i16)> {
-        let since = [
+        // Each row has the first `metadata.version` level that enables a feature, its name, and its initial level.
+        let defaults = [
             (26, ELIGIBLE_REPLICAS, 1),
             (22, GROUP_VERSION, 1),
             (28, SHARE_VERSION, if self.0 >= 31 { 2 } else { 1 }),
             (29, STREAMS_VERSION, 1),
             (24, TRANSACTION_VERSION, 2),
         ];
-        since
+
+        defaults
             .into_iter()
-            .filter(move |(level, _, _)| self.0 >= *level)
-            .map(|(_, name, first)| (name, first))
+            .filter(move |(since, _, _)| self.0 >= *since)
+            .map(|(_, name, level)| (name, level))
     }
 
     /// Returns whether controllers register (KIP-919).

@@ -9,6 +9,7 @@ use crate::topics::{PartitionRegistration, TopicImage, Topics};
 use imbl::OrdMap;
 use protocol::custom_tagged_fields::DEMOTIONS_TAG;
 use protocol::messages::access_control_entry_record::AccessControlEntryRecord;
+use protocol::messages::broker_registration_change_record::BrokerRegistrationChangeRecord;
 use protocol::messages::client_quota_record::EntityData;
 use protocol::messages::delegation_token_record::DelegationTokenRecord;
 use protocol::messages::partition_change_record::PartitionChangeRecord;
@@ -20,6 +21,16 @@ use protocol::metadata_record::MetadataRecord;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
+
+/// The config resource type of topics.
+const TOPIC_RESOURCE_TYPE: i8 = 2;
+/// The leader in a `PartitionChangeRecord` that changes neither the leader nor the leader epoch.
+const NO_LEADER_CHANGE: i32 = -2;
+
+// The values of `fenced` and `in_controlled_shutdown` in a `BrokerRegistrationChangeRecord`.
+const FENCE: i8 = 1;
+const UNFENCE: i8 = -1;
+const ENTER_CONTROLLED_SHUTDOWN: i8 = 1;
 
 /// The position in the metadata log of the last record applied to an image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,12 +94,12 @@ impl BrokerRegistration {
     /// Returns the host and port of the named listener.
     #[must_use]
     pub fn endpoint(&self, listener: &str) -> Option<(&str, u16)> {
-        let found = self
+        let endpoint = self
             .record
             .end_points
             .iter()
             .find(|endpoint| endpoint.name == listener)?;
-        Some((&found.host, found.port))
+        Some((&endpoint.host, endpoint.port))
     }
 }
 
@@ -156,10 +167,12 @@ impl MetadataImage {
     /// broker epoch that the leader expects. [`BrokerEpoch::NONE`] matches any epoch.
     #[must_use]
     pub fn is_isr_eligible(&self, node: NodeId, epoch: BrokerEpoch) -> bool {
-        self.broker(node).is_some_and(|broker| {
-            let is_known = epoch == BrokerEpoch::NONE || broker.epoch() == epoch;
-            is_known && !broker.is_fenced() && !broker.is_shutting_down()
-        })
+        let Some(broker) = self.broker(node) else {
+            return false;
+        };
+
+        let has_expected_epoch = epoch == BrokerEpoch::NONE || broker.epoch() == epoch;
+        has_expected_epoch && !broker.is_fenced() && !broker.is_shutting_down()
     }
 
     /// Returns the position of the last record in the image.
@@ -229,28 +242,34 @@ impl MetadataImage {
     /// Returns a partition's replicas whose broker is not alive or whose log directory is offline.
     #[must_use]
     pub fn offline_replicas(&self, partition: &PartitionRegistration) -> Vec<NodeId> {
-        let has_dir = |node: NodeId| {
-            let (directory, broker) = (partition.directory_of(node), self.broker(node));
-            is_online_dir(
-                directory,
-                broker
-                    .map(|broker| broker.record.log_dirs.as_slice())
-                    .unwrap_or_default(),
-            )
-        };
         let replicas = partition.replicas.iter().copied();
         replicas
-            .filter(|node| !self.is_alive(*node) || !has_dir(*node))
+            .filter(|node| !self.is_replica_online(partition, *node))
             .collect()
+    }
+
+    fn is_replica_online(&self, partition: &PartitionRegistration, node: NodeId) -> bool {
+        let Some(broker) = self.broker(node) else {
+            return false;
+        };
+
+        !broker.is_fenced() && is_online_dir(partition.directory_of(node), &broker.record.log_dirs)
+    }
+
+    /// Returns the value of the config `key`, if it is set on a resource.
+    #[must_use]
+    pub fn config(&self, kind: i8, name: &str, key: &str) -> Option<&str> {
+        let values = self.configs.get(&(kind, name.to_owned()))?;
+        values.get(key).map(String::as_str)
     }
 
     /// Returns the configs set on a resource, sorted by name.
     pub fn configs(&self, kind: i8, name: &str) -> impl Iterator<Item = (&str, &str)> {
-        let found = self.configs.get(&(kind, name.to_owned()));
-        found.into_iter().flat_map(|map| {
-            map.iter()
-                .map(|(key, value)| (key.as_str(), value.as_str()))
-        })
+        let values = self.configs.get(&(kind, name.to_owned()));
+        values
+            .into_iter()
+            .flatten()
+            .map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
     /// Returns the names of the resources of a type that have configs.
@@ -282,8 +301,8 @@ impl MetadataImage {
 
     /// Returns an entity's quotas, sorted by name.
     pub fn entity_quotas(&self, entity: &QuotaEntity) -> impl Iterator<Item = (&str, f64)> {
-        let found = self.quotas.get(entity).into_iter().flatten();
-        found.map(|(name, value)| (name.as_str(), f64::from_bits(*value)))
+        let quotas = self.quotas.get(entity).into_iter().flatten();
+        quotas.map(|(name, value)| (name.as_str(), f64::from_bits(*value)))
     }
 
     /// Returns the first unallocated producer ID.
@@ -353,159 +372,203 @@ impl MetadataImage {
         self.transaction.is_some()
     }
 
+    /// Applies a record immediately, and notes in `changes` what it affects.
     fn apply_one(&mut self, record: &MetadataRecord<'_>, changes: &mut MetadataChanges) {
         match record {
-            MetadataRecord::RegisterBroker(r) => {
-                changes.brokers.insert(NodeId(r.broker_id));
-                let record = r.clone().into_owned();
-                Arc::make_mut(&mut self.brokers)
-                    .insert(NodeId(r.broker_id), Arc::new(BrokerRegistration { record }));
+            MetadataRecord::RegisterBroker(record) => self.register_broker(record, changes),
+            MetadataRecord::UnregisterBroker(record) => {
+                changes.brokers.insert(NodeId(record.broker_id));
+                Arc::make_mut(&mut self.brokers).remove(&NodeId(record.broker_id));
             }
-            MetadataRecord::UnregisterBroker(r) => {
-                changes.brokers.insert(NodeId(r.broker_id));
-                Arc::make_mut(&mut self.brokers).remove(&NodeId(r.broker_id));
+            MetadataRecord::FenceBroker(record) => {
+                self.change_broker(record.id, changes, |broker| broker.fenced = true);
             }
-            MetadataRecord::FenceBroker(r) => {
-                self.change_broker(r.id, changes, |broker| broker.fenced = true)
+            MetadataRecord::UnfenceBroker(record) => {
+                self.change_broker(record.id, changes, |broker| broker.fenced = false);
             }
-            MetadataRecord::UnfenceBroker(r) => {
-                self.change_broker(r.id, changes, |broker| broker.fenced = false)
+            MetadataRecord::BrokerRegistrationChange(record) => {
+                self.change_broker(record.broker_id, changes, |broker| {
+                    apply_registration_change(broker, record)
+                });
             }
-            MetadataRecord::BrokerRegistrationChange(r) => {
-                self.change_broker(r.broker_id, changes, |broker| {
-                    match r.fenced {
-                        1 => broker.fenced = true,
-                        -1 => broker.fenced = false,
-                        _ => {}
-                    }
-                    broker.in_controlled_shutdown |= r.in_controlled_shutdown == 1;
-                    if !r.log_dirs.is_empty() {
-                        broker.log_dirs.clone_from(&r.log_dirs);
-                    }
-                    if r.cordoned_log_dirs.is_some() {
-                        broker.cordoned_log_dirs.clone_from(&r.cordoned_log_dirs);
-                    }
-                    if let Some(demotions) = r.unknown_tags.get(DEMOTIONS_TAG) {
-                        store_demotions(broker, Some(demotions));
-                    }
-                })
+
+            MetadataRecord::RegisterController(record) => self.register_controller(record, changes),
+            MetadataRecord::UnregisterController(record) => {
+                self.controllers.remove(&NodeId(record.controller_id));
             }
-            MetadataRecord::RegisterController(r) => {
-                self.controllers
-                    .insert(NodeId(r.controller_id), Arc::new(r.clone().into_owned()));
-                if !is_thalweg_incarnation(r.incarnation_id) {
-                    self.end_demotions(changes);
-                }
-            }
-            MetadataRecord::UnregisterController(r) => {
-                self.controllers.remove(&NodeId(r.controller_id));
-            }
-            MetadataRecord::FeatureLevel(r) => {
+
+            MetadataRecord::FeatureLevel(record) => {
                 changes.features = true;
-                match r.feature_level {
-                    0 => self.features.remove(r.name.as_ref()),
-                    level => self.features.insert(r.name.to_string(), level),
+                match record.feature_level {
+                    0 => self.features.remove(record.name.as_ref()),
+                    level => self.features.insert(record.name.to_string(), level),
                 };
             }
-            record => self.apply_topic_or_security_record(record, changes),
+
+            MetadataRecord::Topic(record) => {
+                changes.mark_topic(record.topic_id);
+                changes.topic_layouts.insert(record.topic_id);
+                self.topics.add(&record.name, record.topic_id);
+            }
+            MetadataRecord::Partition(record) => self.set_partition(record, changes),
+            MetadataRecord::PartitionChange(record) => self.change_partition(record, changes),
+            MetadataRecord::RemoveTopic(record) => self.remove_topic(record.topic_id, changes),
+            MetadataRecord::ClearElr(record) => self.clear_elr(&record.topic_name, changes),
+
+            record => self.apply_config_or_security_record(record, changes),
         }
     }
 
-    fn apply_topic_or_security_record(
+    /// Applies a record that concerns neither nodes, features nor topics.
+    fn apply_config_or_security_record(
         &mut self,
         record: &MetadataRecord<'_>,
         changes: &mut MetadataChanges,
     ) {
         match record {
-            MetadataRecord::Topic(r) => {
-                changes.mark_topic(r.topic_id);
-                changes.topic_layouts.insert(r.topic_id);
-                self.topics.add(&r.name, r.topic_id);
-            }
-            MetadataRecord::Partition(r) => {
-                changes.mark_partition(r.topic_id, r.partition_id);
-                changes.topic_layouts.insert(r.topic_id);
-                self.topics
-                    .set_partition(r.topic_id, r.partition_id, partition_from_record(r));
-            }
-            MetadataRecord::PartitionChange(r) => {
-                changes.mark_partition(r.topic_id, r.partition_id);
-                changes
-                    .topic_layouts
-                    .extend(r.replicas.is_some().then_some(r.topic_id));
-                self.topics
-                    .change_partition(r.topic_id, r.partition_id, |partition| {
-                        let is_fenced = |node: &NodeId| {
-                            self.brokers
-                                .get(node)
-                                .is_some_and(|broker| broker.is_fenced())
-                        };
-                        let is_removed = |node: &NodeId| {
-                            r.replicas
-                                .as_ref()
-                                .is_some_and(|kept| !kept.contains(&node.0))
-                        };
-                        let removed = partition
-                            .replicas
-                            .iter()
-                            .filter(|node| is_removed(node) && is_fenced(node));
-                        let entry = |node: &NodeId| {
-                            ((*node, r.topic_id, r.partition_id), partition.leader_epoch)
-                        };
-                        changes.removed_replicas.extend(removed.map(entry));
-                        apply_partition_change(partition, r);
-                    });
-            }
-            MetadataRecord::RemoveTopic(r) => {
-                changes.mark_topic(r.topic_id);
-                changes.topic_layouts.insert(r.topic_id);
-                changes.removed_topics.insert(r.topic_id);
-                if self.has_deleted_mirror(r.topic_id) {
-                    changes.set_aside_topics.insert(r.topic_id);
-                }
-
-                if let Some(name) = self.topics.remove(r.topic_id) {
-                    self.configs.remove(&(2, name.to_string()));
-                }
-            }
-            MetadataRecord::Config(r) => {
-                let resource = (r.resource_type, r.resource_name.to_string());
+            MetadataRecord::Config(record) => {
+                let resource = (record.resource_type, record.resource_name.to_string());
                 changes.configs.insert(resource.clone());
-                self.set_config(resource, &r.name, r.value.as_deref());
+                self.set_config(resource, &record.name, record.value.as_deref());
             }
-            MetadataRecord::ClearElr(r) => self.clear_elr(&r.topic_name, changes),
-            MetadataRecord::ClientQuota(r) => {
+            MetadataRecord::ClientQuota(record) => {
                 changes.quotas = true;
-                self.set_quota(&r.entity, &r.key, (!r.remove).then_some(r.value));
+                let value = if record.remove {
+                    None
+                } else {
+                    Some(record.value)
+                };
+                self.set_quota(&record.entity, &record.key, value);
             }
-            MetadataRecord::ProducerIds(r) => self.producer_ids = Some(r.next_producer_id),
-            MetadataRecord::AccessControlEntry(r) => {
+            MetadataRecord::ProducerIds(record) => {
+                self.producer_ids = Some(record.next_producer_id)
+            }
+
+            MetadataRecord::AccessControlEntry(record) => {
                 changes.acls = true;
-                self.acls.insert(r.id, Arc::new(r.clone().into_owned()));
+                self.acls
+                    .insert(record.id, Arc::new(record.clone().into_owned()));
             }
-            MetadataRecord::RemoveAccessControlEntry(r) => {
+            MetadataRecord::RemoveAccessControlEntry(record) => {
                 changes.acls = true;
-                self.acls.remove(&r.id);
+                self.acls.remove(&record.id);
             }
-            MetadataRecord::UserScramCredential(r) => {
-                self.scram.insert(
-                    (r.mechanism, r.name.to_string()),
-                    Arc::new(r.clone().into_owned()),
-                );
+
+            MetadataRecord::UserScramCredential(record) => {
+                let key = (record.mechanism, record.name.to_string());
+                self.scram
+                    .insert(key, Arc::new(record.clone().into_owned()));
             }
-            MetadataRecord::RemoveUserScramCredential(r) => {
-                self.scram.remove(&(r.mechanism, r.name.to_string()));
+            MetadataRecord::RemoveUserScramCredential(record) => {
+                self.scram
+                    .remove(&(record.mechanism, record.name.to_string()));
             }
-            MetadataRecord::DelegationToken(r) => {
-                self.tokens
-                    .insert(r.token_id.to_string(), Arc::new(r.clone().into_owned()));
+
+            MetadataRecord::DelegationToken(record) => {
+                let token = Arc::new(record.clone().into_owned());
+                self.tokens.insert(record.token_id.to_string(), token);
             }
-            MetadataRecord::RemoveDelegationToken(r) => {
-                self.tokens.remove(r.token_id.as_ref());
+            MetadataRecord::RemoveDelegationToken(record) => {
+                self.tokens.remove(record.token_id.as_ref());
             }
+
             // The remaining record types do not change the image: `NoOpRecord` only shows that the controller is alive,
             // and ZooKeeper migration records are obsolete.
             _ => {}
+        }
+    }
+
+    fn register_broker(
+        &mut self,
+        record: &RegisterBrokerRecord<'_>,
+        changes: &mut MetadataChanges,
+    ) {
+        let node = NodeId(record.broker_id);
+        let registration = BrokerRegistration {
+            record: record.clone().into_owned(),
+        };
+
+        changes.brokers.insert(node);
+        Arc::make_mut(&mut self.brokers).insert(node, Arc::new(registration));
+    }
+
+    fn register_controller(
+        &mut self,
+        record: &RegisterControllerRecord<'_>,
+        changes: &mut MetadataChanges,
+    ) {
+        let registration = Arc::new(record.clone().into_owned());
+        self.controllers
+            .insert(NodeId(record.controller_id), registration);
+
+        if !is_thalweg_incarnation(record.incarnation_id) {
+            self.end_demotions(changes);
+        }
+    }
+
+    fn set_partition(&mut self, record: &PartitionRecord, changes: &mut MetadataChanges) {
+        changes.mark_partition(record.topic_id, record.partition_id);
+        changes.topic_layouts.insert(record.topic_id);
+
+        let partition = partition_from_record(record);
+        self.topics
+            .set_partition(record.topic_id, record.partition_id, partition);
+    }
+
+    /// Applies a partition change. Also notes in `changes` the replicas that it removes from fenced brokers.
+    fn change_partition(&mut self, record: &PartitionChangeRecord, changes: &mut MetadataChanges) {
+        let topic_id = record.topic_id;
+        let index = record.partition_id;
+        changes.mark_partition(topic_id, index);
+
+        if let Some(new_replicas) = &record.replicas {
+            changes.topic_layouts.insert(topic_id);
+            self.note_removed_replicas(topic_id, index, new_replicas, changes);
+        }
+
+        self.topics.change_partition(topic_id, index, |partition| {
+            apply_partition_change(partition, record)
+        });
+    }
+
+    /// Notes the replicas of a partition that are on a fenced broker and are missing from `new_replicas`.
+    fn note_removed_replicas(
+        &self,
+        topic_id: Uuid,
+        index: i32,
+        new_replicas: &[i32],
+        changes: &mut MetadataChanges,
+    ) {
+        let topic = self.topics.by_id(topic_id);
+        let Some(partition) = topic.and_then(|topic| topic.partition(index)) else {
+            return;
+        };
+
+        for node in &partition.replicas {
+            let is_fenced = self
+                .broker(*node)
+                .is_some_and(BrokerRegistration::is_fenced);
+            if is_fenced && !new_replicas.contains(&node.0) {
+                let replica = (*node, topic_id, index);
+                changes
+                    .removed_replicas
+                    .insert(replica, partition.leader_epoch);
+            }
+        }
+    }
+
+    /// Removes a topic and its configs.
+    fn remove_topic(&mut self, id: Uuid, changes: &mut MetadataChanges) {
+        changes.mark_topic(id);
+        changes.topic_layouts.insert(id);
+        changes.removed_topics.insert(id);
+        if self.has_deleted_mirror(id) {
+            changes.set_aside_topics.insert(id);
+        }
+
+        if let Some(name) = self.topics.remove(id) {
+            self.configs
+                .remove(&(TOPIC_RESOURCE_TYPE, name.to_string()));
         }
     }
 
@@ -534,116 +597,160 @@ impl MetadataImage {
         }
     }
 
+    /// Clears the current and last known eligible leader replicas of `topic`, or of all topics if the name is empty.
     fn clear_elr(&mut self, topic: &str, changes: &mut MetadataChanges) {
-        let ids: Vec<Uuid> = if topic.is_empty() {
-            self.topics.iter().map(TopicImage::id).collect()
-        } else {
-            self.topics
-                .by_name(topic)
-                .map(TopicImage::id)
-                .into_iter()
-                .collect()
-        };
-        for id in ids {
-            let partitions: Vec<_> = self
-                .topics
-                .by_id(id)
-                .into_iter()
-                .flat_map(|t| t.partitions_from(0))
-                .filter(|(_, p)| !(p.elr.is_empty() && p.last_known_elr.is_empty()))
-                .map(|(i, p)| (i, p.clone()))
-                .collect();
-            for (index, mut partition) in partitions {
-                // Kafka bumps the partition epoch when it clears the ELR. Do the same, because all nodes must agree on
-                // the epoch.
-                partition.partition_epoch = partition.partition_epoch.saturating_add(1);
-                partition.elr.clear();
-                partition.last_known_elr.clear();
-                changes.mark_partition(id, index);
-                self.topics.set_partition(id, index, partition);
+        if topic.is_empty() {
+            let ids: Vec<Uuid> = self.topics.iter().map(TopicImage::id).collect();
+            for id in ids {
+                self.clear_topic_elr(id, changes);
             }
+        } else if let Some(topic) = self.topics.by_name(topic) {
+            self.clear_topic_elr(topic.id(), changes);
+        }
+    }
+
+    fn clear_topic_elr(&mut self, id: Uuid, changes: &mut MetadataChanges) {
+        let Some(topic) = self.topics.by_id(id) else {
+            return;
+        };
+
+        let mut with_elr = Vec::new();
+        for (index, partition) in topic.partitions_from(0) {
+            if !partition.elr.is_empty() || !partition.last_known_elr.is_empty() {
+                with_elr.push((index, partition.clone()));
+            }
+        }
+
+        for (index, mut partition) in with_elr {
+            // Kafka bumps the partition epoch when it clears the ELR. Do the same, because all nodes must agree on the
+            // epoch.
+            partition.partition_epoch = partition.partition_epoch.saturating_add(1);
+            partition.elr.clear();
+            partition.last_known_elr.clear();
+
+            changes.mark_partition(id, index);
+            self.topics.set_partition(id, index, partition);
         }
     }
 
     fn set_config(&mut self, resource: ConfigResource, name: &str, value: Option<&str>) {
-        let mut map = self.configs.get(&resource).cloned().unwrap_or_default();
+        let mut values = self.configs.get(&resource).cloned().unwrap_or_default();
         match value {
-            Some(value) => map.insert(name.to_owned(), value.to_owned()),
-            None => map.remove(name),
+            Some(value) => values.insert(name.to_owned(), value.to_owned()),
+            None => values.remove(name),
         };
-        if map.is_empty() {
-            self.configs.remove(&resource)
+
+        if values.is_empty() {
+            self.configs.remove(&resource);
         } else {
-            self.configs.insert(resource, map)
-        };
+            self.configs.insert(resource, values);
+        }
     }
 
+    /// Sets a quota of an entity, or removes it if `value` is `None`.
     fn set_quota(&mut self, entity: &[EntityData<'_>], key: &str, value: Option<f64>) {
-        let mut entity_key: QuotaEntity = entity
-            .iter()
-            .map(|e| {
-                (
-                    e.entity_type.to_string(),
-                    e.entity_name.as_deref().map(str::to_owned),
-                )
-            })
-            .collect();
+        let mut entity_key = QuotaEntity::new();
+        for part in entity {
+            let name = part.entity_name.as_deref().map(str::to_owned);
+            entity_key.push((part.entity_type.to_string(), name));
+        }
         entity_key.sort();
-        let mut map = self.quotas.get(&entity_key).cloned().unwrap_or_default();
+
+        let mut values = self.quotas.get(&entity_key).cloned().unwrap_or_default();
         match value {
             // The `f64` quota is stored as its bit pattern so that images can be compared for exact equality.
-            Some(value) => map.insert(key.to_owned(), value.to_bits()),
-            None => map.remove(key),
+            Some(value) => values.insert(key.to_owned(), value.to_bits()),
+            None => values.remove(key),
         };
-        if map.is_empty() {
-            self.quotas.remove(&entity_key)
+
+        if values.is_empty() {
+            self.quotas.remove(&entity_key);
         } else {
-            self.quotas.insert(entity_key, map)
-        };
+            self.quotas.insert(entity_key, values);
+        }
     }
 }
 
-fn apply_partition_change(partition: &mut PartitionRegistration, r: &PartitionChangeRecord) {
-    let nodes = |ids: &Vec<i32>| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
-    let set = |target: &mut Vec<NodeId>, updated: &Option<Vec<i32>>| {
-        if let Some(ids) = updated {
-            *target = nodes(ids);
-        }
-    };
-    set(&mut partition.isr, &r.isr);
-    set(&mut partition.replicas, &r.replicas);
-    set(&mut partition.removing, &r.removing_replicas);
-    set(&mut partition.adding, &r.adding_replicas);
-    set(&mut partition.elr, &r.eligible_leader_replicas);
-    set(&mut partition.last_known_elr, &r.last_known_elr);
-    if let Some(directories) = &r.directories {
+/// Applies the fields that `change` sets to a broker's registration.
+fn apply_registration_change(
+    broker: &mut RegisterBrokerRecord<'_>,
+    change: &BrokerRegistrationChangeRecord,
+) {
+    match change.fenced {
+        FENCE => broker.fenced = true,
+        UNFENCE => broker.fenced = false,
+        _ => {}
+    }
+    if change.in_controlled_shutdown == ENTER_CONTROLLED_SHUTDOWN {
+        broker.in_controlled_shutdown = true;
+    }
+
+    if !change.log_dirs.is_empty() {
+        broker.log_dirs.clone_from(&change.log_dirs);
+    }
+    if change.cordoned_log_dirs.is_some() {
+        broker
+            .cordoned_log_dirs
+            .clone_from(&change.cordoned_log_dirs);
+    }
+    if let Some(demotions) = change.unknown_tags.get(DEMOTIONS_TAG) {
+        store_demotions(broker, Some(demotions));
+    }
+}
+
+/// Applies the fields that `change` sets to a partition, and bumps its epochs.
+fn apply_partition_change(partition: &mut PartitionRegistration, change: &PartitionChangeRecord) {
+    update_nodes(&mut partition.isr, &change.isr);
+    update_nodes(&mut partition.replicas, &change.replicas);
+    update_nodes(&mut partition.removing, &change.removing_replicas);
+    update_nodes(&mut partition.adding, &change.adding_replicas);
+    update_nodes(&mut partition.elr, &change.eligible_leader_replicas);
+    update_nodes(&mut partition.last_known_elr, &change.last_known_elr);
+    if let Some(directories) = &change.directories {
         partition.directories.clone_from(directories);
     }
-    // -2 means that the leader is unchanged.
-    if r.leader != -2 {
-        partition.leader = NodeId(r.leader);
+
+    if change.leader != NO_LEADER_CHANGE {
+        partition.leader = NodeId(change.leader);
         partition.leader_epoch = LeaderEpoch(partition.leader_epoch.0.saturating_add(1));
     }
-    if r.leader_recovery_state >= 0 {
-        partition.leader_recovery_state = r.leader_recovery_state;
+    // A negative state means that the state is unchanged.
+    if change.leader_recovery_state >= 0 {
+        partition.leader_recovery_state = change.leader_recovery_state;
     }
+
     partition.partition_epoch = partition.partition_epoch.saturating_add(1);
 }
 
-fn partition_from_record(r: &PartitionRecord) -> PartitionRegistration {
-    let nodes = |ids: &[i32]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
+/// Replaces `nodes`, unless the record leaves the list unchanged.
+fn update_nodes(nodes: &mut Vec<NodeId>, new_ids: &Option<Vec<i32>>) {
+    if let Some(ids) = new_ids {
+        *nodes = to_nodes(ids);
+    }
+}
+
+fn to_nodes(ids: &[i32]) -> Vec<NodeId> {
+    ids.iter().copied().map(NodeId).collect()
+}
+
+fn partition_from_record(record: &PartitionRecord) -> PartitionRegistration {
     PartitionRegistration {
-        replicas: nodes(&r.replicas),
-        directories: r.directories.clone(),
-        isr: nodes(&r.isr),
-        removing: nodes(&r.removing_replicas),
-        adding: nodes(&r.adding_replicas),
-        elr: nodes(r.eligible_leader_replicas.as_deref().unwrap_or_default()),
-        last_known_elr: nodes(r.last_known_elr.as_deref().unwrap_or_default()),
-        leader: NodeId(r.leader),
-        leader_recovery_state: r.leader_recovery_state,
-        leader_epoch: LeaderEpoch(r.leader_epoch),
-        partition_epoch: r.partition_epoch,
+        replicas: to_nodes(&record.replicas),
+        directories: record.directories.clone(),
+        isr: to_nodes(&record.isr),
+        removing: to_nodes(&record.removing_replicas),
+        adding: to_nodes(&record.adding_replicas),
+        elr: to_nodes(
+            record
+                .eligible_leader_replicas
+                .as_deref()
+                .unwrap_or_default(),
+        ),
+        last_known_elr: to_nodes(record.last_known_elr.as_deref().unwrap_or_default()),
+        leader: NodeId(record.leader),
+        leader_recovery_state: record.leader_recovery_state,
+        leader_epoch: LeaderEpoch(record.leader_epoch),
+        partition_epoch: record.partition_epoch,
     }
 }
 

@@ -189,8 +189,8 @@ impl MirrorLink {
     /// Returns whether a source topic with this ID is certainly not the one that the link refers to.
     #[must_use]
     pub fn is_other_topic(&self, source_topic_id: Uuid) -> bool {
-        source_topic_id != self.source_topic_id
-            && ![source_topic_id, self.source_topic_id].contains(&Uuid::ZERO)
+        let are_both_known = source_topic_id != Uuid::ZERO && self.source_topic_id != Uuid::ZERO;
+        are_both_known && source_topic_id != self.source_topic_id
     }
 
     /// Returns the link of the topic after it has become writable.
@@ -208,26 +208,25 @@ impl MirrorLink {
     /// Returns the configs that store the link.
     #[must_use]
     pub fn to_configs(&self) -> BTreeMap<String, String> {
-        let fields = [
-            (Self::MIRROR_CONFIG, self.mirror.clone()),
-            (Self::SOURCE_CONFIG, Some(self.source_topic_id.to_string())),
-            (
-                Self::FAILBACK_CONFIG,
-                self.is_failback.then(|| "true".to_owned()),
-            ),
-            (
-                Self::RESERVED_CONFIG,
-                self.is_reserved.then(|| "true".to_owned()),
-            ),
-            (
-                Self::UNKNOWN_CONFIGS_CONFIG,
-                self.has_unknown_configs.then(|| "true".to_owned()),
-            ),
-        ];
-        fields
-            .into_iter()
-            .filter_map(|(name, value)| Some((name.to_owned(), value?)))
-            .collect()
+        let mut configs = BTreeMap::new();
+        let mut set = |name: &str, value: &str| configs.insert(name.to_owned(), value.to_owned());
+
+        set(Self::SOURCE_CONFIG, &self.source_topic_id.to_string());
+        if let Some(mirror) = &self.mirror {
+            set(Self::MIRROR_CONFIG, mirror);
+        }
+
+        if self.is_failback {
+            set(Self::FAILBACK_CONFIG, "true");
+        }
+        if self.is_reserved {
+            set(Self::RESERVED_CONFIG, "true");
+        }
+        if self.has_unknown_configs {
+            set(Self::UNKNOWN_CONFIGS_CONFIG, "true");
+        }
+
+        configs
     }
 }
 

@@ -19,41 +19,48 @@ const INTERNAL_TOPIC_NAMES: &[&str] = &[
 /// # Errors
 /// Returns a message that describes why the name is invalid.
 pub fn check_topic_name(name: &str) -> Result<(), String> {
-    let escaped: String = name
-        .chars()
-        .take(MAX_TOPIC_NAME_LENGTH)
-        .collect::<String>()
-        .escape_debug()
-        .to_string();
     if name.is_empty() {
         return Err("Topic name is invalid: the empty string is not allowed".into());
     }
     if name == "." || name == ".." {
         return Err("Topic name is invalid: '.' and '..' are not allowed".into());
     }
+
     if name.len() > MAX_TOPIC_NAME_LENGTH {
         return Err(format!(
-            "Topic name is invalid: the length of '{escaped}' is longer than the max allowed length {MAX_TOPIC_NAME_LENGTH}"
+            "Topic name is invalid: the length of '{}' is longer than the max allowed length \
+             {MAX_TOPIC_NAME_LENGTH}",
+            escape(name)
         ));
     }
-    if !name
-        .bytes()
-        .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-'))
-    {
+
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
+    if !name.bytes().all(is_legal) {
         return Err(format!(
-            "Topic name is invalid: '{escaped}' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'"
+            "Topic name is invalid: '{}' contains one or more characters other than ASCII \
+             alphanumerics, '.', '_' and '-'",
+            escape(name)
         ));
     }
+
     Ok(())
+}
+
+/// Shortens and escapes an invalid name for an error message.
+fn escape(name: &str) -> String {
+    let shortened: String = name.chars().take(MAX_TOPIC_NAME_LENGTH).collect();
+    shortened.escape_debug().to_string()
 }
 
 /// Returns whether two topic names collide in metric names, where `.` is written as `_`.
 #[must_use]
 pub fn has_collision(a: &str, b: &str) -> bool {
+    let in_metric_name = |byte: u8| if byte == b'.' { b'_' } else { byte };
+
     a.len() == b.len()
         && a.bytes()
-            .zip(b.bytes())
-            .all(|(x, y)| (if x == b'.' { b'_' } else { x }) == (if y == b'.' { b'_' } else { y }))
+            .map(in_metric_name)
+            .eq(b.bytes().map(in_metric_name))
 }
 
 /// Returns whether the topic is internal, meaning that only brokers write to it.

@@ -1,8 +1,9 @@
 //! Converts an image to snapshot records, in Kafka's order and in the record versions of its metadata.version.
 
 use crate::features::{METADATA_VERSION, MetadataVersion};
-use crate::image::MetadataImage;
+use crate::image::{BrokerRegistration, ConfigResource, MetadataImage, QuotaEntity};
 use crate::topics::{PartitionRegistration, TopicImage};
+use imbl::OrdMap;
 use protocol::messages::client_quota_record::{ClientQuotaRecord, EntityData};
 use protocol::messages::config_record::ConfigRecord;
 use protocol::messages::feature_level_record::FeatureLevelRecord;
@@ -27,18 +28,8 @@ impl MetadataImage {
         let configs = self
             .configs
             .iter()
-            .flat_map(|((resource_type, resource_name), values)| {
-                values.iter().map(move |(name, value)| -> SnapshotRecord {
-                    let record = ConfigRecord {
-                        resource_type: *resource_type,
-                        resource_name: Cow::Owned(resource_name.clone()),
-                        name: Cow::Owned(name.clone()),
-                        value: Some(Cow::Owned(value.clone())),
-                        ..ConfigRecord::default()
-                    };
-                    (record.into(), 0)
-                })
-            });
+            .flat_map(|(resource, values)| config_records(resource, values));
+
         self.feature_and_node_records(version)
             .into_iter()
             .chain(topics)
@@ -46,97 +37,128 @@ impl MetadataImage {
             .chain(self.client_and_security_records())
     }
 
+    /// Returns the records of the feature levels, the brokers and the controllers.
     fn feature_and_node_records(&self, version: MetadataVersion) -> Vec<SnapshotRecord> {
-        let mut out: Vec<SnapshotRecord> = Vec::new();
+        let mut records: Vec<SnapshotRecord> = Vec::new();
+
         // metadata.version comes first because it determines how the other records are read.
         let mut features: Vec<_> = self.features.iter().collect();
         features.sort_by_key(|(name, _)| *name != METADATA_VERSION);
         for (name, level) in features {
-            let name = Cow::Owned(name.clone());
-            out.push((
-                FeatureLevelRecord {
-                    name,
-                    feature_level: *level,
-                    ..FeatureLevelRecord::default()
-                }
-                .into(),
-                0,
-            ));
+            let record = FeatureLevelRecord {
+                name: Cow::Owned(name.clone()),
+                feature_level: *level,
+                ..FeatureLevelRecord::default()
+            };
+            records.push((record.into(), 0));
         }
-        for broker in self.brokers.values() {
-            let mut record = broker.record.clone();
-            // Omit fields that this metadata.version cannot encode, as Kafka's snapshots do.
-            if version.register_broker_version() < 2 {
-                record.is_migrating_zk_broker = false;
-            }
-            if !version.has_directories() {
-                record.log_dirs.clear();
-            }
-            if !version.supports_cordoned_dirs() {
-                record.cordoned_log_dirs = None;
-            }
-            out.push((record.into(), version.register_broker_version()));
+
+        for broker in self.brokers() {
+            records.push(broker_record(broker, version));
         }
+
         if version.has_controller_registration() {
-            out.extend(
-                self.controllers
-                    .values()
-                    .map(|record| (record.as_ref().clone().into(), 0)),
-            );
+            for controller in self.controllers() {
+                records.push((controller.clone().into(), 0));
+            }
         }
-        out
+
+        records
     }
 
+    /// Returns the records of the quotas, producer IDs, ACLs, SCRAM credentials and delegation tokens.
     fn client_and_security_records(&self) -> impl Iterator<Item = SnapshotRecord> {
-        let quotas = self.quotas.iter().flat_map(|(quota_entity, values)| {
-            let entity: Vec<EntityData<'static>> = quota_entity
-                .iter()
-                .map(|(kind, name)| EntityData {
-                    entity_type: Cow::Owned(kind.clone()),
-                    entity_name: name.clone().map(Cow::Owned),
-                    ..EntityData::default()
-                })
-                .collect();
-            values.iter().map(move |(key, value)| {
-                MetadataRecord::ClientQuota(ClientQuotaRecord {
-                    entity: entity.clone(),
-                    key: Cow::Owned(key.clone()),
-                    value: f64::from_bits(*value),
-                    remove: false,
-                    ..ClientQuotaRecord::default()
-                })
-            })
-        });
-        // The broker ID and epoch are -1 because only the next producer ID matters, not which broker received the last
-        // block of IDs. Kafka's snapshots do the same.
-        let producer_ids = self.producer_ids.map(|next_producer_id| {
-            let record = ProducerIdsRecord {
-                broker_id: -1,
-                broker_epoch: -1,
-                next_producer_id,
-                ..ProducerIdsRecord::default()
-            };
-            MetadataRecord::ProducerIds(record)
-        });
+        let quotas = self
+            .quotas
+            .iter()
+            .flat_map(|(entity, values)| quota_records(entity, values));
+        let producer_ids = self.producer_ids.map(producer_ids_record);
+
+        let acls = self.acls().cloned().map(MetadataRecord::AccessControlEntry);
+        let credentials = self
+            .scram_credentials()
+            .cloned()
+            .map(MetadataRecord::UserScramCredential);
+        let tokens = self
+            .delegation_tokens()
+            .cloned()
+            .map(MetadataRecord::DelegationToken);
+
         quotas
             .chain(producer_ids)
-            .chain(
-                self.acls
-                    .values()
-                    .map(|record| MetadataRecord::AccessControlEntry(record.as_ref().clone())),
-            )
-            .chain(
-                self.scram
-                    .values()
-                    .map(|record| MetadataRecord::UserScramCredential(record.as_ref().clone())),
-            )
-            .chain(
-                self.tokens
-                    .values()
-                    .map(|record| MetadataRecord::DelegationToken(record.as_ref().clone())),
-            )
+            .chain(acls)
+            .chain(credentials)
+            .chain(tokens)
             .map(|record| (record, 0))
     }
+}
+
+/// Returns a broker's registration without the fields that `version` cannot encode, as in Kafka's snapshots.
+fn broker_record(broker: &BrokerRegistration, version: MetadataVersion) -> SnapshotRecord {
+    let mut record = broker.record.clone();
+
+    if version.register_broker_version() < 2 {
+        record.is_migrating_zk_broker = false;
+    }
+    if !version.has_directories() {
+        record.log_dirs.clear();
+    }
+    if !version.supports_cordoned_dirs() {
+        record.cordoned_log_dirs = None;
+    }
+
+    (record.into(), version.register_broker_version())
+}
+
+fn config_records(
+    (resource_type, resource_name): &ConfigResource,
+    values: &OrdMap<String, String>,
+) -> impl Iterator<Item = SnapshotRecord> {
+    values.iter().map(move |(name, value)| -> SnapshotRecord {
+        let record = ConfigRecord {
+            resource_type: *resource_type,
+            resource_name: Cow::Owned(resource_name.clone()),
+            name: Cow::Owned(name.clone()),
+            value: Some(Cow::Owned(value.clone())),
+            ..ConfigRecord::default()
+        };
+        (record.into(), 0)
+    })
+}
+
+fn quota_records(
+    quota_entity: &QuotaEntity,
+    values: &OrdMap<String, u64>,
+) -> impl Iterator<Item = MetadataRecord<'static>> {
+    let entity: Vec<EntityData<'static>> = quota_entity
+        .iter()
+        .map(|(kind, name)| EntityData {
+            entity_type: Cow::Owned(kind.clone()),
+            entity_name: name.clone().map(Cow::Owned),
+            ..EntityData::default()
+        })
+        .collect();
+
+    values.iter().map(move |(key, value)| {
+        MetadataRecord::ClientQuota(ClientQuotaRecord {
+            entity: entity.clone(),
+            key: Cow::Owned(key.clone()),
+            value: f64::from_bits(*value),
+            remove: false,
+            ..ClientQuotaRecord::default()
+        })
+    })
+}
+
+fn producer_ids_record(next_producer_id: i64) -> MetadataRecord<'static> {
+    // The broker ID and epoch are -1 because only the next producer ID matters, not which broker received the last
+    // block of IDs. Kafka's snapshots do the same.
+    MetadataRecord::ProducerIds(ProducerIdsRecord {
+        broker_id: -1,
+        broker_epoch: -1,
+        next_producer_id,
+        ..ProducerIdsRecord::default()
+    })
 }
 
 fn topic_records(
@@ -148,14 +170,14 @@ fn topic_records(
         topic_id: topic.id(),
         ..TopicRecord::default()
     };
-    let partitions = topic
-        .partitions_from(0)
-        .map(move |(index, partition)| -> SnapshotRecord {
-            (
-                partition_record(topic.id(), index, partition, version).into(),
-                version.partition_version(),
-            )
-        });
+    let partitions = topic.partitions_from(0).map(move |(index, partition)| {
+        let record = partition_record(topic.id(), index, partition, version);
+        (
+            MetadataRecord::Partition(record),
+            version.partition_version(),
+        )
+    });
+
     std::iter::once((MetadataRecord::Topic(record), 0)).chain(partitions)
 }
 
@@ -167,26 +189,38 @@ pub fn partition_record(
     partition: &PartitionRegistration,
     version: MetadataVersion,
 ) -> PartitionRecord {
-    let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
-    let some = |nodes: &[NodeId]| (version.has_elr() && !nodes.is_empty()).then(|| ids(nodes));
+    let directories = if version.has_directories() {
+        partition.directories.clone()
+    } else {
+        Vec::new()
+    };
+
     PartitionRecord {
         partition_id,
         topic_id,
-        replicas: ids(&partition.replicas),
-        isr: ids(&partition.isr),
-        removing_replicas: ids(&partition.removing),
-        adding_replicas: ids(&partition.adding),
+        replicas: broker_ids(&partition.replicas),
+        isr: broker_ids(&partition.isr),
+        removing_replicas: broker_ids(&partition.removing),
+        adding_replicas: broker_ids(&partition.adding),
         leader: partition.leader.0,
         leader_recovery_state: partition.leader_recovery_state,
         leader_epoch: partition.leader_epoch.0,
         partition_epoch: partition.partition_epoch,
-        directories: if version.has_directories() {
-            partition.directories.clone()
-        } else {
-            Vec::new()
-        },
-        eligible_leader_replicas: some(&partition.elr),
-        last_known_elr: some(&partition.last_known_elr),
+        directories,
+        eligible_leader_replicas: elr_field(&partition.elr, version),
+        last_known_elr: elr_field(&partition.last_known_elr, version),
         ..PartitionRecord::default()
     }
+}
+
+fn broker_ids(nodes: &[NodeId]) -> Vec<i32> {
+    nodes.iter().map(|node| node.0).collect()
+}
+
+/// Encodes a list of eligible leader replicas. The field is null if the list is empty or `version` does not have it.
+fn elr_field(nodes: &[NodeId], version: MetadataVersion) -> Option<Vec<i32>> {
+    if !version.has_elr() || nodes.is_empty() {
+        return None;
+    }
+    Some(broker_ids(nodes))
 }

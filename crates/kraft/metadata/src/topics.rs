@@ -43,8 +43,9 @@ impl PartitionRegistration {
     /// its directory is unknown.
     #[must_use]
     pub fn directory_of(&self, node: NodeId) -> Uuid {
-        let at = self.replicas.iter().position(|replica| *replica == node);
-        at.and_then(|at| self.directories.get(at))
+        let position = self.replicas.iter().position(|replica| *replica == node);
+        position
+            .and_then(|position| self.directories.get(position))
             .copied()
             .unwrap_or(Uuid::MIGRATING_DIR)
     }
@@ -214,13 +215,11 @@ impl Topics {
         let topic = self
             .by_name(name)
             .expect("a topic is removed together with its index entries");
-        (
-            topic,
-            *index,
-            topic
-                .partition(*index)
-                .expect("a partition is removed only with its topic"),
-        )
+        let partition = topic
+            .partition(*index)
+            .expect("a partition is removed only with its topic");
+
+        (topic, *index, partition)
     }
 
     /// Returns the partitions that have a replica on any of `nodes`, each with its topic and index, sorted by topic
@@ -229,19 +228,18 @@ impl Topics {
         &'a self,
         nodes: &'a [NodeId],
     ) -> impl Iterator<Item = (&'a TopicImage, i32, &'a PartitionRegistration)> {
-        self.iter()
-            .filter(move |topic| nodes.iter().any(|node| topic.has_replica_on(*node)))
-            .flat_map(|topic| {
-                topic
-                    .partitions_from(0)
-                    .map(move |(index, partition)| (topic, index, partition))
-            })
-            .filter(move |(_, _, partition)| {
-                partition
-                    .replicas
-                    .iter()
-                    .any(|replica| nodes.contains(replica))
-            })
+        let topics = self
+            .iter()
+            .filter(move |topic| nodes.iter().any(|node| topic.has_replica_on(*node)));
+        let partitions = topics.flat_map(|topic| {
+            topic
+                .partitions_from(0)
+                .map(move |(index, partition)| (topic, index, partition))
+        });
+
+        partitions.filter(move |(_, _, partition)| {
+            nodes.iter().any(|node| partition.replicas.contains(node))
+        })
     }
 
     /// Returns the number of replicas that are assigned to a log directory of a broker.
@@ -259,15 +257,15 @@ impl Topics {
     #[must_use]
     pub fn colliding_name(&self, name: &str) -> Option<&str> {
         let key = collision_key(name);
+        if let Some(dotted) = self.indexes.dotted_names.get(&key)
+            && let Some(first) = dotted.first()
+        {
+            return Some(first);
+        }
+
         // The only colliding name without a period is the key itself, which sorts after all others.
-        let dotted = self
-            .indexes
-            .dotted_names
-            .get(&key)
-            .and_then(|names| names.first());
-        dotted
-            .or_else(|| self.by_name(&key).map(TopicImage::name))
-            .map(|found| &**found)
+        let topic = self.by_name(&key)?;
+        Some(topic.name())
     }
 
     pub(crate) fn add(&mut self, name: &str, id: Uuid) {
@@ -277,9 +275,11 @@ impl Topics {
         if let Some(replaced) = self.by_name.get(name).copied() {
             self.remove(replaced);
         }
+
         let name: Arc<str> = name.into();
         Arc::make_mut(&mut self.indexes).add_name(&name);
         self.by_name.insert(Arc::clone(&name), id);
+
         let topic = TopicImage {
             name,
             id,
@@ -292,6 +292,7 @@ impl Topics {
     pub(crate) fn remove(&mut self, id: Uuid) -> Option<Arc<str>> {
         let topic = self.by_id.remove(&id)?;
         self.by_name.remove(&topic.name);
+
         let indexes = Arc::make_mut(&mut self.indexes);
         indexes.remove_name(&topic.name);
         for (index, partition) in topic.partitions_from(0) {
@@ -313,12 +314,15 @@ impl Topics {
         let Some(partition) = topic.partitions.get_mut(&index).map(Arc::make_mut) else {
             return;
         };
+
         let indexes = Arc::make_mut(&mut self.indexes);
         indexes.remove_partition(&topic.name, index, partition);
         topic
             .replica_counts
             .remove(partition.replicas.iter().copied());
+
         change(partition);
+
         indexes.add_partition(&topic.name, index, partition);
         topic.replica_counts.add(partition.replicas.iter().copied());
     }
@@ -326,14 +330,13 @@ impl Topics {
     /// Adds or replaces a partition. Does nothing if the topic does not exist or `index` is negative, which happens
     /// only in an inconsistent log.
     pub(crate) fn set_partition(&mut self, id: Uuid, index: i32, partition: PartitionRegistration) {
-        let Some(topic) = self
-            .by_id
-            .get_mut(&id)
-            .filter(|_| index >= 0)
-            .map(Arc::make_mut)
-        else {
+        if index < 0 {
+            return;
+        }
+        let Some(topic) = self.by_id.get_mut(&id).map(Arc::make_mut) else {
             return;
         };
+
         let indexes = Arc::make_mut(&mut self.indexes);
         if let Some(replaced) = topic.partitions.get(&index) {
             indexes.remove_partition(&topic.name, index, replaced);
@@ -341,6 +344,7 @@ impl Topics {
                 .replica_counts
                 .remove(replaced.replicas.iter().copied());
         }
+
         indexes.add_partition(&topic.name, index, &partition);
         topic.replica_counts.add(partition.replicas.iter().copied());
         topic.partitions.insert(index, Arc::new(partition));

@@ -46,9 +46,12 @@ impl MetadataChanges {
 
     /// Marks one partition as changed.
     pub fn mark_partition(&mut self, id: Uuid, index: i32) {
-        if self.topics.insert(id) {
+        let is_first_change = self.topics.insert(id);
+        if is_first_change {
             self.partitions.insert(id, BTreeSet::new());
         }
+
+        // A topic without an entry has changed as a whole.
         if let Some(indexes) = self.partitions.get_mut(&id) {
             indexes.insert(index);
         }
@@ -57,11 +60,14 @@ impl MetadataChanges {
     /// Returns whether a partition was created, changed or deleted.
     #[must_use]
     pub fn has_partition(&self, id: Uuid, index: i32) -> bool {
-        self.topics.contains(&id)
-            && self
-                .partitions
-                .get(&id)
-                .is_none_or(|indexes| indexes.contains(&index))
+        if !self.topics.contains(&id) {
+            return false;
+        }
+
+        match self.partitions.get(&id) {
+            Some(indexes) => indexes.contains(&index),
+            None => true,
+        }
     }
 
     /// Returns the new and changed partitions of `topic` in index order. Visits no other partition.
@@ -76,6 +82,7 @@ impl MetadataChanges {
         } else {
             None
         };
+
         let listed = indexes
             .into_iter()
             .flatten()
@@ -105,12 +112,14 @@ impl MetadataChanges {
             quotas: before.quotas != after.quotas,
             ..MetadataChanges::default()
         };
+
         for topic in before.topics.iter().chain(after.topics.iter()) {
             if before.topics.by_id(topic.id()) != after.topics.by_id(topic.id()) {
                 changes.mark_topic(topic.id());
                 changes.topic_layouts.insert(topic.id());
             }
         }
+
         for id in before.topics.iter().map(TopicImage::id) {
             // Without the records, any mirrored topic that is gone may have been deleted with its mirror.
             let was_mirrored = before
@@ -120,16 +129,19 @@ impl MetadataChanges {
                 changes.set_aside_topics.insert(id);
             }
         }
+
         for resource in before.configs.keys().chain(after.configs.keys()) {
             if before.configs.get(resource) != after.configs.get(resource) {
                 changes.configs.insert(resource.clone());
             }
         }
+
         for node in before.brokers.keys().chain(after.brokers.keys()) {
             if before.brokers.get(node) != after.brokers.get(node) {
                 changes.brokers.insert(*node);
             }
         }
+
         changes
     }
 
@@ -137,18 +149,22 @@ impl MetadataChanges {
     pub fn extend(&mut self, later: MetadataChanges) {
         for id in later.topics {
             match later.partitions.get(&id) {
-                Some(indexes) => indexes
-                    .iter()
-                    .for_each(|index| self.mark_partition(id, *index)),
+                Some(indexes) => {
+                    for index in indexes {
+                        self.mark_partition(id, *index);
+                    }
+                }
                 None => self.mark_topic(id),
             }
         }
+
         self.topic_layouts.extend(later.topic_layouts);
         self.removed_topics.extend(later.removed_topics);
         self.set_aside_topics.extend(later.set_aside_topics);
         self.removed_replicas.extend(later.removed_replicas);
         self.configs.extend(later.configs);
         self.brokers.extend(later.brokers);
+
         self.features |= later.features;
         self.acls |= later.acls;
         self.quotas |= later.quotas;

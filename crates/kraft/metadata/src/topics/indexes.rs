@@ -92,11 +92,11 @@ impl Indexes {
             .add(with_directories(partition, &partition.replicas));
         self.in_sync
             .add(with_directories(partition, isr_if_led(partition)));
-        for condition in PartitionCondition::ALL
-            .into_iter()
-            .filter(|condition| condition.applies_to(partition))
-        {
-            self.by_condition[condition as usize].insert((Arc::clone(topic), index));
+
+        for condition in PartitionCondition::ALL {
+            if condition.applies_to(partition) {
+                self.by_condition[condition as usize].insert((Arc::clone(topic), index));
+            }
         }
     }
 
@@ -111,10 +111,12 @@ impl Indexes {
             .remove(with_directories(partition, &partition.replicas));
         self.in_sync
             .remove(with_directories(partition, isr_if_led(partition)));
-        for condition in PartitionCondition::ALL
-            .into_iter()
-            .filter(|condition| condition.applies_to(partition))
-        {
+
+        for condition in PartitionCondition::ALL {
+            if !condition.applies_to(partition) {
+                continue;
+            }
+
             let partitions = &mut self.by_condition[condition as usize];
             partitions.remove(&(Arc::clone(topic), index));
             // An emptied set would retain its last node.
@@ -149,45 +151,59 @@ fn with_directories(
 
 /// Nonzero counts, sorted by key. The keys are brokers or log directories, so a vector is small and cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Counts<K>(Vec<(K, usize)>);
+pub(super) struct Counts<K> {
+    entries: Vec<CountEntry<K>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct CountEntry<K> {
+    key: K,
+    count: usize,
+}
 
 impl<K> Default for Counts<K> {
     fn default() -> Self {
-        Self(Vec::new())
+        Self {
+            entries: Vec::new(),
+        }
     }
 }
 
 impl<K: Copy + Ord + std::fmt::Debug> Counts<K> {
     pub(super) fn get(&self, key: K) -> usize {
-        self.position(key).map_or(0, |at| self.0[at].1)
+        match self.position(key) {
+            Ok(position) => self.entries[position].count,
+            Err(_) => 0,
+        }
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = K> {
-        self.0.iter().map(|(key, _)| *key)
+        self.entries.iter().map(|entry| entry.key)
     }
 
     pub(super) fn add(&mut self, keys: impl Iterator<Item = K>) {
         for key in keys {
             match self.position(key) {
-                Ok(at) => self.0[at].1 += 1,
-                Err(at) => self.0.insert(at, (key, 1)),
+                Ok(position) => self.entries[position].count += 1,
+                Err(position) => self.entries.insert(position, CountEntry { key, count: 1 }),
             }
         }
     }
 
     pub(super) fn remove(&mut self, keys: impl Iterator<Item = K>) {
         for key in keys {
-            let Ok(at) = self.position(key) else {
+            let Ok(position) = self.position(key) else {
                 panic!("{key:?} is removed from an index that does not count it")
             };
-            self.0[at].1 -= 1;
-            if self.0[at].1 == 0 {
-                self.0.remove(at);
+
+            self.entries[position].count -= 1;
+            if self.entries[position].count == 0 {
+                self.entries.remove(position);
             }
         }
     }
 
     fn position(&self, key: K) -> Result<usize, usize> {
-        self.0.binary_search_by_key(&key, |(other, _)| *other)
+        self.entries.binary_search_by_key(&key, |entry| entry.key)
     }
 }
