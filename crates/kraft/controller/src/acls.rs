@@ -1,6 +1,6 @@
 //! Creates and deletes ACLs (KIP-11, KIP-290).
 
-use crate::{Controller, ControllerResult, VersionedRecord};
+use crate::{Controller, ControllerResult, VersionedRecord, error_fields};
 use authorizer::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
 use protocol::messages::access_control_entry_record::AccessControlEntryRecord;
 use protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
@@ -24,35 +24,43 @@ impl Controller {
         &mut self,
         request: &CreateAclsRequest<'_>,
     ) -> ControllerResult<CreateAclsResponse<'static>> {
-        let mut known: BTreeSet<Acl> = self.acls().into_values().collect();
-        let mut records: Vec<VersionedRecord> = Vec::new();
-        let results = request.creations.iter().map(|creation| {
-            let added = self.new_acl(creation).and_then(|acl| {
-                if known.contains(&acl) {
-                    return Ok(());
-                }
-                if records.len() >= MAX_ACLS_PER_REQUEST {
-                    return Err(too_many_acls_error());
-                }
-                records.push((acl_record(self.random_uuid(), &acl).into(), 0));
-                known.insert(acl);
-                Ok(())
-            });
-            let error = added.err();
-            AclCreationResult {
-                error_code: error.as_ref().map_or(0, |error| error.code.code()),
-                error_message: error.map(|error| error.message),
+        let mut existing: BTreeSet<Acl> = self.acls().into_values().collect();
+        let mut records = Vec::new();
+        let mut response = CreateAclsResponse::default();
+
+        for creation in &request.creations {
+            let outcome = self.create_acl(creation, &mut existing, &mut records);
+
+            let (error_code, error_message) = error_fields(outcome);
+            response.results.push(AclCreationResult {
+                error_code,
+                error_message,
                 ..AclCreationResult::default()
-            }
-        });
-        let results = results.collect();
-        ControllerResult {
-            records,
-            response: CreateAclsResponse {
-                results,
-                ..CreateAclsResponse::default()
-            },
+            });
         }
+
+        ControllerResult { records, response }
+    }
+
+    /// Adds one ACL to `existing` and its record to `records`, unless the ACL exists.
+    fn create_acl(
+        &mut self,
+        creation: &AclCreation<'_>,
+        existing: &mut BTreeSet<Acl>,
+        records: &mut Vec<VersionedRecord>,
+    ) -> Result<(), ApiError> {
+        let acl = self.new_acl(creation)?;
+        if existing.contains(&acl) {
+            return Ok(());
+        }
+        if records.len() >= MAX_ACLS_PER_REQUEST {
+            return Err(too_many_acls_error());
+        }
+
+        let id = self.random_uuid();
+        records.push((acl_record(id, &acl).into(), 0));
+        existing.insert(acl);
+        Ok(())
     }
 
     /// Handles DeleteAcls. Each filter is matched independently against the ACLs that existed before the request.
@@ -61,77 +69,55 @@ impl Controller {
         &self,
         request: &DeleteAclsRequest<'_>,
     ) -> ControllerResult<DeleteAclsResponse<'static>> {
-        let known = self.acls();
-        let mut removed: BTreeSet<Uuid> = BTreeSet::new();
-        let filter_results = request.filters.iter().map(|requested| {
-            let selected = parse_acl_filter(requested).and_then(|filter| {
-                let found: Vec<_> = known
-                    .iter()
-                    .filter(|(_, acl)| filter.matches(acl))
-                    .collect();
-                let new = found.iter().filter(|(id, _)| !removed.contains(id)).count();
-                if removed.len() + new > MAX_ACLS_PER_REQUEST {
-                    Err(too_many_acls_error())
-                } else {
-                    Ok(found)
-                }
-            });
-            match selected {
-                Ok(found) => {
-                    removed.extend(found.iter().map(|(id, _)| **id));
-                    let matching_acls = found
-                        .into_iter()
-                        .map(|(_, acl)| matching_acl(acl))
-                        .collect();
-                    DeleteAclsFilterResult {
-                        matching_acls,
-                        ..DeleteAclsFilterResult::default()
-                    }
-                }
+        let existing = self.acls();
+        let mut removed_ids = BTreeSet::new();
+        let mut response = DeleteAclsResponse::default();
+
+        for filter in &request.filters {
+            let result = match remove_matching_acls(filter, &existing, &mut removed_ids) {
+                Ok(matching_acls) => DeleteAclsFilterResult {
+                    matching_acls,
+                    ..DeleteAclsFilterResult::default()
+                },
                 Err(error) => DeleteAclsFilterResult {
                     error_code: error.code.code(),
                     error_message: Some(error.message),
                     ..DeleteAclsFilterResult::default()
                 },
-            }
-        });
-        let filter_results = filter_results.collect();
-        let record = |id| {
-            (
-                RemoveAccessControlEntryRecord {
-                    id,
-                    ..Default::default()
-                }
-                .into(),
-                0,
-            )
-        };
-        let records = removed.into_iter().map(record).collect();
-        ControllerResult {
-            records,
-            response: DeleteAclsResponse {
-                filter_results,
-                ..DeleteAclsResponse::default()
-            },
+            };
+            response.filter_results.push(result);
         }
+
+        let records = removed_ids.into_iter().map(removal_record).collect();
+        ControllerResult { records, response }
     }
 
+    /// Returns the stored ACLs by ID, except for those with an unknown code.
     fn acls(&self) -> BTreeMap<Uuid, Acl> {
-        let read = |r: &AccessControlEntryRecord<'_>| {
+        let mut acls = BTreeMap::new();
+
+        for record in self.image.acls() {
             let codes = [
-                r.resource_type,
-                r.pattern_type,
-                r.operation,
-                r.permission_type,
+                record.resource_type,
+                record.pattern_type,
+                record.operation,
+                record.permission_type,
             ];
-            Some((
-                r.id,
-                Acl::from_codes(codes, &r.resource_name, &r.principal, &r.host)?,
-            ))
-        };
-        self.image.acls().filter_map(read).collect()
+            let acl = Acl::from_codes(
+                codes,
+                &record.resource_name,
+                &record.principal,
+                &record.host,
+            );
+            if let Some(acl) = acl {
+                acls.insert(record.id, acl);
+            }
+        }
+
+        acls
     }
 
+    /// Parses and validates a requested ACL.
     fn new_acl(&self, requested: &AclCreation<'_>) -> Result<Acl, ApiError> {
         let codes = [
             requested.resource_type,
@@ -147,6 +133,7 @@ impl Controller {
         );
         let acl = acl.ok_or_else(|| invalid_field_error(codes))?;
         acl.validate()?;
+
         if acl.has_host_range() && !self.metadata_version().supports_acl_host_ranges() {
             let reason = format!(
                 "The host {} is an address range, which requires metadata.version 4.4-IV1",
@@ -154,40 +141,60 @@ impl Controller {
             );
             return Err(ApiError::new(ErrorCode::UnsupportedVersion, reason));
         }
+
         Ok(acl)
     }
+}
+
+/// Adds the IDs of the ACLs that match a filter to `removed_ids`, and returns those ACLs. Adds none if the request
+/// would exceed its limit.
+fn remove_matching_acls(
+    requested: &DeleteAclsFilter<'_>,
+    existing: &BTreeMap<Uuid, Acl>,
+    removed_ids: &mut BTreeSet<Uuid>,
+) -> Result<Vec<DeleteAclsMatchingAcl<'static>>, ApiError> {
+    let filter = parse_acl_filter(requested)?;
+    let matches: Vec<_> = existing
+        .iter()
+        .filter(|(_, acl)| filter.matches(acl))
+        .collect();
+
+    let newly_removed = matches.iter().filter(|(id, _)| !removed_ids.contains(id));
+    if removed_ids.len() + newly_removed.count() > MAX_ACLS_PER_REQUEST {
+        return Err(too_many_acls_error());
+    }
+
+    let mut matching_acls = Vec::new();
+    for (id, acl) in matches {
+        removed_ids.insert(*id);
+        matching_acls.push(matching_acl(acl));
+    }
+    Ok(matching_acls)
 }
 
 /// Returns the error for the first field of an ACL that has an invalid value. For example, ANY and MATCH are valid only
 /// in ACL filters.
 fn invalid_field_error([kind, pattern, operation, permission]: [i8; 4]) -> ApiError {
-    let words = [
-        (
-            ResourceType::from_code(kind).is_none(),
-            "resourceType",
-            kind,
-        ),
-        (
-            PatternType::from_code(pattern).is_none(),
-            "patternType",
-            pattern,
-        ),
-        (
-            Operation::from_code(operation).is_none(),
-            "operation",
-            operation,
-        ),
-        (
+    const ANY_CODE: i8 = 1;
+    const MATCH_CODE: i8 = 2;
+
+    let (field, code) = if ResourceType::from_code(kind).is_none() {
+        ("resourceType", kind)
+    } else if PatternType::from_code(pattern).is_none() {
+        ("patternType", pattern)
+    } else if Operation::from_code(operation).is_none() {
+        ("operation", operation)
+    } else {
+        assert!(
             Permission::from_code(permission).is_none(),
-            "permissionType",
-            permission,
-        ),
-    ];
-    let invalid = words.into_iter().find(|(is_invalid, ..)| *is_invalid);
-    let (_, field, code) = invalid.expect("an invalid ACL should have at least one unknown code");
+            "an invalid ACL should have at least one unknown code"
+        );
+        ("permissionType", permission)
+    };
+
     let name = match code {
-        1 => "ANY".to_owned(),
-        2 => "MATCH".to_owned(),
+        ANY_CODE => "ANY".to_owned(),
+        MATCH_CODE => "MATCH".to_owned(),
         code => code.to_string(),
     };
     ApiError::new(ErrorCode::InvalidRequest, format!("Invalid {field} {name}"))
@@ -207,20 +214,22 @@ fn parse_acl_filter(requested: &DeleteAclsFilter<'_>) -> Result<AclFilter, ApiEr
         requested.operation,
         requested.permission_type,
     ];
-    let text = |text: &Option<Cow<'_, str>>| text.as_deref().map(Box::from);
-    let texts = [
-        &requested.resource_name_filter,
-        &requested.principal_filter,
-        &requested.host_filter,
-    ]
-    .map(text);
-    let unknown = || {
-        ApiError::new(
-            ErrorCode::InvalidRequest,
-            "The filter contains an unknown element",
-        )
+    let name = requested.resource_name_filter.as_deref().map(Box::from);
+    let principal = requested.principal_filter.as_deref().map(Box::from);
+    let host = requested.host_filter.as_deref().map(Box::from);
+
+    AclFilter::from_codes(codes, [name, principal, host]).ok_or_else(|| {
+        let reason = "The filter contains an unknown element";
+        ApiError::new(ErrorCode::InvalidRequest, reason)
+    })
+}
+
+fn removal_record(id: Uuid) -> VersionedRecord {
+    let record = RemoveAccessControlEntryRecord {
+        id,
+        ..Default::default()
     };
-    AclFilter::from_codes(codes, texts).ok_or_else(unknown)
+    (record.into(), 0)
 }
 
 fn acl_record(id: Uuid, acl: &Acl) -> AccessControlEntryRecord<'static> {

@@ -8,8 +8,7 @@ use crate::partition_change::PartitionChangeSpec;
 use crate::{Controller, ControllerResult, ResponseProgress, VersionedRecord};
 use metadata::{PartitionRegistration, TopicImage};
 use protocol::messages::alter_partition_request::{AlterPartitionRequest, PartitionData};
-use protocol::messages::alter_partition_response::{self as answer, AlterPartitionResponse};
-use protocol::messages::partition_change_record::PartitionChangeRecord;
+use protocol::messages::alter_partition_response::{self, AlterPartitionResponse};
 use types::{ApiError, BrokerEpoch, ErrorCode, NodeId};
 
 impl Controller {
@@ -30,48 +29,57 @@ impl Controller {
         // As in Kafka, an unregistered broker also gets STALE_BROKER_EPOCH.
         self.check_broker(leader, BrokerEpoch(request.broker_epoch))
             .map_err(|error| ApiError::new(ErrorCode::StaleBrokerEpoch, error.message))?;
-        let (mut records, mut left) = (Vec::new(), self.settings.partition_changes_per_batch);
-        for (at, requested) in request
-            .topics
-            .iter()
-            .enumerate()
-            .skip(response.topics.len().saturating_sub(1))
-        {
-            if at == response.topics.len() {
-                response.topics.push(answer::TopicData {
-                    topic_id: requested.topic_id,
-                    ..Default::default()
-                });
-            }
-            let (topic, results) = (
-                self.image.topics().by_id(requested.topic_id),
-                &mut response.topics[at].partitions,
-            );
-            let remaining = &requested.partitions[results.len()..];
-            for partition in remaining.iter().take(left) {
-                let outcome = self.alter_one_partition(leader, topic, partition, &mut records);
-                results.push(partition_result(partition.partition_index, outcome));
-            }
-            if remaining.len() > left {
-                return Ok(ControllerResult {
-                    records,
-                    response: ResponseProgress {
-                        response,
-                        is_complete: false,
-                    },
-                });
-            }
-            left -= remaining.len();
-        }
+
+        let mut records = Vec::new();
+        let is_complete = self.alter_next_partitions(request, &mut response, &mut records);
+
         Ok(ControllerResult {
             records,
             response: ResponseProgress {
                 response,
-                is_complete: true,
+                is_complete,
             },
         })
     }
 
+    /// Handles the next batch of partitions, and adds their results to `response`. Returns whether it was the last.
+    fn alter_next_partitions(
+        &self,
+        request: &AlterPartitionRequest,
+        response: &mut AlterPartitionResponse,
+        records: &mut Vec<VersionedRecord>,
+    ) -> bool {
+        let leader = NodeId(request.broker_id);
+        let mut changes_left = self.settings.partition_changes_per_batch;
+
+        // The previous batch may have ended within the last topic of the response.
+        let resume_at = response.topics.len().saturating_sub(1);
+        for (position, requested) in request.topics.iter().enumerate().skip(resume_at) {
+            if position == response.topics.len() {
+                response.topics.push(alter_partition_response::TopicData {
+                    topic_id: requested.topic_id,
+                    ..Default::default()
+                });
+            }
+
+            let topic = self.image.topics().by_id(requested.topic_id);
+            let results = &mut response.topics[position].partitions;
+            let remaining = &requested.partitions[results.len()..];
+            for partition in remaining.iter().take(changes_left) {
+                let outcome = self.alter_one_partition(leader, topic, partition, records);
+                results.push(partition_result(partition.partition_index, outcome));
+            }
+
+            if remaining.len() > changes_left {
+                return false;
+            }
+            changes_left -= remaining.len();
+        }
+
+        true
+    }
+
+    /// Adds the record that changes the ISR of one partition, if anything changes. Returns the resulting state.
     fn alter_one_partition(
         &self,
         leader: NodeId,
@@ -84,50 +92,21 @@ impl Controller {
             .partition(requested.partition_index)
             .ok_or(ErrorCode::UnknownTopicOrPartition)?;
         check_epochs(partition, requested)?;
-        // Since version 3, each ISR member comes with its broker epoch.
-        let followers: Vec<(NodeId, BrokerEpoch)> = match requested.new_isr_with_epochs.is_empty() {
-            true => requested
-                .new_isr
-                .iter()
-                .map(|id| (NodeId(*id), BrokerEpoch::NONE))
-                .collect(),
-            false => {
-                let states = requested.new_isr_with_epochs.iter();
-                states
-                    .map(|state| (NodeId(state.broker_id), BrokerEpoch(state.broker_epoch)))
-                    .collect()
-            }
-        };
-        let is_replica = |(node, _): &(NodeId, BrokerEpoch)| partition.replicas.contains(node);
-        let has_leader = followers.iter().any(|(node, _)| *node == leader);
-        if partition.leader != leader || !has_leader || !followers.iter().all(is_replica) {
-            return Err(ErrorCode::InvalidRequest);
-        }
-        // A replica that its broker has re-created may join the ISR only after its log directory is recorded in the
-        // metadata, because the broker relies on that directory assignment at startup.
-        let is_eligible =
-            |node: NodeId| partition.isr.contains(&node) || self.can_lead(partition, node);
-        if !followers
-            .iter()
-            .all(|(node, epoch)| self.image.is_isr_eligible(*node, *epoch) && is_eligible(*node))
-        {
-            return Err(ErrorCode::IneligibleReplica);
-        }
-        let mut isr: Vec<NodeId> = followers.into_iter().map(|(node, _)| node).collect();
-        isr.sort_unstable();
-        isr.dedup();
+
+        let proposed_isr = self.check_proposed_isr(leader, partition, requested)?;
 
         // Slow followers are dropped instead of failing the request, whose other changes may be urgent.
-        let proposed = isr.clone();
-        let is_excluded = |node: NodeId| {
-            self.image
-                .is_excluded_from_isr(topic, partition, &proposed, node)
-        };
-        isr.retain(|node| *node == leader || !is_excluded(*node));
+        let mut isr = proposed_isr.clone();
+        isr.retain(|node| {
+            *node == leader
+                || !self
+                    .image
+                    .is_excluded_from_isr(topic, partition, &proposed_isr, *node)
+        });
 
         let keeps_members =
             isr.len() == partition.isr.len() && isr.iter().all(|node| partition.isr.contains(node));
-        if isr != proposed && keeps_members {
+        if isr != proposed_isr && keeps_members {
             // Without an error or a new partition epoch, the leader's proposal would stay pending.
             return Err(ErrorCode::IneligibleReplica);
         }
@@ -136,37 +115,73 @@ impl Controller {
             isr: Some(isr),
             ..PartitionChangeSpec::default()
         };
-        let changed = self.build_partition_change(topic, partition, spec, |node| {
-            self.can_lead(partition, node)
-        });
-        let Some((next, record)) = changed else {
+        let Some((next, record)) = self.change_partition(topic, partition, spec) else {
             return Ok(partition.clone());
         };
-        let record = PartitionChangeRecord {
-            partition_id: requested.partition_index,
-            topic_id: topic.id(),
-            ..record
-        };
-        records.push((record.into(), self.metadata_version().partition_version()));
+
+        records.push(self.partition_record((topic.id(), requested.partition_index), record));
         Ok(next)
     }
+
+    /// Checks that `leader` leads the partition, and proposes an ISR of itself and other eligible replicas. Returns
+    /// that ISR, sorted and without duplicates.
+    fn check_proposed_isr(
+        &self,
+        leader: NodeId,
+        partition: &PartitionRegistration,
+        requested: &PartitionData,
+    ) -> Result<Vec<NodeId>, ErrorCode> {
+        let members = proposed_members(requested);
+        let mut isr: Vec<NodeId> = members.iter().map(|(node, _)| *node).collect();
+        isr.sort_unstable();
+        isr.dedup();
+
+        let has_only_replicas = isr.iter().all(|node| partition.replicas.contains(node));
+        if partition.leader != leader || !isr.contains(&leader) || !has_only_replicas {
+            return Err(ErrorCode::InvalidRequest);
+        }
+
+        for (node, epoch) in members {
+            // A replica that its broker has re-created may join the ISR only after its log directory is recorded in the
+            // metadata, because the broker relies on that directory assignment at startup.
+            let stays_or_may_join = partition.isr.contains(&node) || self.can_lead(partition, node);
+            if !self.image.is_isr_eligible(node, epoch) || !stays_or_may_join {
+                return Err(ErrorCode::IneligibleReplica);
+            }
+        }
+
+        Ok(isr)
+    }
+}
+
+/// Returns the members of the proposed ISR. Since version 3, each comes with its broker epoch.
+fn proposed_members(requested: &PartitionData) -> Vec<(NodeId, BrokerEpoch)> {
+    if requested.new_isr_with_epochs.is_empty() {
+        let ids = requested.new_isr.iter();
+        return ids.map(|id| (NodeId(*id), BrokerEpoch::NONE)).collect();
+    }
+
+    let states = requested.new_isr_with_epochs.iter();
+    states
+        .map(|state| (NodeId(state.broker_id), BrokerEpoch(state.broker_epoch)))
+        .collect()
 }
 
 fn partition_result(
     partition_index: i32,
     outcome: Result<PartitionRegistration, ErrorCode>,
-) -> answer::PartitionData {
+) -> alter_partition_response::PartitionData {
     match outcome {
-        Ok(now) => answer::PartitionData {
+        Ok(partition) => alter_partition_response::PartitionData {
             partition_index,
-            leader_id: now.leader.0,
-            leader_epoch: now.leader_epoch.0,
-            isr: now.isr.into_iter().map(|node| node.0).collect(),
-            leader_recovery_state: now.leader_recovery_state,
-            partition_epoch: now.partition_epoch,
-            ..answer::PartitionData::default()
+            leader_id: partition.leader.0,
+            leader_epoch: partition.leader_epoch.0,
+            isr: partition.isr.into_iter().map(|node| node.0).collect(),
+            leader_recovery_state: partition.leader_recovery_state,
+            partition_epoch: partition.partition_epoch,
+            ..Default::default()
         },
-        Err(code) => answer::PartitionData {
+        Err(code) => alter_partition_response::PartitionData {
             partition_index,
             error_code: code.code(),
             ..Default::default()
@@ -181,14 +196,16 @@ fn check_epochs(
     partition: &PartitionRegistration,
     requested: &PartitionData,
 ) -> Result<(), ErrorCode> {
-    use std::cmp::Ordering::{Equal, Greater, Less};
-    match (
-        requested.leader_epoch.cmp(&partition.leader_epoch.0),
-        requested.partition_epoch.cmp(&partition.partition_epoch),
-    ) {
-        (Greater, _) | (_, Greater) => Err(ErrorCode::NotController),
-        (Less, _) => Err(ErrorCode::FencedLeaderEpoch),
-        (Equal, Less) => Err(ErrorCode::InvalidUpdateVersion),
-        (Equal, Equal) => Ok(()),
+    let leader_epoch = partition.leader_epoch.0;
+    let partition_epoch = partition.partition_epoch;
+
+    if requested.leader_epoch > leader_epoch || requested.partition_epoch > partition_epoch {
+        Err(ErrorCode::NotController)
+    } else if requested.leader_epoch < leader_epoch {
+        Err(ErrorCode::FencedLeaderEpoch)
+    } else if requested.partition_epoch < partition_epoch {
+        Err(ErrorCode::InvalidUpdateVersion)
+    } else {
+        Ok(())
     }
 }

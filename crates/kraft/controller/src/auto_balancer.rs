@@ -24,7 +24,9 @@ mod planning;
 use crate::load_report::{LoadReport, LoadSummary};
 use balancer::{PlannedReassignment, Reason, Schedule};
 use changes::{can_start, find_partition, target_replicas};
-use metadata::{MetadataImage, PartitionCondition, PartitionRegistration, Topics};
+use metadata::{
+    BrokerRegistration, MetadataImage, PartitionCondition, PartitionRegistration, Topics,
+};
 use planning::{PlanInput, Scope};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -146,6 +148,33 @@ enum BrokerStatus {
     Dead,
 }
 
+impl BrokerStatus {
+    /// Returns the status of `broker` at time `now`, given its status in the previous step.
+    fn next(
+        previous: Option<Self>,
+        broker: &BrokerRegistration,
+        now: MonotonicTime,
+        settings: &BalancerSettings,
+    ) -> Self {
+        if !broker.is_fenced() && !broker.is_shutting_down() {
+            return Self::Online {
+                epoch: broker.epoch(),
+                is_cordoned: broker.is_cordoned(),
+            };
+        }
+
+        match previous {
+            Some(Self::Online { .. }) | None => Self::Offline { since: now },
+            Some(Self::Offline { since })
+                if now < since.plus_millis(settings.dead_broker_timeout_ms) =>
+            {
+                Self::Offline { since }
+            }
+            Some(Self::Offline { .. } | Self::Dead) => Self::Dead,
+        }
+    }
+}
+
 /// The problems that have appeared since the previous step.
 struct NewProblems {
     has_dead_broker: bool,
@@ -260,8 +289,10 @@ impl AutoBalancer {
 
         if pause != self.pause {
             self.pause = pause;
-            out.events
-                .push(pause.map_or(BalancerEvent::Resumed, BalancerEvent::Paused));
+            out.events.push(match pause {
+                Some(reason) => BalancerEvent::Paused(reason),
+                None => BalancerEvent::Resumed,
+            });
         }
         out
     }
@@ -269,11 +300,11 @@ impl AutoBalancer {
     /// Returns the number of moves that are planned or in progress.
     #[must_use]
     pub fn pending_moves(&self) -> usize {
-        self.batch.len()
-            + self
-                .plan
-                .as_ref()
-                .map_or(0, |(schedule, _)| schedule.remaining())
+        let planned = match &self.plan {
+            Some((schedule, _)) => schedule.remaining(),
+            None => 0,
+        };
+        self.batch.len() + planned
     }
 
     /// Returns the reason why the balancer is paused, if it is.
@@ -290,10 +321,13 @@ impl AutoBalancer {
     ) -> BTreeSet<NodeId> {
         let mut newly_full = BTreeSet::new();
         for (node, report) in reports {
-            if !report.summary.has_full_dir() {
+            if report.summary.has_full_dir() {
+                let is_new = self.full_brokers.insert(node);
+                if is_new {
+                    newly_full.insert(node);
+                }
+            } else {
                 self.full_brokers.remove(&node);
-            } else if self.full_brokers.insert(node) {
-                newly_full.insert(node);
             }
 
             self.heard_at.insert(node, now);
@@ -310,55 +344,48 @@ impl AutoBalancer {
         settings: &BalancerSettings,
     ) -> bool {
         let mut brokers = BTreeMap::new();
-        let mut has_new_dead_broker = false;
         for broker in image.brokers() {
-            let status = match self.brokers.get(&broker.node()).copied() {
-                _ if !broker.is_fenced() && !broker.is_shutting_down() => BrokerStatus::Online {
-                    epoch: broker.epoch(),
-                    is_cordoned: broker.is_cordoned(),
-                },
-                Some(BrokerStatus::Offline { since })
-                    if now >= since.plus_millis(settings.dead_broker_timeout_ms) =>
-                {
-                    has_new_dead_broker = true;
-                    BrokerStatus::Dead
-                }
-                Some(unchanged @ (BrokerStatus::Offline { .. } | BrokerStatus::Dead)) => unchanged,
-                Some(BrokerStatus::Online { .. }) | None => BrokerStatus::Offline { since: now },
-            };
-            if self.brokers.get(&broker.node()) != Some(&status) {
-                self.reports.remove(&broker.node());
-                self.heard_at.insert(broker.node(), now);
+            let node = broker.node();
+            let previous = self.brokers.get(&node).copied();
+            let status = BrokerStatus::next(previous, broker, now, settings);
+
+            if previous != Some(status) {
+                self.reports.remove(&node);
+                self.heard_at.insert(node, now);
             }
-            brokers.insert(broker.node(), status);
+            brokers.insert(node, status);
         }
-        let is_unregistered = |(node, status): (&NodeId, &BrokerStatus)| {
-            *status != BrokerStatus::Dead && !brokers.contains_key(node)
-        };
-        has_new_dead_broker |= self.brokers.iter().any(is_unregistered);
+
+        // An unregistered broker counts as dead.
+        let is_dead = |node: &NodeId| matches!(brokers.get(node), Some(BrokerStatus::Dead) | None);
+        let has_new_dead_broker = self
+            .brokers
+            .iter()
+            .any(|(node, previous)| *previous != BrokerStatus::Dead && is_dead(node));
 
         self.reports
             .retain(|node, _| matches!(brokers.get(node), Some(BrokerStatus::Online { .. })));
         self.heard_at.retain(|node, _| brokers.contains_key(node));
-        self.full_brokers.retain(|node| {
-            brokers
-                .get(node)
-                .is_some_and(|status| *status != BrokerStatus::Dead)
-        });
+        self.full_brokers.retain(|node| !is_dead(node));
 
         if brokers != self.brokers {
             self.brokers = brokers;
-            self.brokers_changed_at = now;
-            self.last_input = None;
-            self.backoff_intervals = 0;
-
-            // The wait does not start again, or a broker that keeps restarting would postpone urgent moves forever.
-            self.wait_intervals = self.wait_intervals.min(1);
-            if self.plan.is_some() {
-                self.drop_plan_and_wait(now, 1);
-            }
+            self.on_brokers_changed(now);
         }
         has_new_dead_broker
+    }
+
+    /// Discards the plan, its input and the backoff, which were based on the brokers' previous statuses.
+    fn on_brokers_changed(&mut self, now: MonotonicTime) {
+        self.brokers_changed_at = now;
+        self.last_input = None;
+        self.backoff_intervals = 0;
+
+        // The wait does not start again, or a broker that keeps restarting would postpone urgent moves forever.
+        self.wait_intervals = self.wait_intervals.min(1);
+        if self.plan.is_some() {
+            self.drop_plan_and_wait(now, 1);
+        }
     }
 
     /// Removes the moves that have ended from the batch, and cancels those that are blocked or no longer wanted.
@@ -373,33 +400,41 @@ impl AutoBalancer {
         if self.batch.is_empty() {
             return;
         }
+
         let mut is_interrupted = false;
         for planned in std::mem::take(&mut self.batch) {
-            match find_partition(image, &planned)
-                .filter(|found| target_replicas(found) == planned.target_replicas)
-            {
-                None => {
+            let partition = match find_partition(image, &planned) {
+                Some(partition) if target_replicas(partition) == planned.target_replicas => {
+                    partition
+                }
+                // The topic was deleted, or the move was rejected, canceled or replaced.
+                _ => {
                     is_interrupted = true;
                     out.events.push(BalancerEvent::Abandoned(planned));
+                    continue;
                 }
-                Some(partition) if !PartitionCondition::Reassigning.applies_to(partition) => {
-                    if PartitionCondition::NotLedByPreferred.applies_to(partition) {
-                        out.changes.push(BalancerChange::Elect(planned.clone()));
-                    }
-                    self.on_completed(now, settings, &planned);
-                    out.events.push(BalancerEvent::Completed(planned));
+            };
+
+            if !PartitionCondition::Reassigning.applies_to(partition) {
+                if PartitionCondition::NotLedByPreferred.applies_to(partition) {
+                    out.changes.push(BalancerChange::Elect(planned.clone()));
                 }
-                Some(partition) if !is_wanted(&planned) || self.is_blocked(image, partition) => {
-                    is_interrupted = true;
-                    out.changes.push(BalancerChange::Cancel(planned));
-                }
-                Some(_) => self.batch.push(planned),
+                self.on_completed(now, settings, &planned);
+                out.events.push(BalancerEvent::Completed(planned));
+            } else if !is_wanted(&planned) || self.is_blocked(image, partition) {
+                is_interrupted = true;
+                out.changes.push(BalancerChange::Cancel(planned));
+            } else {
+                self.batch.push(planned);
             }
         }
-        if self.slow_at.take_if(|at| now >= *at).is_some() {
+
+        if self.slow_at.is_some_and(|slow_at| now >= slow_at) {
+            self.slow_at = None;
             out.events
                 .extend(self.batch.iter().cloned().map(BalancerEvent::Slow));
         }
+
         if is_interrupted {
             let intervals = self.increase_backoff().max(QUIET_INTERVALS);
             self.drop_plan_and_wait(now, intervals);
@@ -427,18 +462,19 @@ impl AutoBalancer {
     /// up is on a dead broker or in a failed log directory. A broker that may only be restarting blocks nothing.
     fn is_blocked(&self, image: &MetadataImage, partition: &PartitionRegistration) -> bool {
         let offline = image.offline_replicas(partition);
-        let is_awaited = |node: &NodeId| {
-            let lowers_factor = partition.adding.len() < partition.removing.len();
-            partition.adding.contains(node) || (lowers_factor && !partition.removing.contains(node))
-        };
         let may_return =
             |node: &NodeId| matches!(self.brokers.get(node), Some(BrokerStatus::Offline { .. }));
         if partition.leader == NodeId::NONE {
             return !offline.iter().any(may_return);
         }
+
+        let lowers_factor = partition.adding.len() < partition.removing.len();
+        let must_catch_up = |node: &NodeId| {
+            partition.adding.contains(node) || (lowers_factor && !partition.removing.contains(node))
+        };
         offline
             .iter()
-            .any(|node| is_awaited(node) && !may_return(node))
+            .any(|node| must_catch_up(node) && !may_return(node))
     }
 
     /// Returns the strictest reason to pause, if there is one.
@@ -489,7 +525,7 @@ impl AutoBalancer {
 
     fn is_overdue(&self, node: NodeId, now: MonotonicTime, settings: &BalancerSettings) -> bool {
         let heard_at = self.heard_at.get(&node);
-        heard_at.is_some_and(|at| now >= settings.after(*at, OVERDUE_INTERVALS))
+        heard_at.is_some_and(|heard_at| now >= settings.after(*heard_at, OVERDUE_INTERVALS))
     }
 
     /// Returns whether a disk is full, and no move in progress frees disk space.
@@ -541,10 +577,8 @@ impl AutoBalancer {
             reports: &reports,
             default_segment_bytes: settings.default_segment_bytes,
         };
-        if self
-            .last_input
-            .as_ref()
-            .is_some_and(|last| last.is_close_to(&input, scope))
+        if let Some(last_input) = &self.last_input
+            && last_input.is_close_to(&input, scope)
         {
             return;
         }
@@ -587,8 +621,10 @@ impl AutoBalancer {
             return;
         };
         if now >= *expires_at {
-            return self.drop_plan_and_wait(now, 1);
+            self.drop_plan_and_wait(now, 1);
+            return;
         }
+
         let batch = schedule.next_batch(settings.max_concurrent_moves);
         if batch.is_empty() {
             if schedule.remaining() > 0 {
@@ -596,7 +632,8 @@ impl AutoBalancer {
                     .push(BalancerEvent::OutOfSpace(schedule.remaining()));
             }
             let intervals = self.increase_backoff();
-            return self.drop_plan_and_wait(now, intervals);
+            self.drop_plan_and_wait(now, intervals);
+            return;
         }
 
         for planned in batch {
@@ -618,6 +655,7 @@ impl AutoBalancer {
     fn drop_plan_and_wait(&mut self, now: MonotonicTime, intervals: i64) {
         self.plan = None;
         self.reports.clear();
-        (self.wait_started_at, self.wait_intervals) = (now, intervals);
+        self.wait_started_at = now;
+        self.wait_intervals = intervals;
     }
 }

@@ -19,6 +19,7 @@
 
 use crate::disk_health::DiskHealth;
 use crate::partition_change::PartitionChangeSpec;
+use crate::resource_types::TOPIC_RESOURCE_TYPE;
 use crate::unclean_recovery::RecoveryState;
 use crate::{Controller, ControllerResult, VersionedRecord};
 use metadata::{
@@ -31,6 +32,7 @@ use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use protocol::messages::broker_registration_change_record::BrokerRegistrationChangeRecord;
 use protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use protocol::messages::broker_registration_response::BrokerRegistrationResponse;
+use protocol::messages::partition_change_record::PartitionChangeRecord;
 use protocol::messages::register_broker_record::{
     BrokerEndpoint, BrokerFeature, RegisterBrokerRecord,
 };
@@ -48,6 +50,14 @@ const MAX_MISSED_HEARTBEATS: i64 = 4;
 /// capped at this value, which is Kafka's default interval.
 const HEARTBEAT_INTERVAL_MAX_MS: i64 = 2_000;
 
+// The values of `fenced` and `in_controlled_shutdown` in a `BrokerRegistrationChangeRecord`.
+const FENCE: i8 = 1;
+const UNFENCE: i8 = -1;
+const ENTER_CONTROLLED_SHUTDOWN: i8 = 1;
+
+/// The value of [`FSYNC_DURABILITY_TAG`] from a broker whose topics use `fsync` durability by default.
+const FSYNC_BY_DEFAULT: [u8; 1] = [1];
+
 /// Returns the response to a routine heartbeat: one from an unfenced broker that has nothing to report, so that no
 /// metadata changes. Returns `None` for any other heartbeat, which must be handled by [`Controller::heartbeat`].
 #[must_use]
@@ -56,28 +66,40 @@ pub fn no_op_heartbeat_response(
     request: &BrokerHeartbeatRequest,
 ) -> Option<BrokerHeartbeatResponse> {
     let broker = image.broker(NodeId(request.broker_id))?;
-    let cordoned = broker
-        .record
-        .cordoned_log_dirs
-        .as_deref()
-        .unwrap_or_default();
-    let has_cordons = image
+    if broker.epoch().0 != request.broker_epoch || broker.is_fenced() {
+        return None;
+    }
+
+    // A broker's epoch is the offset of its registration record.
+    let is_caught_up = request.current_metadata_offset >= request.broker_epoch;
+    let wants_inactive = request.want_fence || request.want_shut_down;
+    if !is_caught_up || wants_inactive {
+        return None;
+    }
+
+    let supports_cordons = image
         .metadata_version()
         .is_some_and(MetadataVersion::supports_cordoned_dirs);
-    let is_routine = broker.epoch().0 == request.broker_epoch
-        && request.current_metadata_offset >= request.broker_epoch
-        && !(broker.is_fenced() || request.want_fence || request.want_shut_down)
-        && request.offline_log_dirs.is_empty()
-        && (!has_cordons
-            || request
-                .cordoned_log_dirs
-                .as_deref()
-                .is_none_or(|dirs| dirs == cordoned));
-    is_routine.then(|| BrokerHeartbeatResponse {
+    let changes_cordons = supports_cordons && reports_new_cordons(broker, request);
+    if changes_cordons || !request.offline_log_dirs.is_empty() {
+        return None;
+    }
+
+    Some(BrokerHeartbeatResponse {
         is_caught_up: true,
         is_fenced: false,
         ..Default::default()
     })
+}
+
+/// Returns whether a heartbeat lists other cordoned log directories than the broker's registration does.
+fn reports_new_cordons(broker: &BrokerRegistration, request: &BrokerHeartbeatRequest) -> bool {
+    let Some(reported) = request.cordoned_log_dirs.as_deref() else {
+        return false;
+    };
+
+    let registered = broker.record.cordoned_log_dirs.as_deref();
+    reported != registered.unwrap_or_default()
 }
 
 impl Controller {
@@ -97,6 +119,41 @@ impl Controller {
         request: &BrokerRegistrationRequest<'_>,
         log_end: Offset,
     ) -> Result<ControllerResult<BrokerRegistrationResponse>, ApiError> {
+        self.check_cluster_id(request)?;
+
+        let node = NodeId(request.broker_id);
+        if let Some(registered) = self.image.broker(node)
+            && registered.record.incarnation_id == request.incarnation_id
+            && registered.record.log_dirs == request.log_dirs
+        {
+            // The same broker incarnation is registering again because the response to its earlier request was lost.
+            // Return its existing epoch.
+            let response = registration_response(registered.epoch().0);
+            return Ok(ControllerResult::response_only(response));
+        }
+
+        self.check_no_live_session(node, now)?;
+        self.check_features(request)?;
+        self.check_registration_delay(request, now)?;
+
+        let mut records = self.fence_old_incarnation(request);
+        if records.len() >= self.settings.partition_changes_per_batch {
+            return Ok(ControllerResult {
+                records,
+                response: BrokerRegistrationResponse::default(),
+            });
+        }
+
+        let version = self.metadata_version();
+        let broker_epoch = log_end.0 + records.len() as i64;
+        let record = registration_record(request, broker_epoch, version);
+        records.push((record.into(), version.register_broker_version()));
+
+        let response = registration_response(broker_epoch);
+        Ok(ControllerResult { records, response })
+    }
+
+    fn check_cluster_id(&self, request: &BrokerRegistrationRequest<'_>) -> Result<(), ApiError> {
         if request.cluster_id != self.settings.cluster_id {
             let reason = format!(
                 "cluster ID mismatch: expected {}, but the broker has {}",
@@ -104,37 +161,34 @@ impl Controller {
             );
             return Err(ApiError::new(ErrorCode::InconsistentClusterId, reason));
         }
-        let node = NodeId(request.broker_id);
-        match self.image.broker(node) {
-            Some(known)
-                if known.record.incarnation_id == request.incarnation_id
-                    && known.record.log_dirs == request.log_dirs =>
-            {
-                // The same broker incarnation is registering again because the response to its earlier request was
-                // lost. Return its existing epoch.
-                let response = BrokerRegistrationResponse {
-                    broker_epoch: known.epoch().0,
-                    ..Default::default()
-                };
-                return Ok(ControllerResult::response_only(response));
-            }
-            // Only the live session of an unfenced broker blocks a new registration. A fenced broker has shut down or
-            // is known to be gone.
-            Some(known)
-                if !known.is_fenced()
-                    && self.sessions.get(&node).is_some_and(|until| *until > now) =>
-            {
-                let reason =
-                    format!("broker {node} is already registered, and its session has not expired");
-                return Err(ApiError::new(
-                    ErrorCode::DuplicateBrokerRegistration,
-                    reason,
-                ));
-            }
-            _ => {}
-        }
-        self.check_features(request)?;
 
+        Ok(())
+    }
+
+    /// Rejects a registration while the previous incarnation is unfenced and has a live session. A fenced broker has
+    /// shut down or is known to be gone.
+    fn check_no_live_session(&self, node: NodeId, now: MonotonicTime) -> Result<(), ApiError> {
+        let has_live_session = self.sessions.get(&node).is_some_and(|until| *until > now);
+        if self.image.is_alive(node) && has_live_session {
+            let reason =
+                format!("broker {node} is already registered, and its session has not expired");
+            return Err(ApiError::new(
+                ErrorCode::DuplicateBrokerRegistration,
+                reason,
+            ));
+        }
+
+        Ok(())
+    }
+
+    /// Rejects a registration that the broker will retry, if its previous incarnation may have failed together with
+    /// other brokers.
+    fn check_registration_delay(
+        &self,
+        request: &BrokerRegistrationRequest<'_>,
+        now: MonotonicTime,
+    ) -> Result<(), ApiError> {
+        let node = NodeId(request.broker_id);
         let is_retried = request.unknown_tags.get(RETRIED_REGISTRATION_TAG).is_some();
         if is_retried && self.must_delay_registration(node, now) {
             let reason = format!(
@@ -146,24 +200,7 @@ impl Controller {
             ));
         }
 
-        let mut records = self.fence_old_incarnation(request);
-        if records.len() >= self.settings.partition_changes_per_batch {
-            return Ok(ControllerResult {
-                records,
-                response: BrokerRegistrationResponse::default(),
-            });
-        }
-        let version = self.metadata_version();
-        let broker_epoch = log_end.0 + records.len() as i64;
-        let record = registration_record(request, broker_epoch, version);
-        records.push((record.into(), version.register_broker_version()));
-        Ok(ControllerResult {
-            records,
-            response: BrokerRegistrationResponse {
-                broker_epoch,
-                ..Default::default()
-            },
-        })
+        Ok(())
     }
 
     /// Returns whether no other broker is registered.
@@ -185,47 +222,63 @@ impl Controller {
         if self.is_only_broker(node) {
             return Vec::new();
         }
+
         // If this broker ID has no previous registration, assume an unclean shutdown. The ID may still be listed as an
         // eligible leader replica, but the new broker's disk might not hold that replica's data.
-        let known = self.image.broker(node);
-        let is_unclean = known.is_none_or(|known| known.epoch().0 != request.previous_broker_epoch);
+        let is_unclean = match self.image.broker(node) {
+            Some(previous) => previous.epoch().0 != request.previous_broker_epoch,
+            None => true,
+        };
         let mut records = self.fence_broker(node);
-        let (topics, nodes) = (self.image.topics(), [node]);
+
         // Usually the broker was fenced long ago and has left all ISRs, so that no partition needs to be visited.
-        let may_be_eligible = is_unclean
-            && topics
-                .partitions_in(PartitionCondition::Unstable)
-                .next()
-                .is_some();
+        let topics = self.image.topics();
+        let mut unstable = topics.partitions_in(PartitionCondition::Unstable);
+        let may_be_eligible = is_unclean && unstable.next().is_some();
         if !may_be_eligible && !self.has_in_sync_replicas(node) {
             return records;
         }
+
+        let nodes = [node];
         let changes = topics
             .partitions_on(&nodes)
             .filter_map(|(topic, index, partition)| {
                 let may_have_lost_records =
                     is_unclean && !self.survives_crash(request, topic, partition);
-                let must_leave_elr = may_have_lost_records && partition.elr.contains(&node);
-                if !partition.isr.contains(&node) && !must_leave_elr {
-                    return None;
-                }
-
-                let spec = PartitionChangeSpec {
-                    offline: vec![node],
-                    unclean_shutdown_replicas: if may_have_lost_records {
-                        vec![node]
-                    } else {
-                        Vec::new()
-                    },
-                    elect: self.election_type_for(topic),
-                    ..PartitionChangeSpec::default()
-                };
-                let can_lead = |other: NodeId| other != node && self.can_lead(partition, other);
-                let (_, record) = self.build_partition_change(topic, partition, spec, can_lead)?;
+                let record =
+                    self.remove_old_replica(topic, partition, node, may_have_lost_records)?;
                 Some(self.partition_record((topic.id(), index), record))
             });
         records.extend(changes.take(self.settings.partition_changes_per_batch));
         records
+    }
+
+    /// Returns the change that removes the replica on `node` from the ISR, and also from the eligible leader replicas
+    /// if it may have lost records. Returns `None` if nothing changes.
+    fn remove_old_replica(
+        &self,
+        topic: &TopicImage,
+        partition: &PartitionRegistration,
+        node: NodeId,
+        may_have_lost_records: bool,
+    ) -> Option<PartitionChangeRecord> {
+        let must_leave_elr = may_have_lost_records && partition.elr.contains(&node);
+        if !partition.isr.contains(&node) && !must_leave_elr {
+            return None;
+        }
+
+        let mut spec = PartitionChangeSpec {
+            offline: vec![node],
+            elect: self.election_type_for(topic),
+            ..PartitionChangeSpec::default()
+        };
+        if may_have_lost_records {
+            spec.unclean_shutdown_replicas.push(node);
+        }
+
+        let can_lead = |other: NodeId| other != node && self.can_lead(partition, other);
+        let (_, record) = self.build_partition_change(topic, partition, spec, can_lead)?;
+        Some(record)
     }
 
     /// Returns whether the replica of a crashed broker still has all records that it acknowledged, unless it is
@@ -236,11 +289,8 @@ impl Controller {
         topic: &TopicImage,
         partition: &PartitionRegistration,
     ) -> bool {
-        if self
-            .disabled_checks
-            .skip_eligibility_after_crash
-            .is_active()
-        {
+        let negative_control = self.disabled_checks.skip_eligibility_after_crash;
+        if negative_control.is_active() {
             return false;
         }
 
@@ -260,13 +310,16 @@ impl Controller {
             && old_dirs.iter().all(|dir| request.log_dirs.contains(dir))
             && is_online_dir(partition.directory_of(previous.node()), &request.log_dirs);
 
-        let mut configs = self
-            .image
-            .configs(crate::elections::TOPIC_CONFIGS, topic.name());
-        let uses_fsync = match configs.find(|(name, _)| *name == "durability") {
-            _ if metadata::is_internal_topic(topic.name()) => true,
-            Some((_, durability)) => durability.trim() == "fsync",
-            None => default_durability == [1],
+        let uses_fsync = if metadata::is_internal_topic(topic.name()) {
+            true
+        } else {
+            match self
+                .image
+                .config(TOPIC_RESOURCE_TYPE, topic.name(), "durability")
+            {
+                Some(durability) => durability.trim() == "fsync",
+                None => default_durability == FSYNC_BY_DEFAULT,
+            }
         };
 
         has_same_disks && uses_fsync
@@ -275,29 +328,34 @@ impl Controller {
     /// Rejects a broker that does not support the cluster's finalized feature levels. The error lists all unsupported
     /// features.
     fn check_features(&self, request: &BrokerRegistrationRequest<'_>) -> Result<(), ApiError> {
-        let (mut beyond, mut lowered) = (Vec::new(), String::new());
+        let mut unsupported = Vec::new();
+        let mut downgrade_flags = String::new();
         for (name, level) in self.image.finalized_features() {
-            let range = request.features.iter().find(|feature| feature.name == name);
-            let (min, max) = range.map_or((0, 0), |range| {
-                (range.min_supported_version, range.max_supported_version)
-            });
+            let (min, max) = match request.features.iter().find(|feature| feature.name == name) {
+                Some(feature) => (feature.min_supported_version, feature.max_supported_version),
+                None => (0, 0),
+            };
+
             if !(min..=max).contains(&level) {
-                beyond.push(format!("{name} {level}"));
-                lowered.push_str(&format!(" --feature {name}={max}"));
+                unsupported.push(format!("{name} {level}"));
+                downgrade_flags.push_str(&format!(" --feature {name}={max}"));
             }
         }
-        if beyond.is_empty() {
+
+        if unsupported.is_empty() {
             return Ok(());
         }
+
         let reason = format!(
             "broker {} does not support the cluster's finalized feature levels: {}. Downgrade them using a broker \
-             that supports them: kafka-features.sh --bootstrap-server HOST:PORT downgrade{lowered}",
+             that supports them: kafka-features.sh --bootstrap-server HOST:PORT downgrade{downgrade_flags}",
             request.broker_id,
-            beyond.join(", ")
+            unsupported.join(", ")
         );
         Err(ApiError::new(ErrorCode::UnsupportedVersion, reason))
     }
 
+    /// Checks that a broker is registered with `epoch`.
     pub(crate) fn check_broker(&self, node: NodeId, epoch: BrokerEpoch) -> Result<(), ApiError> {
         match self.image.broker(node) {
             Some(broker) if broker.epoch() == epoch => Ok(()),
@@ -333,34 +391,41 @@ impl Controller {
         now: MonotonicTime,
         request: &BrokerHeartbeatRequest,
     ) -> Result<ControllerResult<BrokerHeartbeatResponse>, ApiError> {
-        let (node, epoch) = (NodeId(request.broker_id), BrokerEpoch(request.broker_epoch));
+        let node = NodeId(request.broker_id);
+        let epoch = BrokerEpoch(request.broker_epoch);
         self.check_broker(node, epoch)?;
+
         self.renew_session(node, now);
         self.metadata_offsets
             .insert(node, request.current_metadata_offset);
-        let was_fenced = self
-            .image
-            .broker(node)
-            .is_some_and(BrokerRegistration::is_fenced);
+
         // A broker's epoch is the offset of its registration record, so this checks whether the broker has replayed its
         // own registration.
         let is_caught_up = request.current_metadata_offset >= epoch.0;
-        let hands_over = request.want_shut_down && !was_fenced && !self.is_shutdown_complete(node);
+        let was_fenced = !self.image.is_alive(node);
+        let is_handing_over =
+            request.want_shut_down && !was_fenced && !self.is_shutdown_complete(node);
         let wants_inactive = request.want_fence || request.want_shut_down;
-        let is_fenced = !hands_over && (wants_inactive || (was_fenced && !is_caught_up));
-        let records = match (hands_over, is_fenced) {
-            (true, _) => self.start_controlled_shutdown(node, epoch),
-            (_, true) => self.fence_broker(node),
-            (_, false) => self.unfence_and_update_dirs(node, epoch, was_fenced, request),
+        let is_starting = was_fenced && !is_caught_up;
+        let is_fenced = !is_handing_over && (wants_inactive || is_starting);
+
+        let records = if is_handing_over {
+            self.start_controlled_shutdown(node, epoch)
+        } else if is_fenced {
+            self.fence_broker(node)
+        } else {
+            self.unfence_and_update_dirs(request)
         };
+
         // A replica may have been assigned to a log directory that was already offline.
         if !is_fenced {
             self.start_sweep_if_needed();
         }
+
         let response = BrokerHeartbeatResponse {
             is_caught_up,
             is_fenced,
-            should_shut_down: request.want_shut_down && !hands_over,
+            should_shut_down: request.want_shut_down && !is_handing_over,
             ..BrokerHeartbeatResponse::default()
         };
         Ok(ControllerResult { records, response })
@@ -369,20 +434,22 @@ impl Controller {
     /// Extends a broker's session for a heartbeat that arrived at time `received`. Does not change any metadata.
     pub fn extend_session(&mut self, received: MonotonicTime, request: &BrokerHeartbeatRequest) {
         let node = NodeId(request.broker_id);
-        if self
-            .check_broker(node, BrokerEpoch(request.broker_epoch))
-            .is_ok()
-        {
-            let before = self.sessions.get(&node).copied().unwrap_or(received);
-            self.renew_session(node, received);
-            // Keep the later of the two deadlines. A heartbeat that arrived before this controller became active must
-            // not shorten the session.
-            self.sessions
-                .entry(node)
-                .and_modify(|until| *until = before.max(*until));
-            self.metadata_offsets
-                .insert(node, request.current_metadata_offset);
+        let epoch = BrokerEpoch(request.broker_epoch);
+        if self.check_broker(node, epoch).is_err() {
+            return;
         }
+
+        let previous_deadline = self.sessions.get(&node).copied().unwrap_or(received);
+        self.renew_session(node, received);
+
+        // Keep the later of the two deadlines. A heartbeat that arrived before this controller became active must
+        // not shorten the session.
+        if let Some(deadline) = self.sessions.get_mut(&node) {
+            *deadline = previous_deadline.max(*deadline);
+        }
+
+        self.metadata_offsets
+            .insert(node, request.current_metadata_offset);
     }
 
     /// Renews a broker's session. The session length depends on the broker's heartbeat interval, which is estimated as
@@ -390,14 +457,12 @@ impl Controller {
     fn renew_session(&mut self, node: NodeId, now: MonotonicTime) {
         let [earlier, last] = self.heartbeat_times.get(&node).copied().unwrap_or([now; 2]);
         self.heartbeat_times.insert(node, [last, now]);
+
         let interval = now.since(last).min(last.since(earlier));
-        let interval_ms = i64::try_from(interval.as_millis())
-            .unwrap_or(i64::MAX)
-            .min(HEARTBEAT_INTERVAL_MAX_MS);
-        let session_ms = self
-            .settings
-            .session_timeout_ms
-            .max(MAX_MISSED_HEARTBEATS * interval_ms);
+        let interval_ms = i64::try_from(interval.as_millis()).unwrap_or(i64::MAX);
+        let min_session_ms = MAX_MISSED_HEARTBEATS * interval_ms.min(HEARTBEAT_INTERVAL_MAX_MS);
+
+        let session_ms = self.settings.session_timeout_ms.max(min_session_ms);
         self.sessions.insert(node, now.plus_millis(session_ms));
     }
 
@@ -412,114 +477,91 @@ impl Controller {
         if others.peek().is_none() {
             return true;
         }
-        let is_leaving = self
-            .image
-            .broker(node)
-            .is_some_and(BrokerRegistration::is_shutting_down);
+
+        if !self.is_shutting_down(node) || self.has_in_sync_replicas(node) {
+            return false;
+        }
+
         // There is no offset if the broker had no partitions, or if a previous controller has moved all of them.
-        let shutdown_offset = self
-            .shutdown_offsets
-            .get(&node)
-            .copied()
-            .unwrap_or(Offset::ZERO);
-        let has_read = |other: &BrokerRegistration| {
-            self.metadata_offsets
-                .get(&other.node())
-                .is_some_and(|offset| *offset >= shutdown_offset.0)
-        };
-        is_leaving && !self.has_in_sync_replicas(node) && others.all(has_read)
+        let shutdown_offset = self.shutdown_offsets.get(&node).unwrap_or(&Offset::ZERO);
+        others.all(|other| match self.metadata_offsets.get(&other.node()) {
+            Some(replayed_offset) => *replayed_offset >= shutdown_offset.0,
+            None => false,
+        })
+    }
+
+    /// Returns whether a broker is registered and in controlled shutdown.
+    pub(crate) fn is_shutting_down(&self, node: NodeId) -> bool {
+        self.image
+            .broker(node)
+            .is_some_and(BrokerRegistration::is_shutting_down)
     }
 
     /// Returns the record that starts a broker's controlled shutdown, unless it has already started.
     fn start_controlled_shutdown(&self, node: NodeId, epoch: BrokerEpoch) -> Vec<VersionedRecord> {
-        if self
-            .image
-            .broker(node)
-            .is_none_or(BrokerRegistration::is_shutting_down)
-        {
+        let broker = self.image.broker(node);
+        if broker.is_none_or(BrokerRegistration::is_shutting_down) {
             return Vec::new();
         }
+
         let record = BrokerRegistrationChangeRecord {
-            broker_id: node.0,
-            broker_epoch: epoch.0,
-            in_controlled_shutdown: 1,
-            ..BrokerRegistrationChangeRecord::default()
+            in_controlled_shutdown: ENTER_CONTROLLED_SHUTDOWN,
+            ..empty_registration_change(node, epoch)
         };
-        vec![(
-            record.into(),
-            self.metadata_version().registration_change_version(),
-        )]
+        vec![self.registration_change_record(record)]
     }
 
     /// Returns the records that unfence a broker and update its offline and cordoned log directories.
     fn unfence_and_update_dirs(
         &mut self,
-        node: NodeId,
-        epoch: BrokerEpoch,
-        was_fenced: bool,
         request: &BrokerHeartbeatRequest,
     ) -> Vec<VersionedRecord> {
-        let offline = &request.offline_log_dirs;
-        let mut records = Vec::new();
+        let node = NodeId(request.broker_id);
         let Some(broker) = self.image.broker(node) else {
-            return records;
+            return Vec::new();
         };
-        if was_fenced {
-            records.push(self.fencing_record(node, epoch, -1));
+        let epoch = broker.epoch();
+        let version = self.metadata_version();
+
+        let mut records = Vec::new();
+        if broker.is_fenced() {
+            records.push(self.fencing_record(node, epoch, UNFENCE));
         }
-        let (lost, online): (Vec<Uuid>, Vec<Uuid>) = broker
-            .record
-            .log_dirs
-            .iter()
-            .partition(|id| offline.contains(id));
-        if !lost.is_empty() && online.is_empty() {
+
+        let mut online_dirs = broker.record.log_dirs.clone();
+        online_dirs.retain(|id| !request.offline_log_dirs.contains(id));
+        let has_lost_dirs = online_dirs.len() < broker.record.log_dirs.len();
+        if has_lost_dirs && online_dirs.is_empty() {
             self.brokers_without_dirs.insert(node);
-        } else if !lost.is_empty() && self.metadata_version().has_directories() {
+        } else if has_lost_dirs && version.has_directories() {
             let record = BrokerRegistrationChangeRecord {
-                broker_id: node.0,
-                broker_epoch: epoch.0,
-                log_dirs: online,
-                ..BrokerRegistrationChangeRecord::default()
+                log_dirs: online_dirs,
+                ..empty_registration_change(node, epoch)
             };
-            records.push((
-                record.into(),
-                self.metadata_version().registration_change_version(),
-            ));
+            records.push(self.registration_change_record(record));
         }
+
         // KIP-1066: no new replica is placed in a cordoned log directory.
-        let known = broker
-            .record
-            .cordoned_log_dirs
-            .as_deref()
-            .unwrap_or_default();
-        if let Some(cordoned) = request
-            .cordoned_log_dirs
-            .as_ref()
-            .filter(|cordoned| cordoned[..] != *known)
-            && self.metadata_version().supports_cordoned_dirs()
-        {
+        if reports_new_cordons(broker, request) && version.supports_cordoned_dirs() {
             let record = BrokerRegistrationChangeRecord {
-                broker_id: node.0,
-                broker_epoch: epoch.0,
-                cordoned_log_dirs: Some(cordoned.clone()),
-                ..BrokerRegistrationChangeRecord::default()
+                cordoned_log_dirs: request.cordoned_log_dirs.clone(),
+                ..empty_registration_change(node, epoch)
             };
-            records.push((
-                record.into(),
-                self.metadata_version().registration_change_version(),
-            ));
+            records.push(self.registration_change_record(record));
         }
+
         records
     }
 
     /// Returns the record that fences a broker, unless it is fenced already.
     #[must_use]
     pub fn fence_broker(&self, node: NodeId) -> Vec<VersionedRecord> {
-        let serving = self.image.broker(node).filter(|broker| !broker.is_fenced());
-        serving
-            .map(|broker| self.fencing_record(node, broker.epoch(), 1))
-            .into_iter()
-            .collect()
+        match self.image.broker(node) {
+            Some(broker) if !broker.is_fenced() => {
+                vec![self.fencing_record(node, broker.epoch(), FENCE)]
+            }
+            _ => Vec::new(),
+        }
     }
 
     /// Starts the broker sessions when this controller becomes active. No heartbeats have arrived yet, so each broker
@@ -535,24 +577,27 @@ impl Controller {
         local_node: NodeId,
         predecessor: Option<(NodeId, MonotonicTime)>,
     ) {
-        let started_at = |node| {
-            predecessor
-                .filter(|(last, _)| *last == node)
-                .map_or(now, |(_, last_contact)| last_contact)
-        };
-        let until = |node| started_at(node).plus_millis(self.settings.session_timeout_ms);
-        let serving = self
-            .image
-            .brokers()
-            .filter(|broker| !broker.is_fenced() && broker.node() != local_node);
-        self.sessions = serving
-            .map(|broker| (broker.node(), until(broker.node())))
-            .collect();
+        self.sessions.clear();
+        for broker in self.image.brokers() {
+            let node = broker.node();
+            if broker.is_fenced() || node == local_node {
+                continue;
+            }
+
+            let started_at = match predecessor {
+                Some((predecessor_node, last_contact)) if predecessor_node == node => last_contact,
+                _ => now,
+            };
+            let deadline = started_at.plus_millis(self.settings.session_timeout_ms);
+            self.sessions.insert(node, deadline);
+        }
+
         self.heartbeat_times.clear();
         self.metadata_offsets.clear();
         self.shutdown_offsets.clear();
         self.brokers_without_dirs.clear();
         self.disk_health = DiskHealth::default();
+
         self.start_sweep();
         self.recovery = RecoveryState::new(now);
         self.recovery.is_cold_start = predecessor.is_none();
@@ -579,6 +624,7 @@ impl Controller {
             let reason = format!("Broker ID {node} is not currently registered");
             return Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, reason));
         };
+
         let record = UnregisterBrokerRecord {
             broker_id: node.0,
             broker_epoch: broker.epoch().0,
@@ -591,16 +637,19 @@ impl Controller {
     }
 
     fn fencing_record(&self, node: NodeId, epoch: BrokerEpoch, fenced: i8) -> VersionedRecord {
-        let record = BrokerRegistrationChangeRecord {
-            broker_id: node.0,
-            broker_epoch: epoch.0,
+        self.registration_change_record(BrokerRegistrationChangeRecord {
             fenced,
-            ..BrokerRegistrationChangeRecord::default()
-        };
-        (
-            record.into(),
-            self.metadata_version().registration_change_version(),
-        )
+            ..empty_registration_change(node, epoch)
+        })
+    }
+
+    /// Pairs a change with the record version that the `metadata.version` requires.
+    fn registration_change_record(
+        &self,
+        change: BrokerRegistrationChangeRecord,
+    ) -> VersionedRecord {
+        let version = self.metadata_version().registration_change_version();
+        (change.into(), version)
     }
 
     /// Returns whether a replica could lead its partition if it is in sync: its broker is active and its log directory
@@ -609,56 +658,71 @@ impl Controller {
         self.can_lead_from(node, partition.directory_of(node))
     }
 
+    /// Returns whether a broker is active and its log directory `directory` is online.
     pub(crate) fn can_lead_from(&self, node: NodeId, directory: Uuid) -> bool {
-        self.image.broker(node).is_some_and(|broker| {
-            let is_serving = !broker.is_fenced()
-                && !broker.is_shutting_down()
-                && !self.brokers_without_dirs.contains(&node);
-            is_serving && is_online_dir(directory, &broker.record.log_dirs)
-        })
+        let Some(broker) = self.image.broker(node) else {
+            return false;
+        };
+
+        let is_serving = !broker.is_fenced()
+            && !broker.is_shutting_down()
+            && !self.brokers_without_dirs.contains(&node);
+        is_serving && is_online_dir(directory, &broker.record.log_dirs)
     }
 }
 
+/// Returns a registration change that names a broker and changes nothing.
+fn empty_registration_change(node: NodeId, epoch: BrokerEpoch) -> BrokerRegistrationChangeRecord {
+    BrokerRegistrationChangeRecord {
+        broker_id: node.0,
+        broker_epoch: epoch.0,
+        ..BrokerRegistrationChangeRecord::default()
+    }
+}
+
+fn registration_response(broker_epoch: i64) -> BrokerRegistrationResponse {
+    BrokerRegistrationResponse {
+        broker_epoch,
+        ..Default::default()
+    }
+}
+
+/// Builds the record that registers a broker, which starts out fenced.
 fn registration_record(
     request: &BrokerRegistrationRequest<'_>,
     broker_epoch: i64,
     version: MetadataVersion,
 ) -> RegisterBrokerRecord<'static> {
+    let end_points = request.listeners.iter().map(|listener| BrokerEndpoint {
+        name: Cow::Owned(listener.name.to_string()),
+        host: Cow::Owned(listener.host.to_string()),
+        port: listener.port,
+        security_protocol: listener.security_protocol,
+        ..BrokerEndpoint::default()
+    });
+    let features = request.features.iter().map(|feature| BrokerFeature {
+        name: Cow::Owned(feature.name.to_string()),
+        min_supported_version: feature.min_supported_version,
+        max_supported_version: feature.max_supported_version,
+        ..BrokerFeature::default()
+    });
+
+    let rack = request.rack.as_deref().map(str::to_owned);
+    let log_dirs = if version.has_directories() {
+        request.log_dirs.clone()
+    } else {
+        Vec::new()
+    };
+
     RegisterBrokerRecord {
         broker_id: request.broker_id,
         incarnation_id: request.incarnation_id,
         broker_epoch,
-        end_points: request
-            .listeners
-            .iter()
-            .map(|listener| BrokerEndpoint {
-                name: Cow::Owned(listener.name.to_string()),
-                host: Cow::Owned(listener.host.to_string()),
-                port: listener.port,
-                security_protocol: listener.security_protocol,
-                ..BrokerEndpoint::default()
-            })
-            .collect(),
-        features: request
-            .features
-            .iter()
-            .map(|feature| BrokerFeature {
-                name: Cow::Owned(feature.name.to_string()),
-                min_supported_version: feature.min_supported_version,
-                max_supported_version: feature.max_supported_version,
-                ..BrokerFeature::default()
-            })
-            .collect(),
-        rack: request
-            .rack
-            .as_ref()
-            .map(|rack| Cow::Owned(rack.to_string())),
+        end_points: end_points.collect(),
+        features: features.collect(),
+        rack: rack.map(Cow::Owned),
         fenced: true,
-        log_dirs: if version.has_directories() {
-            request.log_dirs.clone()
-        } else {
-            Vec::new()
-        },
+        log_dirs,
         ..RegisterBrokerRecord::default()
     }
 }

@@ -1,9 +1,11 @@
 //! Alters client quotas (KIP-546), with the same validation as Kafka's controller.
 
-use crate::{Controller, ControllerResult};
+use crate::{Controller, ControllerResult, VersionedRecord};
 use metadata::QuotaEntity;
-use protocol::messages::alter_client_quotas_request::{self as asked, AlterClientQuotasRequest};
-use protocol::messages::alter_client_quotas_response::{self as told, AlterClientQuotasResponse};
+use protocol::messages::alter_client_quotas_request::{self as request, AlterClientQuotasRequest};
+use protocol::messages::alter_client_quotas_response::{
+    self as response, AlterClientQuotasResponse,
+};
 use protocol::messages::client_quota_record::{ClientQuotaRecord, EntityData};
 use quota::{EntityKind, QuotaType};
 use std::borrow::Cow;
@@ -22,69 +24,72 @@ impl Controller {
         request: &AlterClientQuotasRequest<'_>,
     ) -> ControllerResult<AlterClientQuotasResponse<'static>> {
         let mut records = Vec::new();
-        let entries = request.entries.iter().map(|entry| {
-            let error = match self.quota_records(entry) {
-                Ok(changed) => {
-                    records.extend(changed.into_iter().filter(|_| !request.validate_only));
-                    None
-                }
-                Err(error) => Some(error),
-            };
-            told::EntryData {
-                error_code: error.as_ref().map_or(0, |error| error.code.code()),
-                error_message: error.map(|error| error.message),
+        let mut response = AlterClientQuotasResponse::default();
+
+        for entry in &request.entries {
+            let mut result = response::EntryData {
+                error_message: None,
                 entity: sort_entity(entry.entity.iter().map(to_response_entity).collect()),
-                ..told::EntryData::default()
+                ..response::EntryData::default()
+            };
+
+            match self.quota_records(entry) {
+                Ok(_) if request.validate_only => {}
+                Ok(changes) => records.extend(changes),
+                Err(error) => {
+                    result.error_code = error.code.code();
+                    result.error_message = Some(error.message);
+                }
             }
-        });
-        let entries = entries.collect();
-        let records = records
-            .into_iter()
-            .map(|record: ClientQuotaRecord<'static>| (record.into(), 0))
-            .collect();
-        ControllerResult {
-            records,
-            response: AlterClientQuotasResponse {
-                entries,
-                ..AlterClientQuotasResponse::default()
-            },
+            response.entries.push(result);
         }
+
+        ControllerResult { records, response }
     }
 
+    /// Validates the operations on one entity, and returns a record for each that changes a quota.
     fn quota_records(
         &self,
-        entry: &asked::EntryData<'_>,
-    ) -> Result<Vec<ClientQuotaRecord<'static>>, ApiError> {
+        entry: &request::EntryData<'_>,
+    ) -> Result<Vec<VersionedRecord>, ApiError> {
         let entity = parse_quota_entity(&entry.entity)?;
         let mut key: QuotaEntity = entity
             .iter()
             .map(|(kind, name)| (kind.name().to_owned(), name.clone()))
             .collect();
         key.sort();
-        let known: BTreeMap<&str, f64> = self.image.entity_quotas(&key).collect();
-        let mut changed = Vec::new();
+        let current: BTreeMap<&str, f64> = self.image.entity_quotas(&key).collect();
+
+        let mut records = Vec::new();
         for change in &entry.ops {
-            let now = known.get(&*change.key).copied();
-            if !change.remove {
+            let new_value = if change.remove {
+                None
+            } else {
                 check_value(&entity, &change.key, change.value)?;
-            }
-            if now == (!change.remove).then_some(change.value) {
+                Some(change.value)
+            };
+            if current.get(&*change.key).copied() == new_value {
                 continue;
             }
-            changed.push(ClientQuotaRecord {
+
+            let record = ClientQuotaRecord {
                 entity: key.iter().map(to_record_entity).collect(),
                 key: Cow::Owned(change.key.to_string()),
-                value: if change.remove { 0.0 } else { change.value },
+                value: new_value.unwrap_or(0.0),
                 remove: change.remove,
                 ..ClientQuotaRecord::default()
-            });
+            };
+            records.push((record.into(), 0));
         }
-        Ok(changed)
+
+        Ok(records)
     }
 }
 
 /// Sorts an entity's components in the order that Kafka returns them.
-fn sort_entity(mut entity: Vec<told::EntityData<'static>>) -> Vec<told::EntityData<'static>> {
+fn sort_entity(
+    mut entity: Vec<response::EntityData<'static>>,
+) -> Vec<response::EntityData<'static>> {
     entity.sort_by_key(|part| {
         ["client-id", "user", "ip"]
             .iter()
@@ -93,14 +98,14 @@ fn sort_entity(mut entity: Vec<told::EntityData<'static>>) -> Vec<told::EntityDa
     entity
 }
 
-fn to_response_entity(part: &asked::EntityData<'_>) -> told::EntityData<'static> {
-    told::EntityData {
+fn to_response_entity(part: &request::EntityData<'_>) -> response::EntityData<'static> {
+    response::EntityData {
         entity_type: Cow::Owned(part.entity_type.to_string()),
         entity_name: part
             .entity_name
             .as_deref()
             .map(|name| Cow::Owned(name.to_owned())),
-        ..told::EntityData::default()
+        ..response::EntityData::default()
     }
 }
 
@@ -116,7 +121,8 @@ fn invalid_request<T>(reason: impl Into<Cow<'static, str>>) -> Result<T, ApiErro
     Err(ApiError::new(ErrorCode::InvalidRequest, reason))
 }
 
-fn parse_quota_entity(parts: &[asked::EntityData<'_>]) -> Result<quota::Entity, ApiError> {
+/// Parses and validates a quota entity: a user, a client ID, both, or an IP address.
+fn parse_quota_entity(parts: &[request::EntityData<'_>]) -> Result<quota::Entity, ApiError> {
     let mut entity = quota::Entity::new();
     for part in parts {
         let Some(kind) = EntityKind::from_name(&part.entity_type) else {
@@ -128,42 +134,57 @@ fn parse_quota_entity(parts: &[asked::EntityData<'_>]) -> Result<quota::Entity, 
         if part.entity_name.as_deref() == Some("") {
             return invalid_request(format!("Empty {} not supported", kind.name()));
         }
+
         entity.insert(kind, part.entity_name.as_deref().map(str::to_owned));
     }
-    match entity.get(&EntityKind::Ip) {
-        None if entity.is_empty() => invalid_request("Invalid empty client quota entity"),
-        Some(_) if entity.len() > 1 => invalid_request(
-            "Invalid quota entity combination, IP entity should not be combined with User or ClientId",
-        ),
-        // Reject host names. Kafka accepts any host name that resolves, but then compares it with client IP addresses,
-        // so such a quota never applies.
-        Some(Some(ip)) if ip.parse::<IpAddr>().is_err() => {
-            invalid_request(format!("{ip} is not a valid IP address."))
-        }
-        _ => Ok(entity),
+
+    if entity.is_empty() {
+        return invalid_request("Invalid empty client quota entity");
     }
+    if entity.contains_key(&EntityKind::Ip) && entity.len() > 1 {
+        return invalid_request(
+            "Invalid quota entity combination, IP entity should not be combined with User or ClientId",
+        );
+    }
+
+    // Reject host names. Kafka accepts any host name that resolves, but then compares it with client IP addresses, so
+    // such a quota never applies.
+    if let Some(Some(ip)) = entity.get(&EntityKind::Ip)
+        && ip.parse::<IpAddr>().is_err()
+    {
+        return invalid_request(format!("{ip} is not a valid IP address."));
+    }
+
+    Ok(entity)
 }
 
+/// Checks that the quota `key` applies to `entity`, and that `value` is in its range.
 fn check_value(entity: &quota::Entity, key: &str, value: f64) -> Result<(), ApiError> {
-    let is_of_ip = entity.contains_key(&EntityKind::Ip);
-    let quota = QuotaType::from_name(key)
-        .filter(|quota| (*quota == QuotaType::ConnectionCreationRate) == is_of_ip);
-    let Some(quota) = quota else {
-        return invalid_request(format!("Invalid configuration key {key}"));
+    let is_ip_entity = entity.contains_key(&EntityKind::Ip);
+    let quota = match QuotaType::from_name(key) {
+        Some(quota @ QuotaType::ConnectionCreationRate) if is_ip_entity => quota,
+        Some(quota) if quota != QuotaType::ConnectionCreationRate && !is_ip_entity => quota,
+        _ => return invalid_request(format!("Invalid configuration key {key}")),
     };
+
     if value.is_nan() || value <= 0.0 {
         return invalid_request(format!("Quota {key} must be greater than 0"));
     }
-    let (max, kind) = if is_of_ip {
+    if !quota.is_integer() {
+        return Ok(());
+    }
+
+    let (max, kind) = if is_ip_entity {
         (f64::from(i32::MAX), "an INT")
     } else {
         (i64::MAX as f64, "a LONG")
     };
-    if quota.is_integer() && value > max {
+    if value > max {
         return invalid_request(format!("Proposed value for {key} is too large for {kind}."));
     }
-    if quota.is_integer() && (value - value.round()).abs() > INTEGER_QUOTA_TOLERANCE {
+    if (value - value.round()).abs() > INTEGER_QUOTA_TOLERANCE {
         return invalid_request(format!("{key} cannot be a fractional value."));
     }
+
     Ok(())
 }

@@ -23,6 +23,7 @@ impl Controller {
     ) -> ControllerResult<ControllerRegistrationResponse<'static>> {
         self.controllers
             .insert(NodeId(request.controller_id), registration_record(request));
+
         let records = self.missing_registration_records(self.metadata_version());
         ControllerResult {
             records,
@@ -41,13 +42,15 @@ impl Controller {
     ) -> Result<ControllerResult<UnregisterControllerResponse<'static>>, ApiError> {
         let node = NodeId(request.controller_id);
         if !self.metadata_version().can_unregister_controllers() {
-            let reason = "unregistering a controller requires metadata.version 4.4-IV2 or later: upgrade it first";
+            let reason = "unregistering a controller requires metadata.version 4.4-IV2 or later: \
+                          upgrade it first";
             return Err(ApiError::new(ErrorCode::UnsupportedVersion, reason));
         }
         if self.image.controller(node).is_none() {
             let reason = format!("Controller ID {node} is not currently registered");
             return Err(ApiError::new(ErrorCode::ControllerIdNotRegistered, reason));
         }
+
         self.controllers.remove(&node);
         let record = UnregisterControllerRecord {
             controller_id: node.0,
@@ -65,15 +68,17 @@ impl Controller {
         &self,
         version: MetadataVersion,
     ) -> Vec<VersionedRecord> {
-        let registered = self
-            .controllers
-            .iter()
-            .filter(|_| version.has_controller_registration());
-        let missing =
-            registered.filter(|(node, record)| self.image.controller(**node) != Some(record));
-        missing
-            .map(|(_, record)| (record.clone().into(), 0))
-            .collect()
+        if !version.has_controller_registration() {
+            return Vec::new();
+        }
+
+        let mut records = Vec::new();
+        for (node, registration) in &self.controllers {
+            if self.image.controller(*node) != Some(registration) {
+                records.push((registration.clone().into(), 0));
+            }
+        }
+        records
     }
 }
 
@@ -93,6 +98,7 @@ fn registration_record(
         max_supported_version: feature.max_supported_version,
         ..ControllerFeature::default()
     });
+
     RegisterControllerRecord {
         controller_id: request.controller_id,
         incarnation_id: request.incarnation_id,

@@ -4,6 +4,7 @@
 //! the ACLs of the recorded user. Without that check, a user could make a broker copy the records of any topic into any
 //! dead-letter topic.
 
+use crate::resource_types::GROUP_RESOURCE_TYPE;
 use crate::{Controller, ControllerRequestContext};
 use config::DLQ_AUTHOR_CONFIG;
 use metadata::MetadataImage;
@@ -14,7 +15,6 @@ use std::net::IpAddr;
 pub const DLQ_TOPIC_CONFIG: &str = "errors.deadletterqueue.topic.name";
 /// The prefix of the group configs for dead letters.
 pub(crate) const DLQ_CONFIG_PREFIX: &str = "errors.deadletterqueue.";
-const GROUP_RESOURCE_TYPE: i8 = 32;
 
 /// The user who last changed the dead-letter configs of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,9 +30,7 @@ impl DeadLetterAuthor {
     /// cluster without an authorizer, or by Apache Kafka.
     #[must_use]
     pub fn for_group(image: &MetadataImage, group: &str) -> Option<DeadLetterAuthor> {
-        let (_, stored) = image
-            .configs(GROUP_RESOURCE_TYPE, group)
-            .find(|(key, _)| *key == DLQ_AUTHOR_CONFIG)?;
+        let stored = image.config(GROUP_RESOURCE_TYPE, group, DLQ_AUTHOR_CONFIG)?;
         let (principal, host) = stored.rsplit_once('@')?;
         Some(DeadLetterAuthor {
             principal: principal.to_owned(),
@@ -56,17 +54,17 @@ impl Controller {
         configs: &mut BTreeMap<String, String>,
         author: Option<&DeadLetterAuthor>,
     ) {
-        let has_authorizer = self
-            .settings
-            .node_configs
-            .get("authorizer.class.name")
-            .is_some_and(|set| !set.is_empty());
-        match author.filter(|_| has_authorizer && configs.contains_key(DLQ_TOPIC_CONFIG)) {
-            Some(author) => configs.insert(
-                DLQ_AUTHOR_CONFIG.to_owned(),
-                format!("{}@{}", author.principal, author.host),
-            ),
-            None => configs.remove(DLQ_AUTHOR_CONFIG),
-        };
+        let authorizer = self.settings.node_configs.get("authorizer.class.name");
+        let has_authorizer = authorizer.is_some_and(|class| !class.is_empty());
+
+        if let Some(author) = author
+            && has_authorizer
+            && configs.contains_key(DLQ_TOPIC_CONFIG)
+        {
+            let stored = format!("{}@{}", author.principal, author.host);
+            configs.insert(DLQ_AUTHOR_CONFIG.to_owned(), stored);
+        } else {
+            configs.remove(DLQ_AUTHOR_CONFIG);
+        }
     }
 }

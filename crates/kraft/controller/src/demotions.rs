@@ -97,27 +97,23 @@ impl Controller {
         }
 
         // The other members may have failed, and this replica would then be the only one that can serve.
-        if partition
-            .isr
-            .iter()
-            .any(|other| *other != node && self.is_silent(*other, now))
-        {
+        let is_other_silent = |other: &NodeId| *other != node && self.is_silent(*other, now);
+        if partition.isr.iter().any(is_other_silent) {
             return None;
         }
 
+        let must_leave_isr =
+            self.image
+                .is_excluded_from_isr(topic, partition, &partition.isr, node);
         let mut spec = PartitionChangeSpec::default();
-        if self
-            .image
-            .is_excluded_from_isr(topic, partition, &partition.isr, node)
-        {
+        if must_leave_isr {
             spec.offline.push(node);
         } else if partition.leader != node {
             return None;
         }
 
         // Every partition change elects a better leader, if the ISR has one.
-        let can_lead = |other: NodeId| self.can_lead(partition, other);
-        let (_, record) = self.build_partition_change(topic, partition, spec, can_lead)?;
+        let (_, record) = self.change_partition(topic, partition, spec)?;
         Some(record)
     }
 }

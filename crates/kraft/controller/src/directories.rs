@@ -4,10 +4,11 @@ use crate::load_report::LoadReport;
 use crate::log_report::LogReport;
 use crate::partition_change::PartitionChangeSpec;
 use crate::{Controller, ControllerResult, VersionedRecord};
+use metadata::{PartitionRegistration, TopicImage};
 use protocol::custom_tagged_fields::{EXTENDED_LOG_REPORTS_TAG, LOAD_REPORT_TAG, LOG_REPORTS_TAG};
-use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
+use protocol::messages::assign_replicas_to_dirs_request::{AssignReplicasToDirsRequest, TopicData};
 use protocol::messages::assign_replicas_to_dirs_response::{
-    self as answer, AssignReplicasToDirsResponse,
+    self as response, AssignReplicasToDirsResponse,
 };
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use protocol::metadata_record::MetadataRecord;
@@ -28,10 +29,12 @@ pub fn assign_replica_dirs(
         let MetadataRecord::Partition(partition) = record else {
             continue;
         };
+
         // Mirroring restates existing partitions, whose logs already have a directory.
         if partition.partition_epoch > 0 {
             continue;
         }
+
         // Before `metadata.version` 3.7-IV2 the directory list is empty.
         for (replica, directory) in partition.replicas.iter().zip(&mut partition.directories) {
             if *replica == node.0 && directory.is_open_dir() {
@@ -54,84 +57,87 @@ impl Controller {
         request: &AssignReplicasToDirsRequest,
     ) -> Result<ControllerResult<AssignReplicasToDirsResponse>, ApiError> {
         let node = NodeId(request.broker_id);
-        self.check_broker(node, BrokerEpoch(request.broker_epoch))?;
-        if let Some(bytes) = request
-            .unknown_tags
-            .get(LOG_REPORTS_TAG)
-            .filter(|_| request.directories.is_empty())
+        let epoch = BrokerEpoch(request.broker_epoch);
+        self.check_broker(node, epoch)?;
+
+        if request.directories.is_empty()
+            && let Some(bytes) = request.unknown_tags.get(LOG_REPORTS_TAG)
         {
             let mut reports = LogReport::decode_all(bytes)?;
             let extended = request.unknown_tags.get(EXTENDED_LOG_REPORTS_TAG);
             reports.extend(LogReport::decode_all(extended.unwrap_or_default())?);
 
-            let records =
-                self.handle_log_reports((node, BrokerEpoch(request.broker_epoch)), reports);
             return Ok(ControllerResult {
-                records,
+                records: self.handle_log_reports(node, epoch, reports),
                 response: AssignReplicasToDirsResponse::default(),
             });
         }
+
         if let Some(bytes) = request.unknown_tags.get(LOAD_REPORT_TAG) {
             self.load_reports.insert(node, LoadReport::decode(bytes)?);
         }
+
         let mut records = Vec::new();
-        let directories = request.directories.iter().map(|directory| {
-            let topics = directory.topics.iter().map(|topic| {
-                let partitions = topic.partitions.iter().map(|partition| {
-                    let index = partition.partition_index;
-                    let error_code = match self.directory_assignment_record(
-                        node,
-                        topic.topic_id,
-                        index,
-                        directory.id,
-                    ) {
-                        Ok(record) => {
-                            records.extend(record);
-                            ErrorCode::None
-                        }
-                        Err(code) => code,
-                    };
-                    let error_code = error_code.code();
-                    answer::PartitionData {
-                        partition_index: index,
-                        error_code,
-                        ..Default::default()
-                    }
-                });
-                answer::TopicData {
-                    topic_id: topic.topic_id,
-                    partitions: partitions.collect(),
-                    ..Default::default()
-                }
-            });
-            answer::DirectoryData {
-                id: directory.id,
-                topics: topics.collect(),
-                ..Default::default()
+        let mut response = AssignReplicasToDirsResponse::default();
+        for directory in &request.directories {
+            let mut topics = Vec::new();
+            for topic in &directory.topics {
+                topics.push(self.assign_topic_replicas(node, directory.id, topic, &mut records));
             }
-        });
-        let directories = directories.collect();
-        Ok(ControllerResult {
-            records,
-            response: AssignReplicasToDirsResponse {
-                directories,
+
+            response.directories.push(response::DirectoryData {
+                id: directory.id,
+                topics,
                 ..Default::default()
-            },
-        })
+            });
+        }
+
+        Ok(ControllerResult { records, response })
+    }
+
+    /// Adds the records that assign the listed replicas of `node` to `directory`. Returns the result of each partition.
+    fn assign_topic_replicas(
+        &self,
+        node: NodeId,
+        directory: Uuid,
+        topic: &TopicData,
+        records: &mut Vec<VersionedRecord>,
+    ) -> response::TopicData {
+        let mut partitions = Vec::new();
+
+        for partition in &topic.partitions {
+            let index = partition.partition_index;
+            let mut result = response::PartitionData {
+                partition_index: index,
+                ..Default::default()
+            };
+
+            match self.directory_assignment_record(node, topic.topic_id, index, directory) {
+                Ok(record) => records.extend(record),
+                Err(code) => result.error_code = code.code(),
+            }
+            partitions.push(result);
+        }
+
+        response::TopicData {
+            topic_id: topic.topic_id,
+            partitions,
+            ..Default::default()
+        }
     }
 
     /// Returns the record that assigns a replica of `node` to `directory`, if one is needed.
     fn directory_assignment_record(
         &self,
         node: NodeId,
-        topic: Uuid,
+        topic_id: Uuid,
         index: i32,
         directory: Uuid,
     ) -> Result<Option<VersionedRecord>, ErrorCode> {
         let topic = self
             .image
             .topics()
-            .by_id(topic)
+            .by_id(topic_id)
             .ok_or(ErrorCode::UnknownTopicId)?;
         let partition = topic
             .partition(index)
@@ -139,39 +145,45 @@ impl Controller {
         if !partition.replicas.contains(&node) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
+
         if !self.metadata_version().has_directories() || partition.directory_of(node) == directory {
             return Ok(None);
         }
-        let directories: Vec<Uuid> = partition
-            .replicas
-            .iter()
-            .map(|replica| {
-                if *replica == node {
-                    directory
-                } else {
-                    partition.directory_of(*replica)
-                }
-            })
-            .collect();
-        let take_offline = || {
-            let spec = PartitionChangeSpec {
-                offline: vec![node],
-                ..PartitionChangeSpec::default()
-            };
-            self.build_partition_change(topic, partition, spec, |other| {
-                other != node && self.can_lead(partition, other)
-            })
+
+        let mut directories = Vec::new();
+        for replica in &partition.replicas {
+            if *replica == node {
+                directories.push(directory);
+            } else {
+                directories.push(partition.directory_of(*replica));
+            }
+        }
+
+        let mut record = PartitionChangeRecord::default();
+        if directory == Uuid::LOST_DIR
+            && let Some(change) = self.take_replica_offline(topic, partition, node)
+        {
+            record = change;
+        }
+        record.directories = Some(directories);
+
+        Ok(Some(self.partition_record((topic.id(), index), record)))
+    }
+
+    /// Returns the change that takes ISR membership and leadership from the replica on `node`, if anything changes.
+    fn take_replica_offline(
+        &self,
+        topic: &TopicImage,
+        partition: &PartitionRegistration,
+        node: NodeId,
+    ) -> Option<PartitionChangeRecord> {
+        let spec = PartitionChangeSpec {
+            offline: vec![node],
+            ..PartitionChangeSpec::default()
         };
-        let offline = (directory == Uuid::LOST_DIR).then(take_offline).flatten();
-        let record = PartitionChangeRecord {
-            partition_id: index,
-            topic_id: topic.id(),
-            directories: Some(directories),
-            ..offline.map(|(_, record)| record).unwrap_or_default()
-        };
-        Ok(Some((
-            record.into(),
-            self.metadata_version().partition_version(),
-        )))
+        let can_lead = |other: NodeId| other != node && self.can_lead(partition, other);
+
+        let (_, record) = self.build_partition_change(topic, partition, spec, can_lead)?;
+        Some(record)
     }
 }

@@ -164,14 +164,17 @@ impl DirHistory {
     /// Processes the report of a directory that is not demoted as slow. Returns whether it should be.
     fn becomes_slow(&mut self, now: MonotonicTime, dir: &LogDirReport, baseline: Baseline) -> bool {
         let detection_time = baseline.threshold * DETECTION_THRESHOLDS;
-        if !self.has_held_for(now, dir, detection_time, |latency| {
+        let is_slow = self.has_held_for(now, dir, detection_time, |latency| {
             baseline.is_slow(latency)
-        }) {
+        });
+        if !is_slow {
             return false;
         }
 
         self.relapses = match self.recovered_at {
-            Some(at) if now.since(at) < RELAPSE_WINDOW => MAX_RELAPSES.min(self.relapses + 1),
+            Some(recovered_at) if now.since(recovered_at) < RELAPSE_WINDOW => {
+                MAX_RELAPSES.min(self.relapses + 1)
+            }
             _ => 0,
         };
         true
@@ -180,9 +183,10 @@ impl DirHistory {
     /// Processes the report of a directory that is demoted as slow. Returns whether it should stay so.
     fn stays_slow(&mut self, now: MonotonicTime, dir: &LogDirReport, baseline: Baseline) -> bool {
         let recovery_time = baseline.threshold * (RECOVERY_THRESHOLDS << self.relapses);
-        if !self.has_held_for(now, dir, recovery_time, |latency| {
+        let has_recovered = self.has_held_for(now, dir, recovery_time, |latency| {
             baseline.is_normal(latency)
-        }) {
+        });
+        if !has_recovered {
             return true;
         }
 

@@ -3,8 +3,9 @@
 use crate::partition_change::{
     LastResort, LeaderElectionType, PartitionChangeSpec, compute_partition_change,
 };
-use crate::sweep::first_partition;
-use crate::{Controller, ControllerResult, ResponseProgress, VersionedRecord};
+use crate::resource_types::TOPIC_RESOURCE_TYPE;
+use crate::sweep::{PartitionCursor, first_partition};
+use crate::{Controller, ControllerResult, ResponseProgress, VersionedRecord, error_fields};
 use metadata::{ELIGIBLE_REPLICAS, PartitionCondition, PartitionRegistration, TopicImage};
 use protocol::custom_tagged_fields::UNCLEAN_DRY_RUN_ELECTION;
 use protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
@@ -16,9 +17,6 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use types::{ApiError, ErrorCode, NodeId};
 
-/// The config resource types, as stored in the cluster metadata.
-pub(crate) const TOPIC_CONFIGS: i8 = 2;
-const BROKER_CONFIGS: i8 = 4;
 const PREFERRED_ELECTION: i8 = 0;
 const UNCLEAN_ELECTION: i8 = 1;
 /// Maximum number of leaders that one periodic run of automatic leader elections may elect.
@@ -69,6 +67,7 @@ impl Controller {
             }
             None => self.elect_all_partitions(election, results, &mut records),
         };
+
         ControllerResult {
             records,
             response: ResponseProgress {
@@ -86,28 +85,28 @@ impl Controller {
         results: &mut Vec<ReplicaElectionResult<'static>>,
         records: &mut Vec<VersionedRecord>,
     ) -> bool {
-        let mut left = self.settings.partition_changes_per_batch;
-        for (at, one) in requested
-            .iter()
-            .enumerate()
-            .skip(results.len().saturating_sub(1))
-        {
-            if at == results.len() {
-                results.push(topic_result(&one.topic));
+        let mut elections_left = self.settings.partition_changes_per_batch;
+
+        // The previous batch may have ended within the last topic of the results.
+        let resume_at = results.len().saturating_sub(1);
+        for (position, listed) in requested.iter().enumerate().skip(resume_at) {
+            if position == results.len() {
+                results.push(topic_result(&listed.topic));
             }
-            let (topic, of_topic) = (
-                self.image.topics().by_name(&one.topic),
-                &mut results[at].partition_result,
-            );
-            let remaining = &one.partitions[of_topic.len()..];
-            for index in remaining.iter().copied().take(left) {
-                of_topic.push(self.run_requested_election(topic, index, election, records));
+
+            let topic = self.image.topics().by_name(&listed.topic);
+            let topic_results = &mut results[position].partition_result;
+            let remaining = &listed.partitions[topic_results.len()..];
+            for index in remaining.iter().take(elections_left) {
+                topic_results.push(self.run_requested_election(topic, *index, election, records));
             }
-            if remaining.len() > left {
+
+            if remaining.len() > elections_left {
                 return false;
             }
-            left -= remaining.len();
+            elections_left -= remaining.len();
         }
+
         true
     }
 
@@ -119,28 +118,24 @@ impl Controller {
         results: &mut Vec<ReplicaElectionResult<'static>>,
         records: &mut Vec<VersionedRecord>,
     ) -> bool {
-        let after_last = results.last().and_then(|last| {
-            Some((
-                Arc::<str>::from(&*last.topic),
-                last.partition_result.last()?.partition_id.saturating_add(1),
-            ))
-        });
-        let first = after_last.unwrap_or_else(first_partition);
-        let mut needed = self
-            .image
-            .topics()
-            .partitions_in_from(election_condition(election.elect), first);
-        for (topic, index, _) in needed
-            .by_ref()
-            .take(self.settings.partition_changes_per_batch)
-        {
-            let same_topic = results.pop_if(|last| *last.topic == **topic.name());
-            let mut of_topic = same_topic.unwrap_or_else(|| topic_result(topic.name()));
+        let first = partition_after(results).unwrap_or_else(first_partition);
+        let condition = election_condition(election.elect);
+        let mut pending = self.image.topics().partitions_in_from(condition, first);
+
+        let batch_size = self.settings.partition_changes_per_batch;
+        for (topic, index, _) in pending.by_ref().take(batch_size) {
             let result = self.run_requested_election(Some(topic), index, election, records);
-            of_topic.partition_result.push(result);
-            results.push(of_topic);
+
+            match results.last_mut() {
+                Some(last) if *last.topic == **topic.name() => last.partition_result.push(result),
+                _ => results.push(ReplicaElectionResult {
+                    partition_result: vec![result],
+                    ..topic_result(topic.name())
+                }),
+            }
         }
-        needed.next().is_none()
+
+        pending.next().is_none()
     }
 
     /// Runs or describes the election of one partition.
@@ -164,10 +159,11 @@ impl Controller {
         } else {
             None
         };
-        let record = match restart.map_or_else(
-            || self.election_record(topic, index, partition, election.elect),
-            Ok,
-        ) {
+        let change = match restart {
+            Some(record) => Ok(record),
+            None => self.election_record(topic, index, partition, election.elect),
+        };
+        let record = match change {
             Ok(record) => record,
             Err(error) => return partition_result(index, Err(error)),
         };
@@ -216,14 +212,12 @@ impl Controller {
             ..PartitionChangeSpec::default()
         };
 
-        let change = self.build_partition_change(topic, partition, spec, |node| {
-            self.can_lead(partition, node)
-        });
+        let change = self.change_partition(topic, partition, spec);
+
+        let is_preferred = elect == LeaderElectionType::Preferred;
         match change {
-            Some((_, record)) if elect == LeaderElectionType::Preferred || record.leader >= 0 => {
-                Ok(record)
-            }
-            _ if elect == LeaderElectionType::Preferred => Err(ApiError::new(
+            Some((_, record)) if is_preferred || record.leader >= 0 => Ok(record),
+            _ if is_preferred => Err(ApiError::new(
                 ErrorCode::PreferredLeaderNotAvailable,
                 "The preferred leader was not available.",
             )),
@@ -247,16 +241,20 @@ impl Controller {
 
     /// Returns a topic's effective config: its own value, else the cluster-wide default, else the node's static config.
     fn effective_topic_config(&self, topic: &TopicImage, key: &str) -> Option<&str> {
-        let set = |kind: i8, resource: &str| {
-            self.image
-                .configs(kind, resource)
-                .find(|(name, _)| *name == key)
-                .map(|(_, value)| value)
-        };
-        let file = || self.settings.node_configs.get(key).map(String::as_str);
-        set(TOPIC_CONFIGS, topic.name())
-            .or_else(|| set(BROKER_CONFIGS, ""))
-            .or_else(file)
+        self.image
+            .config(TOPIC_RESOURCE_TYPE, topic.name(), key)
+            .or_else(|| self.cluster_config_value(key))
+    }
+
+    /// Computes a partition change in which every [online](Controller::can_lead) replica may lead.
+    pub(crate) fn change_partition(
+        &self,
+        topic: &TopicImage,
+        partition: &PartitionRegistration,
+        spec: PartitionChangeSpec,
+    ) -> Option<(PartitionRegistration, PartitionChangeRecord)> {
+        let can_lead = |node: NodeId| self.can_lead(partition, node);
+        self.build_partition_change(topic, partition, spec, can_lead)
     }
 
     /// Computes a partition change by calling [`compute_partition_change`]. If the eligible leader replicas feature
@@ -295,12 +293,15 @@ impl Controller {
 
     /// Returns the topic's `min.insync.replicas`, or `None` if eligible leader replicas are disabled.
     pub(crate) fn min_isr(&self, topic: &TopicImage) -> Option<usize> {
-        let min_isr = || {
-            let set = self.effective_topic_config(topic, "min.insync.replicas");
-            set.and_then(|value| value.trim().parse().ok()).unwrap_or(1)
-        };
-        (self.image.feature_level(ELIGIBLE_REPLICAS) > 0 && self.metadata_version().has_elr())
-            .then(min_isr)
+        let has_elr =
+            self.image.feature_level(ELIGIBLE_REPLICAS) > 0 && self.metadata_version().has_elr();
+        if !has_elr {
+            return None;
+        }
+
+        let text = self.effective_topic_config(topic, "min.insync.replicas");
+        let configured = text.and_then(|text| text.trim().parse().ok());
+        Some(configured.unwrap_or(1))
     }
 
     /// Moves leadership back to preferred leaders (`auto.leader.rebalance.enable`), for a limited number of partitions
@@ -308,14 +309,14 @@ impl Controller {
     #[must_use]
     pub fn rebalance_leaders(&self) -> Vec<VersionedRecord> {
         let mut records = Vec::new();
-        for (topic, index, partition) in self
-            .image
-            .topics()
-            .partitions_in(PartitionCondition::NotLedByPreferred)
+
+        let topics = self.image.topics();
+        for (topic, index, partition) in topics.partitions_in(PartitionCondition::NotLedByPreferred)
         {
             if records.len() >= MAX_ELECTIONS_PER_PASS {
                 break;
             }
+
             let is_preferred_in_sync = partition
                 .replicas
                 .first()
@@ -330,6 +331,7 @@ impl Controller {
                 ));
             }
         }
+
         records
     }
 }
@@ -340,13 +342,7 @@ fn find_partition_to_elect(
     index: i32,
     elect: LeaderElectionType,
 ) -> Result<(&TopicImage, &PartitionRegistration), ApiError> {
-    let Some((topic, partition)) = topic.and_then(|topic| Some((topic, topic.partition(index)?)))
-    else {
-        return Err(ApiError::new(
-            ErrorCode::UnknownTopicOrPartition,
-            "This server does not host this topic-partition.",
-        ));
-    };
+    let (topic, partition) = find_requested_partition(topic, index)?;
 
     if !election_condition(elect).applies_to(partition) {
         return Err(ApiError::new(
@@ -357,6 +353,28 @@ fn find_partition_to_elect(
     Ok((topic, partition))
 }
 
+/// Returns the partition that a request names. `topic` is `None` if the topic does not exist.
+pub(crate) fn find_requested_partition(
+    topic: Option<&TopicImage>,
+    index: i32,
+) -> Result<(&TopicImage, &PartitionRegistration), ApiError> {
+    if let Some(topic) = topic
+        && let Some(partition) = topic.partition(index)
+    {
+        return Ok((topic, partition));
+    }
+
+    let reason = "This server does not host this topic-partition.";
+    Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, reason))
+}
+
+/// Returns the position that follows the last partition in `results`, if there is one.
+fn partition_after(results: &[ReplicaElectionResult<'_>]) -> Option<PartitionCursor> {
+    let last_topic = results.last()?;
+    let last_index = last_topic.partition_result.last()?.partition_id;
+    Some((Arc::from(&*last_topic.topic), last_index.saturating_add(1)))
+}
+
 fn topic_result(name: &str) -> ReplicaElectionResult<'static> {
     ReplicaElectionResult {
         topic: Cow::Owned(name.to_owned()),
@@ -365,11 +383,11 @@ fn topic_result(name: &str) -> ReplicaElectionResult<'static> {
 }
 
 fn partition_result(partition_id: i32, outcome: Result<(), ApiError>) -> PartitionResult<'static> {
-    let error = outcome.err();
+    let (error_code, error_message) = error_fields(outcome);
     PartitionResult {
         partition_id,
-        error_code: error.as_ref().map_or(0, |error| error.code.code()),
-        error_message: error.map(|error| error.message),
+        error_code,
+        error_message,
         ..PartitionResult::default()
     }
 }
@@ -389,24 +407,21 @@ fn unknown_type(request: &ElectLeadersRequest<'_>) -> ElectLeadersResponse<'stat
         "unknown election type {}: use 0 for preferred or 1 for unclean",
         request.election_type
     );
-    let error_result = |partition_id: &i32| PartitionResult {
-        partition_id: *partition_id,
+
+    let mut response = ElectLeadersResponse {
         error_code,
-        error_message: Some(Cow::Owned(reason.clone())),
-        ..PartitionResult::default()
-    };
-    let topics = request
-        .topic_partitions
-        .iter()
-        .flatten()
-        .map(|requested| ReplicaElectionResult {
-            topic: Cow::Owned(requested.topic.to_string()),
-            partition_result: requested.partitions.iter().map(error_result).collect(),
-            ..ReplicaElectionResult::default()
-        });
-    ElectLeadersResponse {
-        error_code,
-        replica_election_results: topics.collect(),
         ..ElectLeadersResponse::default()
+    };
+    for requested in request.topic_partitions.iter().flatten() {
+        let mut result = topic_result(&requested.topic);
+        for index in &requested.partitions {
+            let error = ApiError::new(ErrorCode::InvalidRequest, reason.clone());
+            result
+                .partition_result
+                .push(partition_result(*index, Err(error)));
+        }
+        response.replica_election_results.push(result);
     }
+
+    response
 }

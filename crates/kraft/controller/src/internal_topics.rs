@@ -116,42 +116,62 @@ impl InternalTopic {
     /// Validates a config change on an internal topic. Only configs that differ between `before` and `after` are
     /// checked, because a topic that was created by Kafka may already lack required configs.
     pub(crate) fn check_configs(&self, before: &Configs, after: &Configs) -> Result<(), ApiError> {
-        let fixed = SINGLE_VALUE_CONFIGS
-            .iter()
-            .filter(|(key, _)| after.contains_key(*key));
-        let changed = self
-            .required
-            .iter()
-            .chain(fixed)
-            .filter(|(key, _)| before.get(*key) != after.get(*key));
-        for (key, value) in changed {
-            if !after
-                .get(*key)
-                .is_some_and(|set| set.trim().eq_ignore_ascii_case(value))
-            {
-                let reason = format!(
-                    "Internal topic {} must have {key}={value}, or it could lose state.",
-                    self.name
-                );
-                return Err(ApiError::new(ErrorCode::InvalidConfig, reason));
+        let is_changed = |key: &str| before.get(key) != after.get(key);
+
+        for (key, value) in self.required {
+            if is_changed(key) {
+                self.check_fixed_config(after, key, value)?;
             }
         }
-        for (key, least) in CONFIG_LOWER_BOUNDS
-            .into_iter()
-            .filter(|(key, _)| before.get(*key) != after.get(*key))
+
+        for (key, value) in SINGLE_VALUE_CONFIGS {
+            if is_changed(key) && after.contains_key(key) {
+                self.check_fixed_config(after, key, value)?;
+            }
+        }
+
+        for (key, min) in CONFIG_LOWER_BOUNDS {
+            if is_changed(key) {
+                self.check_lower_bound(after, key, min)?;
+            }
+        }
+
+        Ok(())
+    }
+
+    /// Checks that `configs` set `key` to `value`.
+    fn check_fixed_config(
+        &self,
+        configs: &Configs,
+        key: &str,
+        value: &str,
+    ) -> Result<(), ApiError> {
+        if let Some(configured) = configs.get(key)
+            && configured.trim().eq_ignore_ascii_case(value)
         {
-            if after
-                .get(key)
-                .and_then(|set| set.trim().parse::<i64>().ok())
-                .is_some_and(|set| set < least)
-            {
-                let reason = format!(
-                    "Internal topic {} must have {key} of at least {least}.",
-                    self.name
-                );
-                return Err(ApiError::new(ErrorCode::InvalidConfig, reason));
-            }
+            return Ok(());
         }
+
+        let reason = format!(
+            "Internal topic {} must have {key}={value}, or it could lose state.",
+            self.name
+        );
+        Err(ApiError::new(ErrorCode::InvalidConfig, reason))
+    }
+
+    /// Checks that `configs` do not set `key` to a number below `min`.
+    fn check_lower_bound(&self, configs: &Configs, key: &str, min: i64) -> Result<(), ApiError> {
+        if let Some(text) = configs.get(key)
+            && let Ok(number) = text.trim().parse::<i64>()
+            && number < min
+        {
+            let reason = format!(
+                "Internal topic {} must have {key} of at least {min}.",
+                self.name
+            );
+            return Err(ApiError::new(ErrorCode::InvalidConfig, reason));
+        }
+
         Ok(())
     }
 

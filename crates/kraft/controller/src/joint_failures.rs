@@ -35,8 +35,8 @@ impl Controller {
         for broker in self.image.brokers().filter(|broker| !broker.is_fenced()) {
             if has_failed(broker) {
                 failed.push(broker.node());
-            } else if broker.node() != local_node {
-                is_another_silent |= self.is_silent(broker.node(), now);
+            } else if broker.node() != local_node && self.is_silent(broker.node(), now) {
+                is_another_silent = true;
             }
         }
 
@@ -66,11 +66,7 @@ impl Controller {
     /// Returns whether the registration of a restarted broker must wait, so that its previous incarnation is fenced
     /// together with other brokers that may have failed.
     pub(crate) fn must_delay_registration(&self, node: NodeId, now: MonotonicTime) -> bool {
-        let is_unfenced = self
-            .image
-            .broker(node)
-            .is_some_and(|broker| !broker.is_fenced());
-        if !is_unfenced || now >= self.wait_deadline(node) {
+        if !self.image.is_alive(node) || now >= self.wait_deadline(node) {
             return false;
         }
 
@@ -81,11 +77,8 @@ impl Controller {
     /// Returns whether a broker may have failed: at most half a session timeout is left of its session, or it has sent
     /// no heartbeat since the whole quorum restarted.
     pub(crate) fn is_silent(&self, node: NodeId, now: MonotonicTime) -> bool {
-        if self
-            .disabled_checks
-            .skip_eligibility_after_crash
-            .is_active()
-        {
+        let negative_control = self.disabled_checks.skip_eligibility_after_crash;
+        if negative_control.is_active() {
             return false;
         }
 

@@ -34,6 +34,7 @@ mod placement;
 mod reassignments;
 mod request_context;
 mod requests;
+mod resource_types;
 mod restore;
 mod scram;
 mod sweep;
@@ -72,7 +73,6 @@ use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsReques
 use protocol::messages::allocate_producer_ids_response::AllocateProducerIdsResponse;
 use protocol::messages::begin_transaction_record::BeginTransactionRecord;
 use protocol::messages::end_transaction_record::EndTransactionRecord;
-use protocol::messages::feature_level_record::FeatureLevelRecord;
 use protocol::messages::no_op_record::NoOpRecord;
 use protocol::messages::producer_ids_record::ProducerIdsRecord;
 use protocol::messages::register_controller_record::RegisterControllerRecord;
@@ -186,16 +186,15 @@ impl Controller {
     /// Creates a controller with empty metadata.
     #[must_use]
     pub fn new(settings: Settings, rng: SeededRng) -> Self {
-        let (sessions, heartbeat_times, metadata_offsets, shutdown_offsets) = Default::default();
         Self {
             settings,
             disabled_checks: DisabledSafetyChecks::default(),
             image: MetadataImage::default(),
             controllers: BTreeMap::new(),
-            sessions,
-            heartbeat_times,
-            metadata_offsets,
-            shutdown_offsets,
+            sessions: BTreeMap::new(),
+            heartbeat_times: BTreeMap::new(),
+            metadata_offsets: BTreeMap::new(),
+            shutdown_offsets: BTreeMap::new(),
             brokers_without_dirs: BTreeSet::new(),
             sweep: None,
             recovery: RecoveryState::new(MonotonicTime(0)),
@@ -223,6 +222,7 @@ impl Controller {
     /// Applies a record of the log.
     pub fn apply(&mut self, record: &MetadataRecord<'_>) {
         self.apply_and_track(record);
+
         match record {
             MetadataRecord::BrokerRegistrationChange(_) => self.start_sweep(),
             MetadataRecord::UnregisterBroker(broker) => {
@@ -255,50 +255,42 @@ impl Controller {
     #[must_use]
     pub fn activation_records(&self, bootstrap: &[VersionedRecord]) -> Vec<VersionedRecord> {
         let mut records: Vec<VersionedRecord> = Vec::new();
+
         if self.image.in_transaction() {
-            let reason = Some(Cow::Borrowed("Controller failover"));
-            records.push((
-                AbortTransactionRecord {
-                    reason,
-                    ..AbortTransactionRecord::default()
-                }
-                .into(),
-                0,
-            ));
+            let abort = AbortTransactionRecord {
+                reason: Some(Cow::Borrowed("Controller failover")),
+                ..AbortTransactionRecord::default()
+            };
+            records.push((abort.into(), 0));
         }
-        if self.image.metadata_version().is_some() {
-            return records;
+
+        if self.image.metadata_version().is_none() {
+            records.extend(self.bootstrap_records(bootstrap));
         }
-        let level_of = |feature: &str| {
-            bootstrap.iter().find_map(|(record, _)| match record {
-                MetadataRecord::FeatureLevel(FeatureLevelRecord {
-                    name,
-                    feature_level,
-                    ..
-                }) if name == feature => Some(*feature_level),
-                _ => None,
-            })
-        };
-        let level = level_of(METADATA_VERSION).and_then(MetadataVersion::from_level);
-        let mut first = bootstrap.to_vec();
-        if level_of(ELIGIBLE_REPLICAS).is_some_and(|level| level > 0) {
-            first.extend(self.cluster_min_isr_records());
+
+        records
+    }
+
+    /// Returns the first records of an empty log, in one metadata transaction if their `metadata.version` allows it.
+    fn bootstrap_records(&self, bootstrap: &[VersionedRecord]) -> Vec<VersionedRecord> {
+        let mut records = bootstrap.to_vec();
+
+        let elr_level = find_feature_level(bootstrap, ELIGIBLE_REPLICAS).unwrap_or(0);
+        if elr_level > 0 {
+            records.extend(self.cluster_min_isr_records());
         }
-        if level.is_none_or(MetadataVersion::has_transactions) {
-            let name = Some(Cow::Borrowed("Bootstrap records"));
-            records.push((
-                BeginTransactionRecord {
-                    name,
-                    ..BeginTransactionRecord::default()
-                }
-                .into(),
-                0,
-            ));
-            records.extend(first);
+
+        let version =
+            find_feature_level(bootstrap, METADATA_VERSION).and_then(MetadataVersion::from_level);
+        if version.is_none_or(MetadataVersion::has_transactions) {
+            let begin = BeginTransactionRecord {
+                name: Some(Cow::Borrowed("Bootstrap records")),
+                ..BeginTransactionRecord::default()
+            };
+            records.insert(0, (begin.into(), 0));
             records.push((EndTransactionRecord::default().into(), 0));
-        } else {
-            records.extend(first);
         }
+
         records
     }
 
@@ -318,11 +310,13 @@ impl Controller {
         request: &AllocateProducerIdsRequest,
     ) -> Result<ControllerResult<AllocateProducerIdsResponse>, ApiError> {
         self.check_broker(NodeId(request.broker_id), BrokerEpoch(request.broker_epoch))?;
-        let first = self.image.next_producer_id();
-        let Some(next_producer_id) = first.checked_add(i64::from(PRODUCER_ID_BLOCK)) else {
+
+        let block_start = self.image.next_producer_id();
+        let Some(next_producer_id) = block_start.checked_add(i64::from(PRODUCER_ID_BLOCK)) else {
             let reason = "producer IDs are exhausted";
             return Err(ApiError::new(types::ErrorCode::UnknownServerError, reason));
         };
+
         let record = ProducerIdsRecord {
             broker_id: request.broker_id,
             broker_epoch: request.broker_epoch,
@@ -330,10 +324,11 @@ impl Controller {
             ..ProducerIdsRecord::default()
         };
         let response = AllocateProducerIdsResponse {
-            producer_id_start: first,
+            producer_id_start: block_start,
             producer_id_len: PRODUCER_ID_BLOCK,
             ..AllocateProducerIdsResponse::default()
         };
+
         Ok(ControllerResult {
             records: vec![(record.into(), 0)],
             response,
@@ -342,6 +337,22 @@ impl Controller {
 
     fn random_uuid(&mut self) -> Uuid {
         Uuid::random(&mut self.rng)
+    }
+}
+
+/// Returns the first level that `records` set for `feature`.
+fn find_feature_level(records: &[VersionedRecord], feature: &str) -> Option<i16> {
+    records.iter().find_map(|(record, _)| match record {
+        MetadataRecord::FeatureLevel(level) if level.name == feature => Some(level.feature_level),
+        _ => None,
+    })
+}
+
+/// Returns the error code and the error message with which a response reports `outcome`.
+fn error_fields(outcome: Result<(), ApiError>) -> (i16, Option<Cow<'static, str>>) {
+    match outcome {
+        Ok(()) => (types::ErrorCode::None.code(), None),
+        Err(error) => (error.code.code(), Some(error.message)),
     }
 }
 

@@ -35,6 +35,21 @@ pub enum LogCondition {
     Absent = 6,
 }
 
+impl LogCondition {
+    fn from_code(code: u8) -> Option<Self> {
+        match code {
+            0 => Some(Self::Intact),
+            1 => Some(Self::Corrupt),
+            2 => Some(Self::NeedsRebuild),
+            3 => Some(Self::Incomplete),
+            4 => Some(Self::Unreadable),
+            5 => Some(Self::Recovered),
+            6 => Some(Self::Absent),
+            _ => None,
+        }
+    }
+}
+
 /// A broker's description of its replica of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogReport {
@@ -111,27 +126,28 @@ impl LogReport {
     pub(crate) fn decode_all(mut bytes: &[u8]) -> Result<Vec<LogReport>, ApiError> {
         let mut reports = Vec::new();
         while !bytes.is_empty() {
-            let report =
-                LogReport::decode(&mut bytes).filter(|_| reports.len() < MAX_REPORTS_PER_REQUEST);
-            let invalid = || {
-                ApiError::new(
-                    ErrorCode::InvalidRequest,
-                    "the log reports are malformed or too many",
-                )
-            };
-            reports.push(report.ok_or_else(invalid)?);
+            match LogReport::decode(&mut bytes) {
+                Some(report) if reports.len() < MAX_REPORTS_PER_REQUEST => reports.push(report),
+                _ => {
+                    let reason = "the log reports are malformed or too many";
+                    return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
+                }
+            }
         }
         Ok(reports)
     }
 
     fn encode(&self, condition: LogCondition, out: &mut Vec<u8>) {
-        out.extend(self.partition.0.0.to_be_bytes());
-        out.extend(self.partition.1.to_be_bytes());
+        let (topic_id, index) = self.partition;
+        out.extend(topic_id.0.to_be_bytes());
+        out.extend(index.to_be_bytes());
         out.extend(self.leader_epoch.0.to_be_bytes());
         out.push(condition as u8);
+
         for offset in [self.log_start, self.log_end, self.high_watermark] {
             out.extend(offset.0.to_be_bytes());
         }
+
         let count = u8::try_from(self.epochs.len())
             .unwrap_or(u8::MAX)
             .min(MAX_REPORTED_EPOCHS);
@@ -142,35 +158,30 @@ impl LogReport {
         }
     }
 
+    /// Removes one report from the start of `bytes`. Returns `None` if it is malformed.
     fn decode(bytes: &mut &[u8]) -> Option<LogReport> {
-        use LogCondition::{
-            Absent, Corrupt, Incomplete, Intact, NeedsRebuild, Recovered, Unreadable,
-        };
-        let offset = |bytes: &mut &[u8]| take(bytes).map(i64::from_be_bytes).map(Offset);
-        let epoch = |bytes: &mut &[u8]| take(bytes).map(i32::from_be_bytes).map(LeaderEpoch);
-        let partition = (
-            Uuid(u128::from_be_bytes(take(bytes)?)),
-            i32::from_be_bytes(take(bytes)?),
-        );
-        let leader_epoch = epoch(bytes)?;
-        let [code] = take(bytes)?;
-        let condition = *[
-            Intact,
-            Corrupt,
-            NeedsRebuild,
-            Incomplete,
-            Unreadable,
-            Recovered,
-            Absent,
-        ]
-        .get(usize::from(code))?;
-        let (log_start, log_end, high_watermark) = (offset(bytes)?, offset(bytes)?, offset(bytes)?);
-        let [count] = take(bytes).filter(|[count]| *count <= MAX_REPORTED_EPOCHS)?;
-        let epochs = (0..count)
-            .map(|_| Some((epoch(bytes)?, offset(bytes)?)))
-            .collect::<Option<_>>()?;
+        let topic_id = Uuid(u128::from_be_bytes(take(bytes)?));
+        let index = i32::from_be_bytes(take(bytes)?);
+        let leader_epoch = take_epoch(bytes)?;
+        let condition = LogCondition::from_code(u8::from_be_bytes(take(bytes)?))?;
+
+        let log_start = take_offset(bytes)?;
+        let log_end = take_offset(bytes)?;
+        let high_watermark = take_offset(bytes)?;
+
+        let epoch_count = u8::from_be_bytes(take(bytes)?);
+        if epoch_count > MAX_REPORTED_EPOCHS {
+            return None;
+        }
+        let mut epochs = Vec::new();
+        for _ in 0..epoch_count {
+            let epoch = take_epoch(bytes)?;
+            let start_offset = take_offset(bytes)?;
+            epochs.push((epoch, start_offset));
+        }
+
         Some(LogReport {
-            partition,
+            partition: (topic_id, index),
             leader_epoch,
             condition,
             log_start,
@@ -194,35 +205,50 @@ impl LogReport {
     /// Among equal logs, one without corrupt batches is preferred.
     pub(crate) fn is_ahead_of(&self, other: &LogReport) -> bool {
         // A log that retention has emptied has no epochs, although it may be the most recent one.
-        let has_epochs = self.last_epoch().is_some() && other.last_epoch().is_some();
-        let rank = |log: &LogReport| {
-            let is_corrupt = matches!(
-                log.condition,
-                LogCondition::Corrupt | LogCondition::NeedsRebuild
-            );
-            (
-                log.last_epoch().filter(|_| has_epochs),
-                log.log_end,
-                !is_corrupt,
-            )
-        };
-        rank(self) > rank(other)
+        if let Some(epoch) = self.last_epoch()
+            && let Some(other_epoch) = other.last_epoch()
+            && epoch != other_epoch
+        {
+            return epoch > other_epoch;
+        }
+
+        if self.log_end != other.log_end {
+            return self.log_end > other.log_end;
+        }
+        other.has_corrupt_batch() && !self.has_corrupt_batch()
+    }
+
+    fn has_corrupt_batch(&self) -> bool {
+        matches!(
+            self.condition,
+            LogCondition::Corrupt | LogCondition::NeedsRebuild
+        )
     }
 
     /// Returns whether this log has the last record of `other`, and more records after it. Two logs that have the same
     /// leader epoch at an offset are identical up to that offset (KIP-101).
     pub(crate) fn extends(&self, other: &LogReport) -> bool {
-        let at_end = self
+        if self.log_end <= other.log_end {
+            return false;
+        }
+
+        let at_other_end = self
             .epochs
             .iter()
-            .rev()
-            .find(|(_, start)| *start < other.log_end)
-            .map(|(epoch, _)| *epoch);
-        self.log_end > other.log_end
-            && at_end
-                .zip(other.last_epoch())
-                .is_none_or(|(ours, theirs)| ours == theirs)
+            .rfind(|(_, start)| *start < other.log_end);
+        match (at_other_end, other.last_epoch()) {
+            (Some((epoch, _)), Some(other_epoch)) => *epoch == other_epoch,
+            _ => true,
+        }
     }
+}
+
+fn take_offset(bytes: &mut &[u8]) -> Option<Offset> {
+    Some(Offset(i64::from_be_bytes(take(bytes)?)))
+}
+
+fn take_epoch(bytes: &mut &[u8]) -> Option<LeaderEpoch> {
+    Some(LeaderEpoch(i32::from_be_bytes(take(bytes)?)))
 }
 
 /// Removes and returns the first `N` bytes, or returns `None` if there are fewer.

@@ -5,6 +5,7 @@
 
 mod cutover;
 
+use crate::resource_types::TOPIC_RESOURCE_TYPE;
 use crate::restore::skip_producer_ids_record;
 use crate::{Controller, ControllerResult, VersionedRecord};
 use config::MirrorConfig;
@@ -35,7 +36,6 @@ const MAX_RETAINED_LINKS: usize = 100_000;
 const EPOCH_HEADROOM: i32 = 1_000;
 /// The highest leader epoch that mirroring may set. It leaves room for a cutover and for ordinary elections.
 const MAX_MIRROR_EPOCH: i32 = 2_000_000_000;
-const TOPIC_RESOURCE_TYPE: i8 = 2;
 /// The ranges of producer IDs from which a cluster with a mirror draws one, in units of [`ProducerId::RESTORE_GAP`].
 /// All IDs are below 2^53, so they stay exact in JSON and JavaScript.
 const PRIVATE_PRODUCER_ID_RANGES: Range<i64> = 1 << 16..1 << 20;
@@ -70,6 +70,7 @@ pub fn merged_mirror_settings(
             );
         }
     }
+
     let config = MirrorConfig::parse(&settings)
         .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error))?;
     Ok((settings, config))
@@ -83,6 +84,7 @@ impl Controller {
     ) -> Result<ControllerResult<AlterMirrorResponse<'static>>, ApiError> {
         let operation = MirrorOperation::from_name(&request.operation)
             .ok_or_else(|| invalid("unknown operation"))?;
+
         let records = match operation {
             MirrorOperation::Create => self.create_mirror(request)?,
             MirrorOperation::PreviewCreate => {
@@ -97,12 +99,14 @@ impl Controller {
             | MirrorOperation::Failover
             | MirrorOperation::FailoverTopics => self.start_cutover(request, operation)?,
         };
+
         Ok(ControllerResult {
             records,
             response: AlterMirrorResponse::default(),
         })
     }
 
+    /// Returns the records that create a mirror. Every broker must run Thalweg.
     fn create_mirror(
         &mut self,
         request: &AlterMirrorRequest<'_>,
@@ -110,32 +114,29 @@ impl Controller {
         check_topic_name(&request.name)
             .map_err(|reason| invalid(reason.replacen("Topic", "Mirror", 1)))?;
         if self.image.mirror(&request.name).is_some() {
-            return Err(ApiError::new(
-                ErrorCode::DuplicateResource,
-                format!("mirror {} already exists", request.name),
-            ));
+            let reason = format!("mirror {} already exists", request.name);
+            return Err(ApiError::new(ErrorCode::DuplicateResource, reason));
         }
         if self.image.mirrors().count() >= MAX_MIRRORS {
             return Err(invalid(format!(
                 "a cluster can have at most {MAX_MIRRORS} mirrors"
             )));
         }
-        if let Some(kafka) = self
-            .image
-            .brokers()
-            .find(|one| !crate::is_thalweg_incarnation(one.record.incarnation_id))
-        {
-            return Err(invalid(format!(
-                "broker {} runs Apache Kafka, which cannot host a mirror",
-                kafka.node()
-            )));
+
+        for broker in self.image.brokers() {
+            if !crate::is_thalweg_incarnation(broker.record.incarnation_id) {
+                return Err(invalid(format!(
+                    "broker {} runs Apache Kafka, which cannot host a mirror",
+                    broker.node()
+                )));
+            }
         }
-        let mirror = Mirror::new(
-            request.name.to_string(),
-            self.random_uuid(),
-            request.source_cluster_id.to_string(),
-            merged_mirror_settings(Configs::new(), request)?.0,
-        );
+
+        let id = self.random_uuid();
+        let (settings, _) = merged_mirror_settings(Configs::new(), request)?;
+        let source_cluster_id = request.source_cluster_id.to_string();
+        let mirror = Mirror::new(request.name.to_string(), id, source_cluster_id, settings);
+
         let mut records = self.mirror_records(mirror);
         records.extend(self.private_producer_ids_record());
         Ok(records)
@@ -168,13 +169,14 @@ impl Controller {
             _ => self.mirror_before_cutover(&request.name)?,
         };
 
-        if request
+        let sets_failback = request
             .settings
             .iter()
-            .any(|setting| setting.name == "failback")
-        {
+            .any(|setting| setting.name == "failback");
+        if sets_failback {
             return Err(invalid("failback can only be set when a mirror is created"));
         }
+
         let (settings, _) = merged_mirror_settings(mirror.settings.clone(), request)?;
         Ok(self.mirror_records(Mirror { settings, ..mirror }))
     }
@@ -271,31 +273,25 @@ impl Controller {
             return Ok(());
         }
 
-        let Some(mirror) = self
-            .image
-            .mirror_of_topic(topic)
-            .and_then(|name| self.image.mirror(&name))
-        else {
+        let mirror_name = self.image.mirror_of_topic(topic);
+        let Some(mirror) = mirror_name.and_then(|name| self.image.mirror(&name)) else {
             return Ok(());
         };
-        let copied = MirrorConfig::parse(&mirror.settings)
-            .map_err(invalid)?
-            .topic_configs;
-        match before
-            .keys()
-            .chain(after.keys())
-            .find(|key| before.get(*key) != after.get(*key) && copied.matches(key))
-        {
-            None => Ok(()),
-            Some(key) => Err(ApiError::new(
-                ErrorCode::PolicyViolation,
-                format!(
-                    "Mirror {} copies {key} from the source. Change it there, or add it to the mirror's \
-                     topic.properties.exclude.",
+        let config = MirrorConfig::parse(&mirror.settings).map_err(invalid)?;
+
+        for key in before.keys().chain(after.keys()) {
+            let is_changed = before.get(key) != after.get(key);
+            if is_changed && config.topic_configs.matches(key) {
+                let reason = format!(
+                    "Mirror {} copies {key} from the source. Change it there, or add it to the \
+                     mirror's topic.properties.exclude.",
                     mirror.name
-                ),
-            )),
+                );
+                return Err(ApiError::new(ErrorCode::PolicyViolation, reason));
+            }
         }
+
+        Ok(())
     }
 
     /// Handles AlterMirrorTopics. Each topic succeeds or fails separately.
@@ -304,44 +300,31 @@ impl Controller {
         request: &AlterMirrorTopicsRequest<'_>,
     ) -> Result<ControllerResult<AlterMirrorTopicsResponse<'static>>, ApiError> {
         let mirror = self.find_mirror(&request.mirror)?;
-        let coordinator = self
-            .image
-            .topics()
-            .by_name(MIRROR_STATE_TOPIC)
-            .and_then(|topic| topic.partition(0));
-        let is_fenced = coordinator
-            .is_some_and(|known| (0..known.leader_epoch.0).contains(&request.coordinator_epoch));
-        if is_fenced || (mirror.id, mirror.version) != (request.mirror_id, request.mirror_version) {
-            return Err(ApiError::new(
-                ErrorCode::InvalidUpdateVersion,
-                "the mirror or its coordinator has changed",
-            ));
+        let is_stale = mirror.id != request.mirror_id || mirror.version != request.mirror_version;
+        if is_stale || self.is_coordinator_fenced(request.coordinator_epoch) {
+            let reason = "the mirror or its coordinator has changed";
+            return Err(ApiError::new(ErrorCode::InvalidUpdateVersion, reason));
         }
+
         let mut result = ControllerResult::response_only(AlterMirrorTopicsResponse::default());
         if request.advance_cutover {
             result.records = self.advance_cutover(mirror)?;
             return Ok(result);
         }
-        let mut context = TopicChangeContext {
-            config: MirrorConfig::parse(&mirror.settings).map_err(invalid)?,
-            mirror,
-            partition_budget: crate::topics::MAX_PARTITIONS_PER_REQUEST,
-            keeps_topic_ids: self
-                .image
-                .config_resources(MIRROR_LINK_RESOURCE_TYPE)
-                .count()
-                < MAX_RETAINED_LINKS,
-            new_topic_ids: BTreeSet::new(),
-        };
-        let mut seen = BTreeSet::new();
+
+        let mut context = self.topic_change_context(mirror)?;
+        let mut collision_keys = BTreeSet::new();
         for change in &request.topics {
-            let changed = match seen.insert(change.name.replace('.', "_")) {
-                true => self.change_mirror_topic(&mut context, change),
-                false => Err(invalid(
+            let is_first = collision_keys.insert(change.name.replace('.', "_"));
+            let outcome = if is_first {
+                self.change_mirror_topic(&mut context, change)
+            } else {
+                Err(invalid(
                     "the topic's name collides with another one in the request",
-                )),
+                ))
             };
-            match changed {
+
+            match outcome {
                 Ok(records) => result.records.extend(records),
                 Err(error) => result.response.failures.push(MirrorTopicFailure {
                     topic: change.name.to_string().into(),
@@ -350,9 +333,33 @@ impl Controller {
                 }),
             }
         }
+
         Ok(result)
     }
 
+    /// Returns whether a later mirror coordinator has taken over. A negative epoch is never fenced.
+    fn is_coordinator_fenced(&self, coordinator_epoch: i32) -> bool {
+        let state_topic = self.image.topics().by_name(MIRROR_STATE_TOPIC);
+        match state_topic.and_then(|topic| topic.partition(0)) {
+            Some(partition) => (0..partition.leader_epoch.0).contains(&coordinator_epoch),
+            None => false,
+        }
+    }
+
+    fn topic_change_context(&self, mirror: Mirror) -> Result<TopicChangeContext, ApiError> {
+        let config = MirrorConfig::parse(&mirror.settings).map_err(invalid)?;
+        let links = self.image.config_resources(MIRROR_LINK_RESOURCE_TYPE);
+
+        Ok(TopicChangeContext {
+            config,
+            mirror,
+            partition_budget: crate::topics::MAX_PARTITIONS_PER_REQUEST,
+            keeps_topic_ids: links.count() < MAX_RETAINED_LINKS,
+            new_topic_ids: BTreeSet::new(),
+        })
+    }
+
+    /// Returns the records of one action on a topic. Fails if the action does not fit the topic's current link.
     fn change_mirror_topic(
         &mut self,
         context: &mut TopicChangeContext,
@@ -360,105 +367,100 @@ impl Controller {
     ) -> Result<Vec<VersionedRecord>, ApiError> {
         let action = MirrorTopicAction::from_name(&change.action)
             .ok_or_else(|| invalid("unknown action"))?;
-        let new_link = MirrorLink {
-            mirror: Some(context.mirror.name.clone()),
-            source_topic_id: change.source_topic_id,
-            is_reserved: action == MirrorTopicAction::Reserve,
-            is_failback: action == MirrorTopicAction::Attach
-                && self.image.mirror_of_topic(&change.name).is_none(),
-            has_unknown_configs: action == MirrorTopicAction::Create && change.has_unknown_configs,
-        };
+        let new_link = self.new_link(&context.mirror, change, action);
         if action == MirrorTopicAction::Create {
             return self.create_mirror_topic(context, change, &new_link);
         }
-        let topic = self
-            .image
-            .topics()
-            .by_name(&change.name)
-            .filter(|topic| topic.id() == change.topic_id);
-        let topic = topic
-            .ok_or_else(|| invalid("the topic was deleted"))?
-            .clone();
-        let link = self.image.mirror_link(topic.id());
-        let owned = link.clone().filter(|link| link.mirror.is_some());
-        if owned
-            .as_ref()
-            .is_some_and(|link| link.mirror != new_link.mirror)
+
+        let topic = match self.image.topics().by_name(&change.name) {
+            Some(topic) if topic.id() == change.topic_id => topic.clone(),
+            _ => return Err(invalid("the topic was deleted")),
+        };
+        let active_link = self.image.active_mirror_link(&change.name);
+        if let Some(link) = &active_link
+            && link.mirror != new_link.mirror
         {
             return Err(invalid("the topic belongs to another mirror"));
         }
-        let epoch_of = |index: i32| {
-            topic
-                .partition(index)
-                .map(|partition| partition.leader_epoch.0)
-        };
-        let listed: BTreeMap<i32, i32> = change
-            .partitions
-            .iter()
-            .map(|one| (one.partition_index, one.leader_epoch))
-            .collect();
-        match (action, owned) {
-            // The source topic is recorded only once it is certain that the two topics share their history.
-            (MirrorTopicAction::Reserve, None) => {
-                let source_topic_id = link.map_or(Uuid::ZERO, |link| link.source_topic_id);
-                Ok(self.link_records(
-                    topic.id(),
-                    &MirrorLink {
-                        source_topic_id,
-                        ..new_link
-                    },
-                ))
+
+        match (action, active_link) {
+            (MirrorTopicAction::Reserve, None) => Ok(self.reserve_topic(&topic, new_link)),
+            (MirrorTopicAction::Attach, link)
+                if link.as_ref().is_none_or(|link| link.is_reserved) =>
+            {
+                let min_epoch = epoch_above(change.source_leader_epoch)?;
+                self.relink(&topic, &new_link, min_epoch)
             }
-            (
-                MirrorTopicAction::Attach,
-                None
-                | Some(MirrorLink {
-                    is_reserved: true, ..
-                }),
-            ) => self.relink(&topic, &new_link, epoch_above(change.source_leader_epoch)?),
             (MirrorTopicAction::Update, Some(link)) => {
                 self.update_mirror_topic(context, change, &topic, link)
             }
-            (MirrorTopicAction::RaiseEpochs, Some(_)) => {
-                let least = epoch_above(change.source_leader_epoch)?;
-                let current = listed
-                    .into_iter()
-                    .filter(|(index, epoch)| epoch_of(*index) == Some(*epoch));
-                current
-                    .map(|(index, _)| self.raised_epoch_record(&topic, index, 1, least))
-                    .collect()
-            }
+            (MirrorTopicAction::RaiseEpochs, Some(_)) => self.raise_listed_epochs(change, &topic),
             (MirrorTopicAction::Release, Some(link)) if link.is_reserved => {
                 Ok(self.link_records(topic.id(), &link.released()))
             }
-            (MirrorTopicAction::Release, Some(link))
-                if topic
-                    .partitions_from(0)
-                    .all(|(index, _)| listed.get(&index).copied() == epoch_of(index)) =>
-            {
+            (MirrorTopicAction::Release, Some(link)) if lists_current_epochs(change, &topic) => {
                 self.release_topic(change, &topic, &link)
             }
             _ => Err(invalid("the topic or one of its leaders has just changed")),
         }
     }
 
+    /// Returns the link that a topic has after `action` has created, reserved or attached it.
+    fn new_link(
+        &self,
+        mirror: &Mirror,
+        change: &MirrorTopicChange<'_>,
+        action: MirrorTopicAction,
+    ) -> MirrorLink {
+        MirrorLink {
+            mirror: Some(mirror.name.clone()),
+            source_topic_id: change.source_topic_id,
+            is_reserved: action == MirrorTopicAction::Reserve,
+            is_failback: action == MirrorTopicAction::Attach
+                && self.image.mirror_of_topic(&change.name).is_none(),
+            has_unknown_configs: action == MirrorTopicAction::Create && change.has_unknown_configs,
+        }
+    }
+
+    /// Returns the records that link a reserved topic to its mirror.
+    fn reserve_topic(&self, topic: &TopicImage, mut link: MirrorLink) -> Vec<VersionedRecord> {
+        // The source topic is recorded only once it is certain that the two topics share their history.
+        link.source_topic_id = match self.image.mirror_link(topic.id()) {
+            Some(previous) => previous.source_topic_id,
+            None => Uuid::ZERO,
+        };
+
+        self.link_records(topic.id(), &link)
+    }
+
+    /// Raises the leader epochs of the listed partitions above the source's. Skips a partition whose epoch is no longer
+    /// the listed one.
+    fn raise_listed_epochs(
+        &self,
+        change: &MirrorTopicChange<'_>,
+        topic: &TopicImage,
+    ) -> Result<Vec<VersionedRecord>, ApiError> {
+        let min_epoch = epoch_above(change.source_leader_epoch)?;
+
+        let mut records = Vec::new();
+        for (index, listed_epoch) in listed_epochs(change) {
+            if let Some(partition) = topic.partition(index)
+                && partition.leader_epoch == listed_epoch
+            {
+                records.push(self.raised_epoch_record(topic, index, 1, min_epoch)?);
+            }
+        }
+        Ok(records)
+    }
+
+    /// Returns the records that create the read-only copy of a source topic.
     fn create_mirror_topic(
         &mut self,
         context: &mut TopicChangeContext,
         change: &MirrorTopicChange<'_>,
         link: &MirrorLink,
     ) -> Result<Vec<VersionedRecord>, ApiError> {
-        let brokers = i16::try_from(
-            self.image
-                .brokers()
-                .filter(|one| !one.is_cordoned())
-                .count(),
-        )
-        .unwrap_or(i16::MAX);
-        let derived_factor = change
-            .replication_factor
-            .min(brokers)
-            .max(self.settings.default_replication_factor);
+        let derived_factor = self.derived_replication_factor(change.replication_factor);
         let configs = change.configs.iter().map(|config| CreatableTopicConfig {
             name: config.name.clone(),
             value: Some(config.value.clone()),
@@ -472,30 +474,53 @@ impl Controller {
             ..CreatableTopic::default()
         };
         let plan = self.plan_topic(&topic, &self.topic_policy(), &mut context.partition_budget)?;
-        // Brokers and tiered storage assume that the ID of a deleted topic never returns. A source topic whose epochs
-        // show that it was mirrored itself may have got its ID from this cluster.
-        let source_id = change.source_topic_id;
-        let keeps_id = context.keeps_topic_ids
-            && source_id > Uuid::METADATA_TOPIC
-            && change.source_leader_epoch < LeaderEpoch::CLUSTER_GAP
-            && self.image.topics().by_id(source_id).is_none()
-            && self.image.mirror_link(source_id).is_none()
-            && context.new_topic_ids.insert(source_id);
-        let topic_id = if keeps_id {
-            source_id
+
+        let topic_id = if self.may_keep_source_id(context, change) {
+            context.new_topic_ids.insert(change.source_topic_id);
+            change.source_topic_id
         } else {
             self.random_uuid()
         };
+        let epoch = epoch_above(change.source_leader_epoch)?;
+
         let mut records = self.link_records(topic_id, link);
-        records.extend(self.new_topic_records(
-            &topic.name,
-            topic_id,
-            &plan,
-            epoch_above(change.source_leader_epoch)?,
-        ));
+        records.extend(self.new_topic_records(&topic.name, topic_id, &plan, epoch));
         Ok(records)
     }
 
+    /// Returns the source's replication factor, limited to the number of usable brokers, but at least the default.
+    fn derived_replication_factor(&self, source_factor: i16) -> i16 {
+        let usable = self.image.brokers().filter(|broker| !broker.is_cordoned());
+        let broker_count = i16::try_from(usable.count()).unwrap_or(i16::MAX);
+
+        source_factor
+            .min(broker_count)
+            .max(self.settings.default_replication_factor)
+    }
+
+    /// Returns whether a new topic may have the ID of its source topic. Brokers and tiered storage assume that the ID
+    /// of a deleted topic never returns.
+    fn may_keep_source_id(
+        &self,
+        context: &TopicChangeContext,
+        change: &MirrorTopicChange<'_>,
+    ) -> bool {
+        let source_id = change.source_topic_id;
+        if !context.keeps_topic_ids || source_id <= Uuid::METADATA_TOPIC {
+            return false;
+        }
+
+        // A source topic whose epochs show that it was mirrored itself may have got its ID from this cluster.
+        if change.source_leader_epoch >= LeaderEpoch::CLUSTER_GAP {
+            return false;
+        }
+
+        self.image.topics().by_id(source_id).is_none()
+            && self.image.mirror_link(source_id).is_none()
+            && !context.new_topic_ids.contains(&source_id)
+    }
+
+    /// Returns the records that give a topic the partition count of its source, or else the configs.
     fn update_mirror_topic(
         &mut self,
         context: &mut TopicChangeContext,
@@ -504,14 +529,14 @@ impl Controller {
         mut link: MirrorLink,
     ) -> Result<Vec<VersionedRecord>, ApiError> {
         let policy = self.topic_policy();
+
         // Partitions go first and alone, so that a config that this cluster rejects does not keep their records out.
-        if usize::try_from(change.partition_count)
-            .is_ok_and(|count| count > topic.partition_count())
-        {
-            let (name, count) = (change.name.clone(), change.partition_count);
+        let needs_partitions = usize::try_from(change.partition_count)
+            .is_ok_and(|count| count > topic.partition_count());
+        if needs_partitions {
             let requested = CreatePartitionsTopic {
-                name,
-                count,
+                name: change.name.clone(),
+                count: change.partition_count,
                 assignments: None,
                 ..Default::default()
             };
@@ -574,45 +599,62 @@ impl Controller {
         &self,
         topic: &TopicImage,
         link: &MirrorLink,
-        least: LeaderEpoch,
+        min_epoch: LeaderEpoch,
     ) -> Result<Vec<VersionedRecord>, ApiError> {
-        let raise =
-            |(index, _)| self.raised_epoch_record(topic, index, LeaderEpoch::CLUSTER_GAP, least);
-        topic
-            .partitions_from(0)
-            .map(raise)
-            .chain(self.link_records(topic.id(), link).into_iter().map(Ok))
-            .collect()
+        let mut records = Vec::new();
+        for (index, _) in topic.partitions_from(0) {
+            let raised =
+                self.raised_epoch_record(topic, index, LeaderEpoch::CLUSTER_GAP, min_epoch)?;
+            records.push(raised);
+        }
+
+        records.extend(self.link_records(topic.id(), link));
+        Ok(records)
     }
 
-    /// Returns the record that raises a leader epoch by `step`, or to `least` if that is higher. It restates the whole
-    /// partition, because a partition change record can only add 1.
+    /// Returns the record that raises a leader epoch by `step`, or to `min_epoch` if that is higher. It restates the
+    /// whole partition, because a partition change record can only add 1.
     fn raised_epoch_record(
         &self,
         topic: &TopicImage,
         index: i32,
         step: i32,
-        least: LeaderEpoch,
+        min_epoch: LeaderEpoch,
     ) -> Result<VersionedRecord, ApiError> {
         let before = topic
             .partition(index)
             .expect("the caller has found the partition");
-        let raised = before
-            .leader_epoch
-            .0
-            .checked_add(step)
-            .ok_or_else(|| invalid("leader epochs are exhausted"))?;
+        let Some(raised) = before.leader_epoch.0.checked_add(step) else {
+            return Err(invalid("leader epochs are exhausted"));
+        };
+
         let partition = PartitionRegistration {
-            leader_epoch: LeaderEpoch(raised).max(least),
+            leader_epoch: LeaderEpoch(raised).max(min_epoch),
             partition_epoch: before.partition_epoch.saturating_add(1),
             ..before.clone()
         };
+
         let version = self.metadata_version();
-        Ok((
-            partition_record(topic.id(), index, &partition, version).into(),
-            version.partition_version(),
-        ))
+        let record = partition_record(topic.id(), index, &partition, version);
+        Ok((record.into(), version.partition_version()))
     }
+}
+
+/// Returns the leader epoch that `change` lists for each partition index.
+fn listed_epochs(change: &MirrorTopicChange<'_>) -> BTreeMap<i32, LeaderEpoch> {
+    change
+        .partitions
+        .iter()
+        .map(|listed| (listed.partition_index, LeaderEpoch(listed.leader_epoch)))
+        .collect()
+}
+
+/// Returns whether `change` lists every partition of `topic` with its current leader epoch.
+fn lists_current_epochs(change: &MirrorTopicChange<'_>, topic: &TopicImage) -> bool {
+    let listed = listed_epochs(change);
+    topic
+        .partitions_from(0)
+        .all(|(index, partition)| listed.get(&index) == Some(&partition.leader_epoch))
 }
 
 /// Returns the leader epoch for a partition that stores batches of up to `source_epoch`.

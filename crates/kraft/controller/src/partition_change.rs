@@ -22,6 +22,12 @@ use protocol::messages::partition_change_record::PartitionChangeRecord;
 use std::collections::BTreeMap;
 use types::{LeaderEpoch, NodeId, Uuid};
 
+// The leader recovery states (KIP-704).
+pub(crate) const LEADER_RECOVERED: i8 = 0;
+const LEADER_RECOVERING: i8 = 1;
+/// The value of `PartitionChangeRecord`'s leader recovery state that means that the state is unchanged.
+const NO_RECOVERY_STATE_CHANGE: i8 = -1;
+
 /// The type of leader election.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum LeaderElectionType {
@@ -87,46 +93,11 @@ pub(crate) fn compute_partition_change(
     can_lead: impl Fn(NodeId) -> bool,
 ) -> Option<(PartitionRegistration, PartitionChangeRecord)> {
     let mut next = partition.clone();
-    if let Some(isr) = &spec.isr {
-        next.isr.clone_from(isr);
-        // Mark the leader as recovered (KIP-704). A leader requests an ISR change only after it has finished recovering
-        // from any unclean election.
-        next.leader_recovery_state = 0;
+    update_isr(&mut next, &spec);
+    if let Some(replicas) = &spec.replicas {
+        set_replicas(&mut next, replicas);
     }
-    let reached: Vec<NodeId> = next
-        .isr
-        .iter()
-        .copied()
-        .filter(|node| !spec.offline.contains(node))
-        .collect();
-    if !reached.is_empty() || spec.min_isr.is_some() {
-        next.isr = reached;
-    }
-    next.isr.retain(|node| Some(*node) != spec.damaged);
-    if let Some(replicas) = spec.replicas {
-        // Before `metadata.version` 3.7-IV2, log directories are not recorded.
-        let has_directories = !partition.directories.is_empty();
-        next.directories = replicas
-            .all_replicas
-            .iter()
-            .filter(|_| has_directories)
-            .map(|(_, directory)| *directory)
-            .collect();
-        next.replicas = replicas
-            .all_replicas
-            .into_iter()
-            .map(|(node, _)| node)
-            .collect();
-        (next.adding, next.removing) = (replicas.adding, replicas.removing);
-    }
-    // An offline replica stays in the ISR until the sweep reaches this partition. It must not count as in sync here,
-    // because completing the reassignment would drop the online replicas, or the first that will return.
-    let is_reassigning = !(next.adding.is_empty() && next.removing.is_empty());
-    let may_end = is_reassigning && next.isr.iter().any(|node| can_lead(*node));
-    if may_end {
-        next.isr.retain(|node| can_lead(*node));
-    }
-    let ends = may_end && end_reassignment(&mut next);
+    let completes_reassignment = try_complete_reassignment(&mut next, &can_lead);
 
     update_elr(
         partition,
@@ -136,6 +107,81 @@ pub(crate) fn compute_partition_change(
     );
     next.elr.retain(|node| Some(*node) != spec.damaged);
 
+    update_leader(partition, &mut next, &spec, &can_lead);
+    update_last_known_elr(partition, &mut next, &spec);
+
+    let drops_replica = partition
+        .replicas
+        .iter()
+        .any(|node| !next.replicas.contains(node));
+    let is_new_epoch = completes_reassignment || drops_replica || spec.starts_new_epoch;
+    let record = change_record(partition, &next, is_new_epoch);
+    if record == PartitionChangeRecord::default() {
+        return None;
+    }
+
+    next.partition_epoch = next.partition_epoch.saturating_add(1);
+    if record.leader != NO_LEADER_CHANGE {
+        next.leader_epoch = LeaderEpoch(next.leader_epoch.0.saturating_add(1));
+    }
+    Some((next, record))
+}
+
+/// Sets the requested ISR, and removes the offline and the damaged replicas from it.
+fn update_isr(next: &mut PartitionRegistration, spec: &PartitionChangeSpec) {
+    if let Some(isr) = &spec.isr {
+        next.isr.clone_from(isr);
+        // Mark the leader as recovered (KIP-704). A leader requests an ISR change only after it has finished recovering
+        // from any unclean election.
+        next.leader_recovery_state = LEADER_RECOVERED;
+    }
+
+    // Without eligible leader replicas, only the ISR can tell which offline replicas have all committed records.
+    let has_online_member = next.isr.iter().any(|node| !spec.offline.contains(node));
+    let may_become_empty = spec.min_isr.is_some();
+    if has_online_member || may_become_empty {
+        next.isr.retain(|node| !spec.offline.contains(node));
+    }
+
+    next.isr.retain(|node| Some(*node) != spec.damaged);
+}
+
+/// Replaces the replicas, their log directories and the reassignment state.
+fn set_replicas(next: &mut PartitionRegistration, replicas: &ReassignmentReplicas) {
+    let (nodes, directories) = replicas.all_replicas.iter().copied().unzip();
+    next.replicas = nodes;
+    next.adding.clone_from(&replicas.adding);
+    next.removing.clone_from(&replicas.removing);
+
+    // Before `metadata.version` 3.7-IV2, log directories are not recorded.
+    if !next.directories.is_empty() {
+        next.directories = directories;
+    }
+}
+
+/// Completes the reassignment in progress if enough online replicas are in sync. Returns whether it did.
+fn try_complete_reassignment(
+    next: &mut PartitionRegistration,
+    can_lead: impl Fn(NodeId) -> bool,
+) -> bool {
+    let is_reassigning = !next.adding.is_empty() || !next.removing.is_empty();
+    if !is_reassigning || !next.isr.iter().any(|node| can_lead(*node)) {
+        return false;
+    }
+
+    // An offline replica stays in the ISR until the sweep reaches this partition. It must not count as in sync here,
+    // because completing the reassignment would drop the online replicas, or the first that will return.
+    next.isr.retain(|node| can_lead(*node));
+    end_reassignment(next)
+}
+
+/// Keeps or elects a leader, and clears the eligible leader replicas if the ISR is then large enough to commit.
+fn update_leader(
+    before: &PartitionRegistration,
+    next: &mut PartitionRegistration,
+    spec: &PartitionChangeSpec,
+    can_lead: impl Fn(NodeId) -> bool,
+) {
     let has_isr = !next.isr.is_empty();
     let may_be_elected = |node: NodeId| {
         let awaits_recovery = !has_isr
@@ -143,46 +189,34 @@ pub(crate) fn compute_partition_change(
             && spec.last_resort != LastResort::Elect(node);
         can_lead(node) && !awaits_recovery
     };
-    elect(
-        &mut next,
-        spec.elect,
-        spec.last_resort,
-        &spec.demoted,
-        may_be_elected,
-    );
+    elect(next, spec, may_be_elected);
 
     // A leader from the ELR may be enough to commit again, and the other members then fall behind.
-    if spec
-        .min_isr
-        .is_some_and(|min_isr| has_min_isr(&next, min_isr))
+    if let Some(min_isr) = spec.min_isr
+        && has_min_isr(next, min_isr)
     {
         next.elr.clear();
     }
 
-    let has_new_leader = next.leader != NodeId::NONE && next.leader != partition.leader;
+    let has_new_leader = next.leader != NodeId::NONE && next.leader != before.leader;
     if has_new_leader {
-        assert_valid_election(partition, &next, spec.isr.as_deref());
+        assert_valid_election(before, next, spec.isr.as_deref());
+    }
+}
+
+/// Remembers the last leader of a partition that becomes leaderless, and forgets damaged and removed replicas.
+fn update_last_known_elr(
+    before: &PartitionRegistration,
+    next: &mut PartitionRegistration,
+    spec: &PartitionChangeSpec,
+) {
+    let loses_leader = next.leader == NodeId::NONE && before.leader != NodeId::NONE;
+    if spec.min_isr.is_some() && loses_leader {
+        next.last_known_elr = vec![before.leader];
     }
 
-    if spec.min_isr.is_some() && next.leader == NodeId::NONE && partition.leader != NodeId::NONE {
-        next.last_known_elr = vec![partition.leader];
-    }
     next.last_known_elr
         .retain(|node| Some(*node) != spec.damaged && next.replicas.contains(node));
-
-    let drops = partition
-        .replicas
-        .iter()
-        .any(|node| !next.replicas.contains(node));
-    let record = change_record(partition, &next, ends || drops || spec.starts_new_epoch);
-    if record == PartitionChangeRecord::default() {
-        return None;
-    }
-    next.partition_epoch = next.partition_epoch.saturating_add(1);
-    if record.leader != NO_LEADER_CHANGE {
-        next.leader_epoch = LeaderEpoch(next.leader_epoch.0.saturating_add(1));
-    }
-    Some((next, record))
 }
 
 /// Checks the election of `next.leader`. `requested_isr` is the ISR that the previous leader has asked for, if any.
@@ -202,7 +236,7 @@ fn assert_valid_election(
         || before.isr.contains(&leader)
         || before.elr.contains(&leader);
     assert!(
-        was_eligible || next.leader_recovery_state == 1,
+        was_eligible || next.leader_recovery_state == LEADER_RECOVERING,
         "leader {leader} was neither in sync nor eligible, but its election is not marked as unclean"
     );
 }
@@ -214,21 +248,24 @@ const NO_LEADER_CHANGE: i32 = -2;
 /// Kafka, a reassignment that lowers the replication factor also waits until all remaining replicas are in sync.
 /// Returns whether this call completed the reassignment.
 fn end_reassignment(next: &mut PartitionRegistration) -> bool {
-    let stays = |node: &NodeId, removing: &[NodeId]| !removing.contains(node);
-    let is_over = next
+    let awaits_replica = next
         .replicas
         .iter()
-        .all(|node| next.isr.contains(node) || !next.reassignment_awaits(*node))
-        && next.isr.iter().any(|node| stays(node, &next.removing));
-    if !is_over {
+        .any(|node| next.reassignment_awaits(*node) && !next.isr.contains(node));
+    let keeps_isr_member = next.isr.iter().any(|node| !next.removing.contains(node));
+    if awaits_replica || !keeps_isr_member {
         return false;
     }
+
     let removing = std::mem::take(&mut next.removing);
     next.adding.clear();
-    let mut retained = next.replicas.iter().map(|node| stays(node, &removing));
-    next.directories.retain(|_| retained.next().unwrap_or(true));
-    next.replicas.retain(|node| stays(node, &removing));
-    next.isr.retain(|node| stays(node, &removing));
+
+    // The directories are in the order of the replicas.
+    let mut is_retained = next.replicas.iter().map(|node| !removing.contains(node));
+    next.directories
+        .retain(|_| is_retained.next().unwrap_or(true));
+    next.replicas.retain(|node| !removing.contains(node));
+    next.isr.retain(|node| !removing.contains(node));
     true
 }
 
@@ -238,7 +275,7 @@ fn update_elr(
     before: &PartitionRegistration,
     next: &mut PartitionRegistration,
     min_isr: Option<usize>,
-    lossy: &[NodeId],
+    unclean_shutdown_replicas: &[NodeId],
 ) {
     let Some(min_isr) = min_isr else {
         // The eligible leader replicas (ELR) feature is disabled. Keep any ELR entries from when it was enabled as long
@@ -249,16 +286,15 @@ fn update_elr(
         }
         return;
     };
+
     if has_min_isr(next, min_isr) {
         next.elr.clear();
         return;
     }
-    let known = before.elr.iter().chain(&before.isr).copied();
-    let mut elr: Vec<NodeId> = known
-        .filter(|node| {
-            !next.isr.contains(node) && !lossy.contains(node) && next.replicas.contains(node)
-        })
-        .collect();
+
+    let mut elr = [before.elr.as_slice(), before.isr.as_slice()].concat();
+    elr.retain(|node| next.replicas.contains(node) && !next.isr.contains(node));
+    elr.retain(|node| !unclean_shutdown_replicas.contains(node));
     elr.sort_unstable();
     elr.dedup();
     next.elr = elr;
@@ -269,35 +305,13 @@ fn has_min_isr(partition: &PartitionRegistration, min_isr: usize) -> bool {
     partition.isr.len() >= min_isr.min(partition.original_replication_factor())
 }
 
+/// Sets the leader, or [`NodeId::NONE`] if no replica may lead. A leader from outside the ISR becomes its only member.
 fn elect(
     next: &mut PartitionRegistration,
-    election: LeaderElectionType,
-    last_resort: LastResort,
-    demoted: &BTreeMap<NodeId, DemotionReason>,
+    spec: &PartitionChangeSpec,
     can_lead: impl Fn(NodeId) -> bool,
 ) {
-    let eligible = if next.isr.is_empty() {
-        &next.elr
-    } else {
-        &next.isr
-    };
-    let is_candidate = |node: &NodeId| eligible.contains(node) && can_lead(*node);
-
-    // `None`, which stands for a replica that is not demoted, is less than any reason.
-    let candidates = next.replicas.iter().filter(|node| is_candidate(node));
-    let least_demotion = candidates.map(|node| demoted.get(node)).min().flatten();
-    let is_eligible = |node: &NodeId| is_candidate(node) && demoted.get(node) == least_demotion;
-
-    let preferred = next
-        .replicas
-        .first()
-        .copied()
-        .filter(|node| election == LeaderElectionType::Preferred && is_eligible(node));
-    let known = Some(next.leader).filter(is_eligible);
-    let leader = preferred
-        .or(known)
-        .or_else(|| next.replicas.iter().copied().find(is_eligible));
-    if let Some(leader) = leader {
+    if let Some(leader) = find_clean_leader(next, spec, &can_lead) {
         if next.isr.is_empty() {
             next.isr = vec![leader];
             next.elr.retain(|node| *node != leader);
@@ -306,22 +320,12 @@ fn elect(
         next.last_known_elr.clear();
         return;
     }
-    // None of the online replicas is known to have all committed records. If both the ISR and the ELR are empty, prefer
-    // the last known leader, which probably has the most records.
-    let has_none = next.isr.is_empty() && next.elr.is_empty();
-    let last = next
-        .last_known_elr
-        .first()
-        .copied()
-        .filter(|node| has_none && can_lead(*node));
-    let any = || {
-        next.replicas
-            .iter()
-            .copied()
-            .find(|node| election == LeaderElectionType::Unclean && can_lead(*node))
-    };
-    next.leader = match last_resort {
-        LastResort::ByMetadata => last.or_else(any).unwrap_or(NodeId::NONE),
+
+    // None of the online replicas is known to have all committed records.
+    next.leader = match spec.last_resort {
+        LastResort::ByMetadata => {
+            find_unclean_leader(next, spec.elect, &can_lead).unwrap_or(NodeId::NONE)
+        }
         LastResort::Deferred => NodeId::NONE,
         LastResort::Elect(node) => node,
     };
@@ -329,39 +333,109 @@ fn elect(
         next.isr = vec![next.leader];
         next.elr.clear();
         next.last_known_elr.clear();
-        next.leader_recovery_state = 1;
+        next.leader_recovery_state = LEADER_RECOVERING;
     }
 }
 
+/// Chooses a leader among the least demoted online members of the ISR, or of the ELR if the ISR is empty.
+fn find_clean_leader(
+    partition: &PartitionRegistration,
+    spec: &PartitionChangeSpec,
+    can_lead: impl Fn(NodeId) -> bool,
+) -> Option<NodeId> {
+    let members = if partition.isr.is_empty() {
+        &partition.elr
+    } else {
+        &partition.isr
+    };
+    let is_candidate = |node: &NodeId| members.contains(node) && can_lead(*node);
+
+    // `None`, which stands for a replica that is not demoted, is less than any reason.
+    let candidates = partition.replicas.iter().filter(|node| is_candidate(node));
+    let least_demotion = candidates
+        .map(|node| spec.demoted.get(node))
+        .min()
+        .flatten();
+    let is_eligible =
+        |node: &NodeId| is_candidate(node) && spec.demoted.get(node) == least_demotion;
+
+    if spec.elect == LeaderElectionType::Preferred
+        && let Some(preferred) = partition.replicas.first()
+        && is_eligible(preferred)
+    {
+        return Some(*preferred);
+    }
+
+    if is_eligible(&partition.leader) {
+        return Some(partition.leader);
+    }
+    partition.replicas.iter().copied().find(is_eligible)
+}
+
+/// Chooses a leader that may lack committed records, by Kafka's rules.
+fn find_unclean_leader(
+    partition: &PartitionRegistration,
+    election: LeaderElectionType,
+    can_lead: impl Fn(NodeId) -> bool,
+) -> Option<NodeId> {
+    // If both the ISR and the ELR are empty, prefer the last known leader, which probably has the most records.
+    if partition.isr.is_empty()
+        && partition.elr.is_empty()
+        && let Some(last_leader) = partition.last_known_elr.first()
+        && can_lead(*last_leader)
+    {
+        return Some(*last_leader);
+    }
+
+    if election != LeaderElectionType::Unclean {
+        return None;
+    }
+    partition
+        .replicas
+        .iter()
+        .copied()
+        .find(|node| can_lead(*node))
+}
+
+/// Returns the record with the fields that differ between two states. With `is_new_epoch`, it restates an unchanged
+/// leader, which bumps the leader epoch.
 fn change_record(
     before: &PartitionRegistration,
     next: &PartitionRegistration,
     is_new_epoch: bool,
 ) -> PartitionChangeRecord {
-    let nodes = |before: &[NodeId], next: &[NodeId]| {
-        (before != next).then(|| next.iter().map(|node| node.0).collect::<Vec<i32>>())
-    };
-    let is_recovering = next.leader_recovery_state != before.leader_recovery_state;
-    PartitionChangeRecord {
-        isr: nodes(&before.isr, &next.isr),
-        leader: if next.leader != before.leader || is_new_epoch {
-            next.leader.0
-        } else {
-            NO_LEADER_CHANGE
-        },
-        replicas: nodes(&before.replicas, &next.replicas),
-        removing_replicas: nodes(&before.removing, &next.removing),
-        adding_replicas: nodes(&before.adding, &next.adding),
-        leader_recovery_state: if is_recovering {
-            next.leader_recovery_state
-        } else {
-            -1
-        },
-        directories: (before.directories != next.directories).then(|| next.directories.clone()),
-        eligible_leader_replicas: nodes(&before.elr, &next.elr),
-        last_known_elr: nodes(&before.last_known_elr, &next.last_known_elr),
+    let mut record = PartitionChangeRecord {
+        isr: changed_nodes(&before.isr, &next.isr),
+        leader: NO_LEADER_CHANGE,
+        replicas: changed_nodes(&before.replicas, &next.replicas),
+        removing_replicas: changed_nodes(&before.removing, &next.removing),
+        adding_replicas: changed_nodes(&before.adding, &next.adding),
+        leader_recovery_state: NO_RECOVERY_STATE_CHANGE,
+        directories: None,
+        eligible_leader_replicas: changed_nodes(&before.elr, &next.elr),
+        last_known_elr: changed_nodes(&before.last_known_elr, &next.last_known_elr),
         ..PartitionChangeRecord::default()
+    };
+
+    if next.leader != before.leader || is_new_epoch {
+        record.leader = next.leader.0;
     }
+    if next.leader_recovery_state != before.leader_recovery_state {
+        record.leader_recovery_state = next.leader_recovery_state;
+    }
+    if next.directories != before.directories {
+        record.directories = Some(next.directories.clone());
+    }
+
+    record
+}
+
+/// Returns the IDs of `next`, or `None` if the list has not changed.
+fn changed_nodes(before: &[NodeId], next: &[NodeId]) -> Option<Vec<i32>> {
+    if before == next {
+        return None;
+    }
+    Some(next.iter().map(|node| node.0).collect())
 }
 
 #[cfg(test)]

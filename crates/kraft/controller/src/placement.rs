@@ -32,34 +32,50 @@ pub(crate) fn assign_replicas(
     let mut variation = SeededRng::new(seed);
     let first_round = (variation.next_u64() >> 33) as usize;
     let ring = interleave_by_rack(usable, &mut variation);
+
     let leaders: Vec<usize> = (0..ring.len())
-        .filter(|at| !ring[*at].broker.is_inactive)
+        .filter(|position| !ring[*position].broker.is_inactive)
         .collect();
-    let start = (seed % leaders.len() as u64) as usize;
+    let first_leader = (seed % leaders.len() as u64) as usize;
+
+    // The candidates for the second replica, by leader.
     let mut successors: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     // For each position from the third on, the number of replicas that each broker has in that position.
-    let mut placed = vec![vec![0_usize; ring.len()]; factor.saturating_sub(2)];
-    let assign = |partition: usize| -> Vec<NodeId> {
-        let leader = leaders[(start + partition) % leaders.len()];
+    let mut replica_counts = vec![vec![0_usize; ring.len()]; factor.saturating_sub(2)];
+
+    let mut assignments = Vec::with_capacity(partitions);
+    for partition in 0..partitions {
+        let leader = leaders[(first_leader + partition) % leaders.len()];
         let mut chosen = vec![leader];
+
         if factor > 1 {
-            let successors = successors
+            let candidates = successors
                 .entry(leader)
                 .or_insert_with(|| next_candidates(&ring, &chosen, ring.len()));
-            chosen.push(successors[(first_round + partition / leaders.len()) % successors.len()]);
+            let round = first_round + partition / leaders.len();
+            chosen.push(candidates[round % candidates.len()]);
         }
-        for counts in &mut placed {
-            // Always taking the nearest broker would favor some brokers if the racks differ in size.
-            let follower = next_candidates(&ring, &chosen, 2)
-                .into_iter()
-                .min_by_key(|at| counts[*at]);
-            let follower = follower.expect("there should be at least as many brokers as replicas");
+
+        for counts in &mut replica_counts {
+            let follower = choose_follower(&ring, &chosen, counts);
             counts[follower] += 1;
             chosen.push(follower);
         }
-        chosen.into_iter().map(|at| ring[at].broker.node).collect()
-    };
-    (0..partitions).map(assign).collect()
+
+        let replicas = chosen.iter().map(|position| ring[*position].broker.node);
+        assignments.push(replicas.collect());
+    }
+
+    assignments
+}
+
+/// Returns the one of the two nearest candidates that has the lower of the `counts`. Always taking the nearest broker
+/// would favor some brokers if the racks differ in size.
+fn choose_follower(ring: &[RingEntry<'_>], chosen: &[usize], counts: &[usize]) -> usize {
+    next_candidates(ring, chosen, 2)
+        .into_iter()
+        .min_by_key(|position| counts[*position])
+        .expect("there should be at least as many brokers as replicas")
 }
 
 /// A broker in the ring, a list of all brokers that wraps around.
@@ -75,6 +91,7 @@ struct RingEntry<'a> {
 fn interleave_by_rack<'a>(usable: &'a [UsableBroker], rng: &mut SeededRng) -> Vec<RingEntry<'a>> {
     let racks = group_by_rack(usable);
     let has_racks = racks.len() > 1;
+
     let mut ring = Vec::new();
     for (rack, mut members) in racks.into_iter().enumerate() {
         // The extra brokers of a large rack are neighbors at the end of the ring. Vary which brokers those are.
@@ -82,17 +99,16 @@ fn interleave_by_rack<'a>(usable: &'a [UsableBroker], rng: &mut SeededRng) -> Ve
             let first = rng.below(members.len() as u64) as usize;
             members.rotate_left(first);
         }
-        ring.extend(
-            members
-                .into_iter()
-                .enumerate()
-                .map(|(depth, broker)| RingEntry {
-                    broker,
-                    rack,
-                    depth,
-                }),
-        );
+
+        for (depth, broker) in members.into_iter().enumerate() {
+            ring.push(RingEntry {
+                broker,
+                rack,
+                depth,
+            });
+        }
     }
+
     ring.sort_by_key(|entry| (entry.depth, entry.rack));
     ring
 }
@@ -121,27 +137,23 @@ fn group_by_rack(usable: &[UsableBroker]) -> Vec<Vec<&UsableBroker>> {
 /// `chosen` ones. They are in the racks with the fewest replicas so far, and inactive only if no active broker is.
 fn next_candidates(ring: &[RingEntry<'_>], chosen: &[usize], limit: usize) -> Vec<usize> {
     // A partition fills the racks in the same layers as the ring does, whichever brokers it chooses.
-    let fewest = ring[chosen.len()].depth;
-    let last = chosen[chosen.len() - 1];
-    let find = |is_inactive: bool| -> Vec<usize> {
-        let is_candidate = |at: &usize| {
-            ring[*at].broker.is_inactive == is_inactive
-                && !chosen.contains(at)
-                && chosen
-                    .iter()
-                    .filter(|other| ring[**other].rack == ring[*at].rack)
-                    .count()
-                    == fewest
-        };
-        (last + 1..ring.len())
-            .chain(0..last)
-            .filter(is_candidate)
-            .take(limit)
-            .collect()
+    let fewest_in_rack = ring[chosen.len()].depth;
+    let is_candidate = |position: &usize| {
+        let rack = ring[*position].rack;
+        let chosen_in_rack = chosen.iter().filter(|other| ring[**other].rack == rack);
+        !chosen.contains(position) && chosen_in_rack.count() == fewest_in_rack
     };
-    let active = find(false);
+
+    let last = chosen[chosen.len() - 1];
+    let candidates = (last + 1..ring.len()).chain(0..last).filter(is_candidate);
+
+    let active: Vec<usize> = candidates
+        .clone()
+        .filter(|position| !ring[*position].broker.is_inactive)
+        .take(limit)
+        .collect();
     if active.is_empty() {
-        find(true)
+        candidates.take(limit).collect()
     } else {
         active
     }

@@ -1,11 +1,12 @@
 //! Partition reassignment (KIP-455): AlterPartitionReassignments and ListPartitionReassignments.
 
+use crate::elections::find_requested_partition;
 use crate::partition_change::{PartitionChangeSpec, ReassignmentReplicas};
 use crate::topic_policy::ActiveTopicPolicy;
-use crate::{Controller, ControllerResult, VersionedRecord};
+use crate::{Controller, ControllerResult, VersionedRecord, error_fields};
 use metadata::{PartitionCondition, PartitionRegistration, TopicImage};
 use protocol::messages::alter_partition_reassignments_request::{
-    AlterPartitionReassignmentsRequest, ReassignablePartition,
+    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
 use protocol::messages::alter_partition_reassignments_response::{
     AlterPartitionReassignmentsResponse, ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -14,10 +15,16 @@ use protocol::messages::list_partition_reassignments_request::ListPartitionReass
 use protocol::messages::list_partition_reassignments_response::{
     ListPartitionReassignmentsResponse, OngoingPartitionReassignment, OngoingTopicReassignment,
 };
-use protocol::messages::partition_change_record::PartitionChangeRecord;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use types::{ApiError, ErrorCode, NodeId, Uuid};
+
+/// Whether a reassignment may change the replication factor of its partition (KIP-860).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReplicationFactorChange {
+    Allowed,
+    Forbidden,
+}
 
 impl Controller {
     /// Handles AlterPartitionReassignments, each partition independently.
@@ -26,31 +33,19 @@ impl Controller {
         &self,
         request: &AlterPartitionReassignmentsRequest<'_>,
     ) -> ControllerResult<AlterPartitionReassignmentsResponse<'static>> {
-        let mut records = Vec::new();
         let policy = self.topic_policy();
-        let responses = request.topics.iter().map(|requested| {
-            let topic = self.image.topics().by_name(&requested.name);
-            let partitions = requested.partitions.iter().map(|partition| {
-                let may_change_factor = request.allow_replication_factor_change;
-                let error = check_policy(&policy, topic, partition)
-                    .and_then(|()| {
-                        self.reassign_partition(topic, partition, may_change_factor, &mut records)
-                    })
-                    .err();
-                ReassignablePartitionResponse {
-                    partition_index: partition.partition_index,
-                    error_code: error.as_ref().map_or(0, |error| error.code.code()),
-                    error_message: error.map(|error| error.message),
-                    ..ReassignablePartitionResponse::default()
-                }
-            });
-            ReassignableTopicResponse {
-                name: Cow::Owned(requested.name.to_string()),
-                partitions: partitions.collect(),
-                ..ReassignableTopicResponse::default()
-            }
-        });
-        let responses: Vec<_> = responses.collect();
+        let factor_change = if request.allow_replication_factor_change {
+            ReplicationFactorChange::Allowed
+        } else {
+            ReplicationFactorChange::Forbidden
+        };
+
+        let mut records = Vec::new();
+        let mut responses = Vec::new();
+        for topic in &request.topics {
+            responses.push(self.reassign_topic(topic, &policy, factor_change, &mut records));
+        }
+
         // As in Kafka, the message is empty if the request has no topics, and null otherwise.
         let error_message = responses.is_empty().then_some(Cow::Borrowed(""));
         ControllerResult {
@@ -63,38 +58,61 @@ impl Controller {
         }
     }
 
+    /// Adds the records that reassign the listed partitions of one topic. Returns the result of each partition.
+    fn reassign_topic(
+        &self,
+        requested: &ReassignableTopic<'_>,
+        policy: &ActiveTopicPolicy,
+        factor_change: ReplicationFactorChange,
+        records: &mut Vec<VersionedRecord>,
+    ) -> ReassignableTopicResponse<'static> {
+        let topic = self.image.topics().by_name(&requested.name);
+
+        let mut partitions = Vec::new();
+        for partition in &requested.partitions {
+            let outcome = check_policy(policy, topic, partition)
+                .and_then(|()| self.reassign_partition(topic, partition, factor_change, records));
+
+            let (error_code, error_message) = error_fields(outcome);
+            partitions.push(ReassignablePartitionResponse {
+                partition_index: partition.partition_index,
+                error_code,
+                error_message,
+                ..ReassignablePartitionResponse::default()
+            });
+        }
+
+        ReassignableTopicResponse {
+            name: Cow::Owned(requested.name.to_string()),
+            partitions,
+            ..ReassignableTopicResponse::default()
+        }
+    }
+
+    /// Adds the record that starts a partition's reassignment, or cancels it if the request has no replicas.
     pub(crate) fn reassign_partition(
         &self,
         topic: Option<&TopicImage>,
         requested: &ReassignablePartition,
-        may_change_factor: bool,
+        factor_change: ReplicationFactorChange,
         records: &mut Vec<VersionedRecord>,
     ) -> Result<(), ApiError> {
-        let found =
-            topic.and_then(|topic| Some((topic, topic.partition(requested.partition_index)?)));
-        let (topic, partition) = found.ok_or_else(|| {
-            ApiError::new(
-                ErrorCode::UnknownTopicOrPartition,
-                "This server does not host this topic-partition.",
-            )
-        })?;
+        let index = requested.partition_index;
+        let (topic, partition) = find_requested_partition(topic, index)?;
+
         let spec = match &requested.replicas {
-            Some(target) => self.start_reassignment(
-                partition,
-                &self.check_replicas(target)?,
-                may_change_factor,
-            )?,
+            Some(ids) => {
+                let target = self.check_replicas(ids)?;
+                if factor_change == ReplicationFactorChange::Forbidden {
+                    check_same_factor(partition, &target)?;
+                }
+                self.start_reassignment(partition, &target)
+            }
             None => cancel_reassignment(partition, |node| self.can_lead(partition, node))?,
         };
-        if let Some((_, record)) = self.build_partition_change(topic, partition, spec, |node| {
-            self.can_lead(partition, node)
-        }) {
-            let record = PartitionChangeRecord {
-                partition_id: requested.partition_index,
-                topic_id: topic.id(),
-                ..record
-            };
-            records.push((record.into(), self.metadata_version().partition_version()));
+
+        if let Some((_, record)) = self.change_partition(topic, partition, spec) {
+            records.push(self.partition_record((topic.id(), index), record));
         }
         Ok(())
     }
@@ -106,47 +124,37 @@ impl Controller {
         &self,
         partition: &PartitionRegistration,
         target: &[NodeId],
-        may_change_factor: bool,
-    ) -> Result<PartitionChangeSpec, ApiError> {
-        let settled = original_replicas(partition);
-        let factor = target_replication_factor(partition);
-        if target.len() != factor && !may_change_factor {
-            let reason = format!(
-                "the reassignment would change the replication factor from {factor} to {}, which the request does not allow",
-                target.len()
-            );
-            return Err(ApiError::new(ErrorCode::InvalidReplicationFactor, reason));
+    ) -> PartitionChangeSpec {
+        let originals = original_replicas(partition);
+        let mut adding = target.to_vec();
+        adding.retain(|node| !originals.contains(node));
+
+        let may_lead = |node: &NodeId| {
+            partition.isr.contains(node)
+                || partition.elr.contains(node)
+                || partition.last_known_elr.contains(node)
+        };
+        let mut removing = partition.replicas.clone();
+        removing
+            .retain(|node| !target.contains(node) && (originals.contains(node) || may_lead(node)));
+
+        let mut all_replicas = Vec::new();
+        for node in target.iter().chain(&removing) {
+            let mut directory = partition.directory_of(*node);
+            if directory.is_open_dir() {
+                directory = self.default_directory(*node);
+            }
+            all_replicas.push((*node, directory));
         }
-        let missing = |source: &[NodeId], from: &[NodeId]| -> Vec<NodeId> {
-            source
-                .iter()
-                .copied()
-                .filter(|node| !from.contains(node))
-                .collect()
-        };
-        let candidates = [&partition.isr, &partition.elr, &partition.last_known_elr];
-        let mut retained = partition.replicas.clone();
-        retained.retain(|node| {
-            settled.contains(node) || candidates.iter().any(|nodes| nodes.contains(node))
-        });
-        let (adding, removing) = (missing(target, &settled), missing(&retained, target));
-        let directory = |node: NodeId| match partition.directory_of(node) {
-            open if open.is_open_dir() => self.default_directory(node),
-            known => known,
-        };
-        let all_replicas = target
-            .iter()
-            .chain(&removing)
-            .map(|node| (*node, directory(*node)))
-            .collect();
-        Ok(PartitionChangeSpec {
+
+        PartitionChangeSpec {
             replicas: Some(ReassignmentReplicas {
                 all_replicas,
                 adding,
                 removing,
             }),
             ..PartitionChangeSpec::default()
-        })
+        }
     }
 
     /// Handles ListPartitionReassignments: lists all ongoing reassignments, or those of the requested partitions.
@@ -155,63 +163,85 @@ impl Controller {
         &self,
         request: &ListPartitionReassignmentsRequest<'_>,
     ) -> ControllerResult<ListPartitionReassignmentsResponse<'static>> {
-        let mut topics = Vec::new();
-        let mut add = |topic: &TopicImage, indexes: BTreeSet<i32>| {
-            let found = indexes
-                .into_iter()
-                .filter_map(|index| Some((index, topic.partition(index)?)));
-            let moving = found
-                .filter(|(_, partition)| PartitionCondition::Reassigning.applies_to(partition));
-            let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<i32>>();
-            let partitions =
-                moving.map(
-                    |(partition_index, partition)| OngoingPartitionReassignment {
-                        partition_index,
-                        replicas: ids(&partition.replicas),
-                        adding_replicas: ids(&partition.adding),
-                        removing_replicas: ids(&partition.removing),
-                        ..OngoingPartitionReassignment::default()
-                    },
-                );
-            let partitions: Vec<_> = partitions.collect();
-            if !partitions.is_empty() {
-                let name = Cow::Owned(topic.name().to_string());
-                topics.push(OngoingTopicReassignment {
-                    name,
-                    partitions,
-                    ..OngoingTopicReassignment::default()
-                });
-            }
-        };
-        match &request.topics {
-            None => {
-                let moving: Vec<_> = self
-                    .image
-                    .topics()
-                    .partitions_in(PartitionCondition::Reassigning)
-                    .collect();
-                for of_topic in moving.chunk_by(|a, b| a.0.id() == b.0.id()) {
-                    add(
-                        of_topic[0].0,
-                        of_topic.iter().map(|(_, index, _)| *index).collect(),
-                    );
+        let image_topics = self.image.topics();
+
+        let mut candidates: Vec<(&TopicImage, BTreeSet<i32>)> = Vec::new();
+        if let Some(requested) = &request.topics {
+            for listed in requested {
+                if let Some(topic) = image_topics.by_name(&listed.name) {
+                    candidates.push((topic, listed.partition_indexes.iter().copied().collect()));
                 }
             }
-            Some(requested) => {
-                for one in requested {
-                    if let Some(topic) = self.image.topics().by_name(&one.name) {
-                        add(topic, one.partition_indexes.iter().copied().collect());
+        } else {
+            // The partitions are sorted by topic.
+            for (topic, index, _) in image_topics.partitions_in(PartitionCondition::Reassigning) {
+                match candidates.last_mut() {
+                    Some((last, indexes)) if last.id() == topic.id() => {
+                        indexes.insert(index);
                     }
+                    _ => candidates.push((topic, BTreeSet::from([index]))),
                 }
             }
         }
-        let error_message = None;
+
+        let topics = candidates
+            .into_iter()
+            .filter_map(|(topic, indexes)| ongoing_reassignments(topic, indexes));
         ControllerResult::response_only(ListPartitionReassignmentsResponse {
-            topics,
-            error_message,
+            topics: topics.collect(),
+            error_message: None,
             ..Default::default()
         })
     }
+}
+
+/// Describes the reassignments of the partitions of `topic` with these `indexes`. Returns `None` if there is none.
+fn ongoing_reassignments(
+    topic: &TopicImage,
+    indexes: BTreeSet<i32>,
+) -> Option<OngoingTopicReassignment<'static>> {
+    let mut partitions = Vec::new();
+    for partition_index in indexes {
+        if let Some(partition) = topic.partition(partition_index)
+            && PartitionCondition::Reassigning.applies_to(partition)
+        {
+            partitions.push(OngoingPartitionReassignment {
+                partition_index,
+                replicas: broker_ids(&partition.replicas),
+                adding_replicas: broker_ids(&partition.adding),
+                removing_replicas: broker_ids(&partition.removing),
+                ..OngoingPartitionReassignment::default()
+            });
+        }
+    }
+
+    if partitions.is_empty() {
+        return None;
+    }
+    Some(OngoingTopicReassignment {
+        name: Cow::Owned(topic.name().to_string()),
+        partitions,
+        ..OngoingTopicReassignment::default()
+    })
+}
+
+fn broker_ids(nodes: &[NodeId]) -> Vec<i32> {
+    nodes.iter().map(|node| node.0).collect()
+}
+
+/// Checks that a reassignment to `target` keeps the replication factor.
+fn check_same_factor(partition: &PartitionRegistration, target: &[NodeId]) -> Result<(), ApiError> {
+    let factor = target_replication_factor(partition);
+    if target.len() == factor {
+        return Ok(());
+    }
+
+    let reason = format!(
+        "the reassignment would change the replication factor from {factor} to {}, which the \
+         request does not allow",
+        target.len()
+    );
+    Err(ApiError::new(ErrorCode::InvalidReplicationFactor, reason))
 }
 
 /// Checks a reassignment against the topic policy if it changes the partition's replication factor.
@@ -223,13 +253,16 @@ fn check_policy(
     let (Some(topic), Some(target)) = (topic, &requested.replicas) else {
         return Ok(());
     };
-    match topic.partition(requested.partition_index) {
-        Some(partition) if target_replication_factor(partition) != target.len() => policy
-            .enforce(topic.name(), |policy| {
-                policy.check_replication_factor(target.len())
-            }),
-        _ => Ok(()),
+    let Some(partition) = topic.partition(requested.partition_index) else {
+        return Ok(());
+    };
+    if target_replication_factor(partition) == target.len() {
+        return Ok(());
     }
+
+    policy.enforce(topic.name(), |policy| {
+        policy.check_replication_factor(target.len())
+    })
 }
 
 /// Returns the replica count that a partition has once its ongoing reassignment, if any, is complete.
@@ -262,18 +295,23 @@ fn cancel_reassignment(
             "No partition reassignment is in progress.",
         ));
     }
-    let all_replicas: Vec<(NodeId, Uuid)> = original_replicas(partition)
-        .into_iter()
-        .map(|node| (node, partition.directory_of(node)))
-        .collect();
-    let is_left = |node: &NodeId| all_replicas.iter().any(|(left, _)| left == node);
-    let isr: Vec<NodeId> = partition.isr.iter().copied().filter(is_left).collect();
+
+    let originals = original_replicas(partition);
+    let mut isr = partition.isr.clone();
+    isr.retain(|node| originals.contains(node));
+
     // An offline replica stays in the ISR until the sweep reaches this partition.
     let has_online = |nodes: &[NodeId]| nodes.iter().any(|node| can_lead(*node));
-    if isr.is_empty() || (has_online(&partition.isr) && !has_online(&isr)) {
+    let drops_last_online_member = has_online(&partition.isr) && !has_online(&isr);
+    if isr.is_empty() || drops_last_online_member {
         let reason = "cannot cancel the reassignment: none of the original replicas is in sync";
         return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
     }
+
+    let all_replicas: Vec<(NodeId, Uuid)> = originals
+        .into_iter()
+        .map(|node| (node, partition.directory_of(node)))
+        .collect();
     let replicas = Some(ReassignmentReplicas {
         all_replicas,
         adding: Vec::new(),

@@ -98,12 +98,12 @@ impl ControllerRequest for ElectLeadersRequest<'_> {
 
 /// Implements `ControllerRequest` for each request type with the given handler, which handles it in one part.
 macro_rules! decided {
-    ($($request:ty: |$this:ident, $controller:ident, $asked:ident| $decide:expr;)+) => {$(
+    ($($request:ty: |$this:ident, $controller:ident, $ctx:ident| $decide:expr;)+) => {$(
         impl ControllerRequest for $request {
             fn handle(
                 &self,
                 $controller: &mut Controller,
-                $asked: &ControllerRequestContext<'_>,
+                $ctx: &ControllerRequestContext<'_>,
                 _: Option<Self::Response<'static>>,
             ) -> Result<ControllerResult<ResponseProgress<Self::Response<'static>>>, ApiError> {
                 let $this = self;
@@ -127,39 +127,39 @@ fn in_one_part<R>(
 }
 
 decided! {
-    CreateTopicsRequest<'_>: |request, controller, asked| Ok(controller.create_topics(request, asked.charge_quota));
-    CreatePartitionsRequest<'_>: |request, controller, asked| Ok(controller.create_partitions(request, asked.charge_quota));
-    DeleteTopicsRequest<'_>: |request, controller, asked| {
-        Ok(controller.delete_topics(request, asked.version, asked.charge_quota))
+    CreateTopicsRequest<'_>: |request, controller, ctx| Ok(controller.create_topics(request, ctx.charge_quota));
+    CreatePartitionsRequest<'_>: |request, controller, ctx| Ok(controller.create_partitions(request, ctx.charge_quota));
+    DeleteTopicsRequest<'_>: |request, controller, ctx| {
+        Ok(controller.delete_topics(request, ctx.version, ctx.charge_quota))
     };
-    AlterConfigsRequest<'_>: |request, controller, asked| {
-        Ok(controller.alter_configs(request, DeadLetterAuthor::from_request(asked).as_ref()))
+    AlterConfigsRequest<'_>: |request, controller, ctx| {
+        Ok(controller.alter_configs(request, DeadLetterAuthor::from_request(ctx).as_ref()))
     };
-    IncrementalAlterConfigsRequest<'_>: |request, controller, asked| {
-        Ok(controller.incremental_alter_configs(request, DeadLetterAuthor::from_request(asked).as_ref()))
+    IncrementalAlterConfigsRequest<'_>: |request, controller, ctx| {
+        Ok(controller.incremental_alter_configs(request, DeadLetterAuthor::from_request(ctx).as_ref()))
     };
-    CreateAclsRequest<'_>: |request, controller, _asked| Ok(controller.create_acls(request));
-    DeleteAclsRequest<'_>: |request, controller, _asked| Ok(controller.delete_acls(request));
-    AlterClientQuotasRequest<'_>: |request, controller, _asked| Ok(controller.alter_client_quotas(request));
-    UpdateFeaturesRequest<'_>: |request, controller, asked| {
-        Ok(controller.update_features(request, asked.version, asked.kraft_version))
+    CreateAclsRequest<'_>: |request, controller, _ctx| Ok(controller.create_acls(request));
+    DeleteAclsRequest<'_>: |request, controller, _ctx| Ok(controller.delete_acls(request));
+    AlterClientQuotasRequest<'_>: |request, controller, _ctx| Ok(controller.alter_client_quotas(request));
+    UpdateFeaturesRequest<'_>: |request, controller, ctx| {
+        Ok(controller.update_features(request, ctx.version, ctx.kraft_version))
     };
-    ControllerRegistrationRequest<'_>: |request, controller, _asked| Ok(controller.register_controller(request));
-    BrokerHeartbeatRequest: |request, controller, asked| controller.heartbeat(asked.now, request);
-    UnregisterBrokerRequest: |request, controller, _asked| controller.unregister_broker(request);
-    UnregisterControllerRequest: |request, controller, _asked| controller.unregister_controller(request);
-    AlterPartitionReassignmentsRequest<'_>: |request, controller, _asked| Ok(controller.alter_reassignments(request));
-    ListPartitionReassignmentsRequest<'_>: |request, controller, _asked| Ok(controller.list_reassignments(request));
-    AssignReplicasToDirsRequest: |request, controller, asked| match request.unknown_tags.get(DISK_REPORT_TAG) {
-        Some(report) => controller.report_disks(asked.now, request, report),
+    ControllerRegistrationRequest<'_>: |request, controller, _ctx| Ok(controller.register_controller(request));
+    BrokerHeartbeatRequest: |request, controller, ctx| controller.heartbeat(ctx.now, request);
+    UnregisterBrokerRequest: |request, controller, _ctx| controller.unregister_broker(request);
+    UnregisterControllerRequest: |request, controller, _ctx| controller.unregister_controller(request);
+    AlterPartitionReassignmentsRequest<'_>: |request, controller, _ctx| Ok(controller.alter_reassignments(request));
+    ListPartitionReassignmentsRequest<'_>: |request, controller, _ctx| Ok(controller.list_reassignments(request));
+    AssignReplicasToDirsRequest: |request, controller, ctx| match request.unknown_tags.get(DISK_REPORT_TAG) {
+        Some(report) => controller.report_disks(ctx.now, request, report),
         None => controller.assign_directories(request),
     };
-    AlterUserScramCredentialsRequest<'_>: |request, controller, _asked| Ok(controller.alter_scram_credentials(request));
-    RestoreMetadataRequest<'_>: |request, controller, _asked| controller.restore_metadata(request);
-    CreateDelegationTokenRequest<'_>: |request, controller, asked| Ok(controller.create_token(request, asked));
-    RenewDelegationTokenRequest<'_>: |request, controller, asked| controller.renew_token(request, asked);
-    ExpireDelegationTokenRequest<'_>: |request, controller, asked| controller.expire_token(request, asked);
-    AlterMirrorRequest<'_>: |request, controller, _asked| controller.alter_mirror(request);
-    AlterMirrorTopicsRequest<'_>: |request, controller, _asked| controller.alter_mirror_topics(request);
-    AllocateProducerIdsRequest: |request, controller, _asked| controller.allocate_producer_ids(request);
+    AlterUserScramCredentialsRequest<'_>: |request, controller, _ctx| Ok(controller.alter_scram_credentials(request));
+    RestoreMetadataRequest<'_>: |request, controller, _ctx| controller.restore_metadata(request);
+    CreateDelegationTokenRequest<'_>: |request, controller, ctx| Ok(controller.create_token(request, ctx));
+    RenewDelegationTokenRequest<'_>: |request, controller, ctx| controller.renew_token(request, ctx);
+    ExpireDelegationTokenRequest<'_>: |request, controller, ctx| controller.expire_token(request, ctx);
+    AlterMirrorRequest<'_>: |request, controller, _ctx| controller.alter_mirror(request);
+    AlterMirrorTopicsRequest<'_>: |request, controller, _ctx| controller.alter_mirror_topics(request);
+    AllocateProducerIdsRequest: |request, controller, _ctx| controller.allocate_producer_ids(request);
 }

@@ -1,17 +1,16 @@
 //! Handles RestoreMetadata, with which `thalweg cluster restore` sets the metadata that Kafka's requests cannot.
 
+use crate::configs::config_record;
+use crate::resource_types::{GROUP_RESOURCE_TYPE, TOPIC_RESOURCE_TYPE};
 use crate::scram::{check_iterations, check_user_and_mechanism, scram_record};
 use crate::{Controller, ControllerResult, VersionedRecord};
 use auth::ScramCredential;
 use config::{DLQ_AUTHOR_CONFIG, RestoreSource};
-use protocol::messages::config_record::ConfigRecord;
 use protocol::messages::producer_ids_record::ProducerIdsRecord;
 use protocol::messages::restore_metadata_request::{RestoreMetadataRequest, RestoredCredential};
 use protocol::messages::restore_metadata_response::RestoreMetadataResponse;
 use types::{ApiError, ErrorCode, LeaderEpoch};
 
-const TOPIC_RESOURCE_TYPE: i8 = 2;
-const GROUP_RESOURCE_TYPE: i8 = 32;
 /// The maximum number of items in one request, so that its records fit in one batch of the metadata log.
 const MAX_ITEMS_PER_REQUEST: usize = 1_000;
 /// The highest producer ID that a restore may skip to. It leaves enough IDs to allocate.
@@ -32,12 +31,14 @@ impl Controller {
     /// Returns the leader epoch of the partitions that are added to a topic. A restore adds them to a topic that has
     /// too many for one request, and they then need an epoch above those of their restored batches.
     pub(crate) fn initial_leader_epoch(&self, topic: &str) -> LeaderEpoch {
-        let mut configs = self.image.configs(TOPIC_RESOURCE_TYPE, topic);
-        let source = configs
-            .find(|(name, _)| *name == RestoreSource::CONFIG_NAME)
-            .and_then(|(_, value)| value.parse::<RestoreSource>().ok());
+        let restore_config =
+            self.image
+                .config(TOPIC_RESOURCE_TYPE, topic, RestoreSource::CONFIG_NAME);
 
-        source.map_or(LeaderEpoch(0), |source| source.leader_epoch)
+        match restore_config.map(str::parse::<RestoreSource>) {
+            Some(Ok(source)) => source.leader_epoch,
+            Some(Err(_)) | None => LeaderEpoch(0),
+        }
     }
 
     /// Raises the next producer ID, adds SCRAM credentials, and sets the authors of dead-letter configs.
@@ -49,53 +50,39 @@ impl Controller {
         &self,
         request: &RestoreMetadataRequest<'_>,
     ) -> Result<ControllerResult<RestoreMetadataResponse<'static>>, ApiError> {
-        let RestoreMetadataRequest {
-            next_producer_id,
-            ref credentials,
-            ref dead_letter_authors,
-            ..
-        } = *request;
-        if credentials.len() + dead_letter_authors.len() > MAX_ITEMS_PER_REQUEST {
-            let reason =
-                format!("a request can restore at most {MAX_ITEMS_PER_REQUEST} users and groups");
-            return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
+        check_limits(request)?;
+
+        let mut records = Vec::new();
+        if request.next_producer_id > self.image.next_producer_id() {
+            records.push(skip_producer_ids_record(request.next_producer_id));
         }
-        if next_producer_id > MAX_NEXT_PRODUCER_ID {
-            return Err(ApiError::new(
-                ErrorCode::InvalidRequest,
-                format!("producer ID {next_producer_id} is too high"),
-            ));
-        }
-        let (mut records, mut warnings) = (Vec::<VersionedRecord>::new(), Vec::new());
-        if next_producer_id > self.image.next_producer_id() {
-            records.push(skip_producer_ids_record(next_producer_id));
-        }
-        for user in credentials {
+
+        let mut response = RestoreMetadataResponse::default();
+        for user in &request.credentials {
             match self.restore_credential(user) {
                 Ok(record) => records.push(record),
-                Err(error) => warnings
-                    .push(format!("user {} was not restored: {}", user.name, error.message).into()),
+                Err(error) => {
+                    let warning = format!("user {} was not restored: {}", user.name, error.message);
+                    response.warnings.push(warning.into());
+                }
             }
         }
-        records.extend(dead_letter_authors.iter().map(|group| {
-            let record = ConfigRecord {
-                resource_type: GROUP_RESOURCE_TYPE,
-                resource_name: group.group_id.clone(),
-                name: DLQ_AUTHOR_CONFIG.into(),
-                value: group.author.clone(),
-                ..ConfigRecord::default()
-            };
-            (record.into_owned().into(), 0)
-        }));
-        Ok(ControllerResult {
-            records,
-            response: RestoreMetadataResponse {
-                warnings,
-                ..Default::default()
-            },
-        })
+
+        for group in &request.dead_letter_authors {
+            let author = group.author.as_deref();
+            let record = config_record(
+                GROUP_RESOURCE_TYPE,
+                &group.group_id,
+                DLQ_AUTHOR_CONFIG,
+                author,
+            );
+            records.push(record);
+        }
+
+        Ok(ControllerResult { records, response })
     }
 
+    /// Returns the record that restores a SCRAM credential, unless the user has a different one in this cluster.
     fn restore_credential(
         &self,
         user: &RestoredCredential<'_>,
@@ -103,6 +90,7 @@ impl Controller {
         let hash = check_user_and_mechanism(&user.name, user.mechanism)?;
         check_iterations(user.iterations)?;
         self.check_password_allowed(&user.name)?;
+
         // The new cluster's brokers and its operator may be using the existing credential.
         let existing = self.image.scram_credential(user.mechanism, &user.name);
         if existing.is_some_and(|existing| existing.stored_key != user.stored_key) {
@@ -111,6 +99,7 @@ impl Controller {
                 "it exists in this cluster, and keeps its password",
             ));
         }
+
         let credential = ScramCredential {
             salt: user.salt.to_vec(),
             stored_key: user.stored_key.to_vec(),
@@ -119,4 +108,19 @@ impl Controller {
         };
         Ok(scram_record(&user.name, hash, credential))
     }
+}
+
+fn check_limits(request: &RestoreMetadataRequest<'_>) -> Result<(), ApiError> {
+    if request.credentials.len() + request.dead_letter_authors.len() > MAX_ITEMS_PER_REQUEST {
+        let reason =
+            format!("a request can restore at most {MAX_ITEMS_PER_REQUEST} users and groups");
+        return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
+    }
+
+    if request.next_producer_id > MAX_NEXT_PRODUCER_ID {
+        let reason = format!("producer ID {} is too high", request.next_producer_id);
+        return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
+    }
+
+    Ok(())
 }

@@ -41,59 +41,41 @@ impl Controller {
         &self,
         request: &AlterUserScramCredentialsRequest<'_>,
     ) -> ControllerResult<AlterUserScramCredentialsResponse<'static>> {
-        let mut decided: BTreeMap<&str, Result<VersionedRecord, ApiError>> = BTreeMap::new();
-        let deletions = request
-            .deletions
-            .iter()
-            .map(|deletion| (&*deletion.name, self.delete_credential(deletion)));
-        let upsertions = request.upsertions.iter().map(|upsertion| {
-            (
-                &*upsertion.name,
-                self.check_password_allowed(&upsertion.name)
-                    .and_then(|()| set_credential(upsertion)),
-            )
-        });
-        for (user, outcome) in deletions.chain(upsertions) {
-            let outcome = match decided.contains_key(user) {
-                false => outcome,
-                true => Err(ApiError::new(
-                    ErrorCode::DuplicateResource,
-                    "A user credential cannot be altered twice in the same request",
-                )),
-            };
-            decided.insert(user, outcome);
+        let mut outcomes = BTreeMap::new();
+        for deletion in &request.deletions {
+            let outcome = self.delete_credential(deletion);
+            add_outcome(&mut outcomes, &deletion.name, outcome);
         }
-        let (mut records, mut results) = (Vec::new(), Vec::new());
-        for (user, outcome) in decided {
-            let (code, message) = match outcome {
-                Ok(record) => {
-                    records.push(record);
-                    (ErrorCode::None, None)
-                }
-                Err(error) => (error.code, Some(Cow::Owned(error.message.to_string()))),
-            };
-            results.push(AlterUserScramCredentialsResult {
+        for upsertion in &request.upsertions {
+            let outcome = self.set_credential(upsertion);
+            add_outcome(&mut outcomes, &upsertion.name, outcome);
+        }
+
+        let mut records = Vec::new();
+        let mut response = AlterUserScramCredentialsResponse::default();
+        for (user, outcome) in outcomes {
+            let mut result = AlterUserScramCredentialsResult {
                 user: Cow::Owned(user.to_owned()),
-                error_code: code.code(),
-                error_message: message,
+                error_message: None,
                 ..AlterUserScramCredentialsResult::default()
-            });
+            };
+
+            match outcome {
+                Ok(record) => records.push(record),
+                Err(error) => {
+                    result.error_code = error.code.code();
+                    result.error_message = Some(error.message);
+                }
+            }
+            response.results.push(result);
         }
-        let response = AlterUserScramCredentialsResponse {
-            results,
-            ..AlterUserScramCredentialsResponse::default()
-        };
+
         ControllerResult { records, response }
     }
 
     pub(crate) fn check_password_allowed(&self, user: &str) -> Result<(), ApiError> {
-        if is_certificate_only_user(
-            self.settings
-                .node_configs
-                .get(CERTIFICATE_ONLY_USERS)
-                .map(String::as_str),
-            user,
-        ) {
+        let reserved = self.settings.node_configs.get(CERTIFICATE_ONLY_USERS);
+        if is_certificate_only_user(reserved.map(String::as_str), user) {
             let reason = format!(
                 "{user} is reserved for a certificate in {CERTIFICATE_ONLY_USERS}: choose another name"
             );
@@ -107,14 +89,15 @@ impl Controller {
         deletion: &ScramCredentialDeletion<'_>,
     ) -> Result<VersionedRecord, ApiError> {
         check_user_and_mechanism(&deletion.name, deletion.mechanism)?;
-        if self
+
+        let existing = self
             .image
-            .scram_credential(deletion.mechanism, &deletion.name)
-            .is_none()
-        {
+            .scram_credential(deletion.mechanism, &deletion.name);
+        if existing.is_none() {
             let reason = "Attempt to delete a user credential that does not exist";
             return Err(ApiError::new(ErrorCode::ResourceNotFound, reason));
         }
+
         let record = RemoveUserScramCredentialRecord {
             name: Cow::Owned(deletion.name.to_string()),
             mechanism: deletion.mechanism,
@@ -122,15 +105,38 @@ impl Controller {
         };
         Ok((record.into(), 0))
     }
+
+    fn set_credential(
+        &self,
+        upsertion: &ScramCredentialUpsertion<'_>,
+    ) -> Result<VersionedRecord, ApiError> {
+        self.check_password_allowed(&upsertion.name)?;
+        let hash = check_user_and_mechanism(&upsertion.name, upsertion.mechanism)?;
+        check_iterations(upsertion.iterations)?;
+
+        let credential = ScramCredential::from_salted_password(
+            hash,
+            &upsertion.salted_password,
+            upsertion.salt.to_vec(),
+            upsertion.iterations,
+        );
+        Ok(scram_record(&upsertion.name, hash, credential))
+    }
 }
 
-fn set_credential(upsertion: &ScramCredentialUpsertion<'_>) -> Result<VersionedRecord, ApiError> {
-    let hash = check_user_and_mechanism(&upsertion.name, upsertion.mechanism)?;
-    check_iterations(upsertion.iterations)?;
-    let (salt, salted) = (upsertion.salt.to_vec(), &upsertion.salted_password);
-    let credential =
-        ScramCredential::from_salted_password(hash, salted, salt, upsertion.iterations);
-    Ok(scram_record(&upsertion.name, hash, credential))
+/// Stores the outcome of a change to `user`. A second change replaces it with an error.
+fn add_outcome<'a>(
+    outcomes: &mut BTreeMap<&'a str, Result<VersionedRecord, ApiError>>,
+    user: &'a str,
+    outcome: Result<VersionedRecord, ApiError>,
+) {
+    if outcomes.contains_key(user) {
+        let reason = "A user credential cannot be altered twice in the same request";
+        let error = ApiError::new(ErrorCode::DuplicateResource, reason);
+        outcomes.insert(user, Err(error));
+    } else {
+        outcomes.insert(user, outcome);
+    }
 }
 
 pub(crate) fn check_iterations(iterations: i32) -> Result<(), ApiError> {
@@ -147,6 +153,7 @@ pub(crate) fn check_iterations(iterations: i32) -> Result<(), ApiError> {
     }
 }
 
+/// Validates a user name and a SCRAM mechanism code, and returns the mechanism's hash function.
 pub(crate) fn check_user_and_mechanism(user: &str, mechanism: i8) -> Result<ScramHash, ApiError> {
     if user.is_empty() {
         return Err(ApiError::new(
@@ -154,6 +161,7 @@ pub(crate) fn check_user_and_mechanism(user: &str, mechanism: i8) -> Result<Scra
             "Username must not be empty",
         ));
     }
+
     // Reject the user names `*` and `ANONYMOUS`, which would be mistaken for the wildcard and anonymous principals
     // (attack S37 in `docs/internals/attacks.md`). Kafka allows creating such users.
     if ["*", "ANONYMOUS"].contains(&user) {
@@ -161,13 +169,13 @@ pub(crate) fn check_user_and_mechanism(user: &str, mechanism: i8) -> Result<Scra
             format!("{user} is a reserved name and cannot be used to log in: choose another name");
         return Err(ApiError::new(ErrorCode::UnacceptableCredential, reason));
     }
-    let unknown = || {
+
+    ScramHash::from_code(mechanism).ok_or_else(|| {
         ApiError::new(
             ErrorCode::UnsupportedSaslMechanism,
             "Unknown SCRAM mechanism",
         )
-    };
-    ScramHash::from_code(mechanism).ok_or_else(unknown)
+    })
 }
 
 #[cfg(test)]

@@ -37,11 +37,22 @@ pub(crate) fn first_partition() -> PartitionCursor {
     (Arc::from(""), 0)
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SweepPhase {
     Leaders,
     Leaderless,
     Followers,
+}
+
+impl SweepPhase {
+    /// Returns the phase that follows this one, or `None` after the last.
+    fn next(self) -> Option<Self> {
+        match self {
+            Self::Leaders => Some(Self::Leaderless),
+            Self::Leaderless => Some(Self::Followers),
+            Self::Followers => None,
+        }
+    }
 }
 
 /// The position of a sweep in progress.
@@ -61,9 +72,12 @@ struct SweepBatch {
 impl SweepBatch {
     /// Counts a visit to a topic or partition. Returns false if the batch must end instead.
     fn try_visit(&mut self) -> bool {
-        let may_visit = self.changes_left > 0 && self.visits_left > 0;
-        self.visits_left -= usize::from(may_visit);
-        may_visit
+        if self.changes_left == 0 || self.visits_left == 0 {
+            return false;
+        }
+
+        self.visits_left -= 1;
+        true
     }
 }
 
@@ -87,11 +101,12 @@ impl Controller {
     /// not committed yet.
     #[must_use]
     pub fn is_sweep_due(&self, uncommitted_records: usize) -> bool {
-        self.sweep.is_some()
-            && uncommitted_records
-                < self
-                    .sweep_batch_limit()
-                    .saturating_mul(MAX_UNCOMMITTED_BATCHES)
+        if self.sweep.is_none() {
+            return false;
+        }
+
+        let batch_limit = self.sweep_batch_limit();
+        uncommitted_records < batch_limit.saturating_mul(MAX_UNCOMMITTED_BATCHES)
     }
 
     /// Returns the next batch of leader and ISR changes that brokers going offline or coming back have made necessary.
@@ -99,45 +114,57 @@ impl Controller {
     /// may be empty although the sweep is not complete.
     #[must_use]
     pub fn continue_sweep(&mut self, log_end: Offset) -> Vec<VersionedRecord> {
-        let Some(PartitionSweep {
-            mut phase,
-            mut next,
-        }) = self.sweep.take()
-        else {
+        let Some(sweep) = self.sweep.take() else {
             return Vec::new();
         };
-        let (limit, offline) = (self.sweep_batch_limit(), self.offline_isr_members());
-        let visits_left = limit.saturating_mul(VISITS_PER_CHANGE);
+
+        let limit = self.sweep_batch_limit();
         let mut batch = SweepBatch {
             records: Vec::new(),
             changes_left: limit,
-            visits_left,
+            visits_left: limit.saturating_mul(VISITS_PER_CHANGE),
         };
-        self.sweep = loop {
-            let interrupted_at = match phase {
-                SweepPhase::Leaders | SweepPhase::Followers => {
-                    self.sweep_topics(phase, next, &offline, &mut batch)
+        let offline = self.offline_isr_members();
+        self.sweep = self.fill_batch(sweep, &offline, &mut batch);
+
+        // A controlled shutdown completes only after the other brokers have replayed these changes.
+        if !batch.records.is_empty() {
+            let last_offset = log_end.plus(batch.records.len() as i64 - 1);
+            for node in offline {
+                if self.is_shutting_down(node) {
+                    self.shutdown_offsets.insert(node, last_offset);
                 }
-                SweepPhase::Leaderless => self.sweep_leaderless(next, &mut batch),
-            };
-            (phase, next) = match (interrupted_at, phase) {
-                (Some(next), _) => break Some(PartitionSweep { phase, next }),
-                (None, SweepPhase::Leaders) => (SweepPhase::Leaderless, first_partition()),
-                (None, SweepPhase::Leaderless) => (SweepPhase::Followers, first_partition()),
-                (None, SweepPhase::Followers) => break None,
-            };
-        };
-        for node in offline.into_iter().filter(|_| !batch.records.is_empty()) {
-            if self
-                .image
-                .broker(node)
-                .is_some_and(metadata::BrokerRegistration::is_shutting_down)
-            {
-                self.shutdown_offsets
-                    .insert(node, log_end.plus(batch.records.len() as i64 - 1));
             }
         }
+
         batch.records
+    }
+
+    /// Runs the remaining phases of `sweep` until `batch` is full. Returns where to continue, or `None` if the sweep is
+    /// complete.
+    fn fill_batch(
+        &self,
+        sweep: PartitionSweep,
+        offline: &[NodeId],
+        batch: &mut SweepBatch,
+    ) -> Option<PartitionSweep> {
+        let mut phase = sweep.phase;
+        let mut first = sweep.next;
+
+        loop {
+            let interrupted_at = match phase {
+                SweepPhase::Leaders | SweepPhase::Followers => {
+                    self.sweep_topics(phase, first, offline, batch)
+                }
+                SweepPhase::Leaderless => self.sweep_leaderless(first, batch),
+            };
+            if let Some(next) = interrupted_at {
+                return Some(PartitionSweep { phase, next });
+            }
+
+            phase = phase.next()?;
+            first = first_partition();
+        }
     }
 
     /// Returns the number of changes that a batch may compute. An Apache Kafka controller would not complete the sweep
@@ -189,6 +216,7 @@ impl Controller {
         if offline.is_empty() {
             return None;
         }
+
         for topic in self.image.topics().iter_from(Arc::clone(&first_topic)) {
             let first = if *topic.name() == first_topic {
                 first_index
@@ -198,26 +226,43 @@ impl Controller {
             if !batch.try_visit() {
                 return Some((Arc::clone(topic.name()), first));
             }
+
             if !offline.iter().any(|node| topic.has_replica_on(*node)) {
                 continue;
             }
+
             for (index, partition) in topic.partitions_from(first) {
                 if !batch.try_visit() {
                     return Some((Arc::clone(topic.name()), index));
                 }
-                let is_offline =
-                    |node: NodeId| offline.contains(&node) && !self.can_lead(partition, node);
-                // No partition belongs to two phases, because a batch can span phases and its records are not applied
-                // yet.
-                let is_affected = partition.leader != NodeId::NONE
-                    && is_offline(partition.leader) == matches!(phase, SweepPhase::Leaders)
-                    && partition.isr.iter().copied().any(is_offline);
-                if is_affected {
+                if self.is_due_in_phase(phase, partition, offline) {
                     self.sweep_partition(topic, index, partition, batch);
                 }
             }
         }
+
         None
+    }
+
+    /// Returns whether `phase`, which is `Leaders` or `Followers`, must remove an offline replica from a partition. No
+    /// partition belongs to two phases, because a batch can span phases and its records are not applied yet.
+    fn is_due_in_phase(
+        &self,
+        phase: SweepPhase,
+        partition: &PartitionRegistration,
+        offline: &[NodeId],
+    ) -> bool {
+        if partition.leader == NodeId::NONE {
+            return false;
+        }
+
+        let is_offline = |node: NodeId| offline.contains(&node) && !self.can_lead(partition, node);
+        let partition_phase = if is_offline(partition.leader) {
+            SweepPhase::Leaders
+        } else {
+            SweepPhase::Followers
+        };
+        partition_phase == phase && partition.isr.iter().copied().any(is_offline)
     }
 
     /// Visits the partitions without a leader. Returns where to continue if the batch ends first.
@@ -226,26 +271,24 @@ impl Controller {
         first: PartitionCursor,
         batch: &mut SweepBatch,
     ) -> Option<PartitionCursor> {
-        for (topic, index, partition) in self
-            .image
-            .topics()
-            .partitions_in_from(PartitionCondition::Leaderless, first)
-        {
+        let topics = self.image.topics();
+        let leaderless = topics.partitions_in_from(PartitionCondition::Leaderless, first);
+
+        for (topic, index, partition) in leaderless {
             if !batch.try_visit() {
                 return Some((Arc::clone(topic.name()), index));
             }
-            if !partition.isr.is_empty()
-                || partition
-                    .replicas
-                    .iter()
-                    .any(|node| self.can_lead(partition, *node))
-            {
+
+            let can_lead = |node: &NodeId| self.can_lead(partition, *node);
+            if !partition.isr.is_empty() || partition.replicas.iter().any(can_lead) {
                 self.sweep_partition(topic, index, partition, batch);
             }
         }
+
         None
     }
 
+    /// Adds the change that removes the offline replicas from a partition's ISR, and elects a leader if it needs one.
     fn sweep_partition(
         &self,
         topic: &TopicImage,
@@ -253,22 +296,18 @@ impl Controller {
         partition: &PartitionRegistration,
         batch: &mut SweepBatch,
     ) {
-        let can_lead = |node: NodeId| self.can_lead(partition, node);
-        let offline = partition
-            .isr
-            .iter()
-            .copied()
-            .filter(|node| !can_lead(*node))
-            .collect();
+        let mut offline = partition.isr.clone();
+        offline.retain(|node| !self.can_lead(partition, *node));
         let spec = PartitionChangeSpec {
             offline,
             elect: self.election_type_for(topic),
             ..PartitionChangeSpec::default()
         };
-        let change = self.build_partition_change(topic, partition, spec, can_lead);
-        batch
-            .records
-            .extend(change.map(|(_, record)| self.partition_record((topic.id(), index), record)));
+
+        if let Some((_, record)) = self.change_partition(topic, partition, spec) {
+            let record = self.partition_record((topic.id(), index), record);
+            batch.records.push(record);
+        }
         batch.changes_left -= 1;
     }
 }

@@ -49,42 +49,37 @@ impl Controller {
             name: "",
         });
         let owner = requested_owner(request).unwrap_or(requester);
-        let reported_requester = Some(requester).filter(|_| ctx.version >= REQUESTER_MIN_VERSION);
-        let response = CreateDelegationTokenResponse {
+
+        let mut response = CreateDelegationTokenResponse {
             principal_type: Cow::Owned(owner.principal_type.to_owned()),
             principal_name: Cow::Owned(owner.name.to_owned()),
-            token_requester_principal_type: Cow::Owned(
-                reported_requester
-                    .map_or("", |one| one.principal_type)
-                    .to_owned(),
-            ),
-            token_requester_principal_name: Cow::Owned(
-                reported_requester.map_or("", |one| one.name).to_owned(),
-            ),
             ..CreateDelegationTokenResponse::default()
         };
-        match self.new_token(request, owner, requester, ctx) {
-            Ok((record, secret)) => {
-                let response = CreateDelegationTokenResponse {
-                    issue_timestamp_ms: record.issue_timestamp,
-                    expiry_timestamp_ms: record.expiration_timestamp,
-                    max_timestamp_ms: record.max_timestamp,
-                    token_id: record.token_id.clone(),
-                    hmac: Cow::Owned(secret),
-                    ..response
-                };
-                ControllerResult {
-                    records: vec![(record.into(), 0)],
-                    response,
-                }
+        if ctx.version >= REQUESTER_MIN_VERSION {
+            response.token_requester_principal_type = requester.principal_type.to_owned().into();
+            response.token_requester_principal_name = requester.name.to_owned().into();
+        }
+
+        let (record, hmac) = match self.new_token(request, owner, requester, ctx) {
+            Ok(token) => token,
+            Err(code) => {
+                response.error_code = code.code();
+                return ControllerResult::response_only(response);
             }
-            Err(code) => ControllerResult::response_only(CreateDelegationTokenResponse {
-                error_code: code.code(),
-                ..response
-            }),
+        };
+
+        response.issue_timestamp_ms = record.issue_timestamp;
+        response.expiry_timestamp_ms = record.expiration_timestamp;
+        response.max_timestamp_ms = record.max_timestamp;
+        response.token_id = record.token_id.clone();
+        response.hmac = Cow::Owned(hmac);
+        ControllerResult {
+            records: vec![(record.into(), 0)],
+            response,
         }
     }
 
+    /// Validates a request for a token, and returns the record and the HMAC of the new token.
     fn new_token(
         &mut self,
         request: &CreateDelegationTokenRequest<'_>,
@@ -92,60 +87,64 @@ impl Controller {
         requester: Principal<'_>,
         ctx: &ControllerRequestContext<'_>,
     ) -> Result<(DelegationTokenRecord<'static>, Vec<u8>), ErrorCode> {
-        let rules = self
-            .settings
-            .tokens
-            .clone()
-            .ok_or(ErrorCode::DelegationTokenAuthDisabled)?;
+        let Some(config) = self.settings.tokens.clone() else {
+            return Err(ErrorCode::DelegationTokenAuthDisabled);
+        };
         if !self.metadata_version().has_delegation_tokens() {
             return Err(ErrorCode::UnsupportedVersion);
         }
-        // The owner must be a principal of type `User`. Kafka accepts other types, so that there a token for
-        // `Group:admin` authenticates as `User:admin`. The names below are also rejected, because they would be
-        // mistaken for the wildcard or anonymous principal (attack S37 in `docs/internals/attacks.md`).
-        let is_special_user = ["", "*", "ANONYMOUS"].contains(&owner.name);
-        if owner.principal_type != USER_PRINCIPAL_TYPE
-            || is_special_user
-            || request
-                .renewers
-                .iter()
-                .any(|one| one.principal_type != USER_PRINCIPAL_TYPE)
-        {
-            return Err(ErrorCode::InvalidPrincipalType);
-        }
+
         let requester = requester.to_string();
+        check_principals(request, owner)?;
+        self.check_token_limits(request, owner, &requester)?;
+
+        let now = ctx.wall_time;
+        let lifetime_ms = clamp_duration(request.max_lifetime_ms, config.lifetime_ms_max);
+        let max_time = now.plus_millis(lifetime_ms);
+        let expiry_time = now.plus_millis(config.expiry_time_ms).min(max_time);
+
+        let token_id = self.random_uuid().to_string();
+        let hmac = config.key.token_hmac(&token_id);
         let renewers = request
             .renewers
             .iter()
-            .map(|one| one.principal_type.len() + one.principal_name.len());
-        let is_too_large = owner.name.len() + renewers.sum::<usize>() > PRINCIPAL_BYTES_MAX;
-        let created = self
-            .image
-            .delegation_tokens()
-            .filter(|token| token.requester == requester);
-        if is_too_large || created.count() >= TOKENS_MAX {
-            return Err(ErrorCode::PolicyViolation);
-        }
-        let now = ctx.wall_time;
-        let lifetime_ms = clamp_duration(request.max_lifetime_ms, rules.lifetime_ms_max);
-        let ends = now.plus_millis(lifetime_ms);
-        let token_id = self.random_uuid().to_string();
-        let secret = rules.key.token_hmac(&token_id);
-        let renewer =
-            |one: &protocol::messages::create_delegation_token_request::CreatableRenewers<'_>| {
-                Cow::Owned(format!("{}:{}", one.principal_type, one.principal_name))
-            };
+            .map(|renewer| format!("{}:{}", renewer.principal_type, renewer.principal_name));
+
         let record = DelegationTokenRecord {
             owner: Cow::Owned(owner.to_string()),
             requester: Cow::Owned(requester),
-            renewers: request.renewers.iter().map(renewer).collect(),
+            renewers: renewers.map(Cow::Owned).collect(),
             issue_timestamp: now.0,
-            max_timestamp: ends.0,
-            expiration_timestamp: now.plus_millis(rules.expiry_time_ms).min(ends).0,
+            max_timestamp: max_time.0,
+            expiration_timestamp: expiry_time.0,
             token_id: Cow::Owned(token_id),
             ..DelegationTokenRecord::default()
         };
-        Ok((record, secret))
+        Ok((record, hmac))
+    }
+
+    /// Checks the size of a new token, and the number of tokens that `requester` has created.
+    fn check_token_limits(
+        &self,
+        request: &CreateDelegationTokenRequest<'_>,
+        owner: Principal<'_>,
+        requester: &str,
+    ) -> Result<(), ErrorCode> {
+        let mut principal_bytes = owner.name.len();
+        for renewer in &request.renewers {
+            principal_bytes += renewer.principal_type.len() + renewer.principal_name.len();
+        }
+        if principal_bytes > PRINCIPAL_BYTES_MAX {
+            return Err(ErrorCode::PolicyViolation);
+        }
+
+        let tokens = self.image.delegation_tokens();
+        let created = tokens.filter(|token| token.requester == requester);
+        if created.count() >= TOKENS_MAX {
+            return Err(ErrorCode::PolicyViolation);
+        }
+
+        Ok(())
     }
 
     /// Handles RenewDelegationToken. A token cannot be renewed beyond its maximum lifetime.
@@ -158,11 +157,13 @@ impl Controller {
         request: &RenewDelegationTokenRequest<'_>,
         ctx: &ControllerRequestContext<'_>,
     ) -> Result<ControllerResult<RenewDelegationTokenResponse>, ApiError> {
-        let (rules, token) = self.find_token(&request.hmac)?;
+        let (config, token) = self.find_token(&request.hmac)?;
         check_not_expired(token, ctx.wall_time)?;
         check_owner_or_renewer(token, ctx.principal)?;
-        let period_ms = clamp_duration(request.renew_period_ms, rules.expiry_time_ms);
+
+        let period_ms = clamp_duration(request.renew_period_ms, config.expiry_time_ms);
         let record = with_expiry_after(token, ctx.wall_time, period_ms);
+
         let response = RenewDelegationTokenResponse {
             expiry_timestamp_ms: record.expiration_timestamp,
             ..RenewDelegationTokenResponse::default()
@@ -186,16 +187,18 @@ impl Controller {
     ) -> Result<ControllerResult<ExpireDelegationTokenResponse>, ApiError> {
         let (_, token) = self.find_token(&request.hmac)?;
         check_owner_or_renewer(token, ctx.principal)?;
-        let (record, ends): (VersionedRecord, i64) = if request.expiry_time_period_ms < 0 {
+
+        let (record, expiry_timestamp_ms) = if request.expiry_time_period_ms < 0 {
             (removal_record(token), ctx.wall_time.0)
         } else {
             check_not_expired(token, ctx.wall_time)?;
             let record = with_expiry_after(token, ctx.wall_time, request.expiry_time_period_ms);
-            let ends = record.expiration_timestamp;
-            ((record.into(), 0), ends)
+            let expiry_timestamp_ms = record.expiration_timestamp;
+            ((record.into(), 0), expiry_timestamp_ms)
         };
+
         let response = ExpireDelegationTokenResponse {
-            expiry_timestamp_ms: ends,
+            expiry_timestamp_ms,
             ..ExpireDelegationTokenResponse::default()
         };
         Ok(ControllerResult {
@@ -218,28 +221,49 @@ impl Controller {
     /// channel.
     fn find_token(
         &self,
-        secret: &[u8],
+        hmac: &[u8],
     ) -> Result<(&DelegationTokenConfig, &DelegationTokenRecord<'static>), ApiError> {
-        let disabled = || {
-            api_error(
+        let Some(config) = &self.settings.tokens else {
+            let reason = "delegation tokens are not enabled on this cluster";
+            return Err(ApiError::new(
                 ErrorCode::DelegationTokenAuthDisabled,
-                "delegation tokens are not enabled on this cluster",
-            )
+                reason,
+            ));
         };
-        let rules = self.settings.tokens.as_ref().ok_or_else(disabled)?;
-        let found = self
-            .image
-            .delegation_tokens()
-            .filter(|token| rules.key.verify_hmac(&token.token_id, secret))
-            .last();
-        let unknown = || {
-            api_error(
-                ErrorCode::DelegationTokenNotFound,
-                "no delegation token matches this HMAC",
-            )
+
+        let tokens = self.image.delegation_tokens();
+        let matching = tokens.filter(|token| config.key.verify_hmac(&token.token_id, hmac));
+        let Some(token) = matching.last() else {
+            let reason = "no delegation token matches this HMAC";
+            return Err(ApiError::new(ErrorCode::DelegationTokenNotFound, reason));
         };
-        Ok((rules, found.ok_or_else(unknown)?))
+
+        Ok((config, token))
     }
+}
+
+/// Checks that the owner and the renewers of a new token are users.
+fn check_principals(
+    request: &CreateDelegationTokenRequest<'_>,
+    owner: Principal<'_>,
+) -> Result<(), ErrorCode> {
+    // Kafka accepts other types of owners, so that there a token for `Group:admin` authenticates as `User:admin`.
+    if owner.principal_type != USER_PRINCIPAL_TYPE {
+        return Err(ErrorCode::InvalidPrincipalType);
+    }
+
+    // These names would be mistaken for the wildcard or anonymous principal (attack S37 in
+    // `docs/internals/attacks.md`).
+    if ["", "*", "ANONYMOUS"].contains(&owner.name) {
+        return Err(ErrorCode::InvalidPrincipalType);
+    }
+
+    let mut renewers = request.renewers.iter();
+    if renewers.any(|renewer| renewer.principal_type != USER_PRINCIPAL_TYPE) {
+        return Err(ErrorCode::InvalidPrincipalType);
+    }
+
+    Ok(())
 }
 
 /// Returns the owner specified in the request, if any.
@@ -268,13 +292,11 @@ fn is_expired(token: &DelegationTokenRecord<'_>, now: Timestamp) -> bool {
 }
 
 fn check_not_expired(token: &DelegationTokenRecord<'_>, now: Timestamp) -> Result<(), ApiError> {
-    match is_expired(token, now) {
-        true => Err(api_error(
-            ErrorCode::DelegationTokenExpired,
-            "the delegation token has expired",
-        )),
-        false => Ok(()),
+    if is_expired(token, now) {
+        let reason = "the delegation token has expired";
+        return Err(ApiError::new(ErrorCode::DelegationTokenExpired, reason));
     }
+    Ok(())
 }
 
 /// Checks that the principal is the token's owner or one of its renewers. ACLs cannot give any other principal the
@@ -286,7 +308,7 @@ fn check_owner_or_renewer(
     if token.owner == principal || token.renewers.iter().any(|renewer| renewer == principal) {
         return Ok(());
     }
-    Err(api_error(
+    Err(ApiError::new(
         ErrorCode::DelegationTokenOwnerMismatch,
         "only the token's owner or one of its renewers can renew or expire the token",
     ))
@@ -305,19 +327,11 @@ fn with_expiry_after(
 }
 
 fn removal_record(token: &DelegationTokenRecord<'_>) -> VersionedRecord {
-    let token_id = Cow::Owned(token.token_id.to_string());
-    (
-        RemoveDelegationTokenRecord {
-            token_id,
-            ..RemoveDelegationTokenRecord::default()
-        }
-        .into(),
-        0,
-    )
-}
-
-fn api_error(code: ErrorCode, reason: &'static str) -> ApiError {
-    ApiError::new(code, reason)
+    let record = RemoveDelegationTokenRecord {
+        token_id: Cow::Owned(token.token_id.to_string()),
+        ..RemoveDelegationTokenRecord::default()
+    };
+    (record.into(), 0)
 }
 
 #[cfg(test)]

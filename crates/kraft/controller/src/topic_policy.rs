@@ -2,13 +2,13 @@
 
 use crate::Controller;
 use crate::internal_topics::InternalTopic;
+use crate::resource_types::{ALL_BROKERS, BROKER_RESOURCE_TYPE};
 use config::{RestoreSource, TOPIC_POLICY_PREFIX, TopicConfig, TopicPolicy};
 use std::collections::BTreeMap;
 use types::{ApiError, ConfigError, ErrorCode, NodeId};
 
 type Configs = BTreeMap<String, String>;
 
-const BROKER_RESOURCE_TYPE: i8 = 4;
 /// The topic in which the SQL servers publish the status of their queries. It has no [`InternalTopic`] rules, because
 /// its records expire.
 const SQL_STATUS_TOPIC: &str = "_thalweg_sql_status";
@@ -30,6 +30,7 @@ impl ActiveTopicPolicy {
         if InternalTopic::by_name(topic).is_some() || topic == SQL_STATUS_TOPIC {
             return Ok(());
         }
+
         let checked = match &self.0 {
             Ok(policy) if policy.is_exempt(topic) => Ok(()),
             Ok(policy) => check(policy)
@@ -70,9 +71,9 @@ impl Controller {
         policy.enforce(topic, |policy| {
             policy.check_name(topic)?;
             policy.check_partitions(assignments.len())?;
-            assignments
-                .iter()
-                .try_for_each(|replicas| policy.check_replication_factor(replicas.len()))?;
+            for replicas in assignments {
+                policy.check_replication_factor(replicas.len())?;
+            }
             policy.check_configs(None, &self.effective_config(configs)?)
         })
     }
@@ -102,7 +103,7 @@ impl Controller {
         broker: &str,
         values: &Configs,
     ) -> Result<(), ConfigError> {
-        if broker.is_empty() {
+        if broker == ALL_BROKERS {
             let value = |name: &str| {
                 values
                     .get(name)
@@ -111,27 +112,27 @@ impl Controller {
             };
             return TopicPolicy::resolve(&value).map(drop);
         }
-        match values
+
+        if let Some(key) = values
             .keys()
             .find(|key| key.starts_with(TOPIC_POLICY_PREFIX))
         {
-            Some(key) => Err(format!(
-                "{key} applies to the whole cluster: set it without a broker ID"
-            )
-            .into()),
-            None => Ok(()),
+            let reason = format!("{key} applies to the whole cluster: set it without a broker ID");
+            return Err(reason.into());
         }
+
+        Ok(())
     }
 
     /// Returns a config's cluster-wide dynamic value, or else its value in this controller's configuration file.
+    pub(crate) fn cluster_config_value(&self, name: &str) -> Option<&str> {
+        let dynamic = self.image.config(BROKER_RESOURCE_TYPE, ALL_BROKERS, name);
+        dynamic.or_else(|| self.settings.node_configs.get(name).map(String::as_str))
+    }
+
+    /// Returns a copy of [`Controller::cluster_config_value`].
     pub(crate) fn cluster_config(&self, name: &str) -> Option<String> {
-        let dynamic = self
-            .image
-            .configs(BROKER_RESOURCE_TYPE, "")
-            .find(|(key, _)| *key == name);
-        dynamic
-            .map(|(_, value)| value.to_owned())
-            .or_else(|| self.settings.node_configs.get(name).cloned())
+        self.cluster_config_value(name).map(str::to_owned)
     }
 
     fn effective_config(&self, overrides: &Configs) -> Result<TopicConfig, ConfigError> {

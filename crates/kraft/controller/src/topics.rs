@@ -1,18 +1,19 @@
 //! Creating and deleting topics and partitions.
 
+use crate::configs::{config_record, invalid_config};
 use crate::internal_topics::InternalTopic;
+use crate::partition_change::LEADER_RECOVERED;
 use crate::placement::{UsableBroker, assign_replicas};
 use crate::reassignments::target_replication_factor;
+use crate::resource_types::{ALL_BROKERS, BROKER_RESOURCE_TYPE, TOPIC_RESOURCE_TYPE};
 use crate::topic_policy::{ActiveTopicPolicy, is_restored_from_backup};
 use crate::{ChargeMutationQuota, Controller, ControllerResult, VersionedRecord};
-use config::{ConfigOverrides, ConfigSource, RestoreSource, describe_topic, validate_topic};
+use config::{ConfigOverrides, RestoreSource, describe_topic, validate_topic};
 use metadata::{
-    BrokerRegistration, PartitionRegistration, TopicImage, check_topic_name, has_collision,
-    partition_record,
+    PartitionRegistration, TopicImage, check_topic_name, has_collision, partition_record,
 };
-use protocol::messages::config_record::ConfigRecord;
 use protocol::messages::create_partitions_request::{
-    CreatePartitionsRequest, CreatePartitionsTopic,
+    CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsTopic,
 };
 use protocol::messages::create_partitions_response::{
     CreatePartitionsResponse, CreatePartitionsTopicResult,
@@ -31,7 +32,8 @@ use types::{ApiError, BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Uuid};
 
 /// Maximum number of partitions that one request may create, so that its records fit in one batch of the metadata log.
 pub(crate) const MAX_PARTITIONS_PER_REQUEST: usize = 10_000;
-const TOPIC_RESOURCE_TYPE: i8 = 2;
+/// The partition count or replication factor of a request that does not specify one.
+const UNSPECIFIED: i16 = -1;
 /// The topic of the metadata log itself.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
@@ -41,6 +43,13 @@ pub(crate) struct ValidatedTopic {
     configs: BTreeMap<String, String>,
 }
 
+/// An entry of a DeleteTopics request. A valid one has either a name or a nonzero ID.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct TopicReference {
+    name: Option<String>,
+    id: Uuid,
+}
+
 impl Controller {
     /// Handles CreateTopics. Each topic is charged to the mutation quota separately, even in validate-only mode.
     pub fn create_topics(
@@ -48,81 +57,103 @@ impl Controller {
         request: &CreateTopicsRequest<'_>,
         spend: ChargeMutationQuota<'_>,
     ) -> ControllerResult<CreateTopicsResponse<'static>> {
-        let mut seen = BTreeSet::new();
-        let twice: BTreeSet<&str> = request
-            .topics
-            .iter()
-            .map(|t| &*t.name)
-            .filter(|name| !seen.insert(*name))
-            .collect();
-        let mut records = Vec::new();
-        let mut responded = BTreeSet::new();
-        let mut topics = Vec::new();
-        let mut budget = MAX_PARTITIONS_PER_REQUEST;
+        let duplicates = duplicate_names(request.topics.iter().map(|topic| &*topic.name));
         let policy = self.topic_policy();
+        let mut budget = MAX_PARTITIONS_PER_REQUEST;
+
+        let mut records = Vec::new();
+        let mut response = CreateTopicsResponse::default();
+        let mut responded = BTreeSet::new();
         for topic in &request.topics {
-            if !responded.insert(&*topic.name) {
+            let is_first = responded.insert(&*topic.name);
+            if !is_first {
                 continue;
             }
-            let planned = if twice.contains(&*topic.name) {
-                Err(ApiError::new(
-                    ErrorCode::InvalidRequest,
-                    "Duplicate topic name.",
-                ))
+
+            let planned = if duplicates.contains(&*topic.name) {
+                Err(duplicate_name_error())
             } else {
                 self.plan_topic(topic, &policy, &mut budget)
             };
-            let paid = planned.and_then(|plan| spend(plan.assignments.len()).map(|()| plan));
-            topics.push(match paid {
+            let charged = planned.and_then(|plan| {
+                spend(plan.assignments.len())?;
+                Ok(plan)
+            });
+
+            let result = match charged {
                 Ok(plan) => {
                     self.create_validated_topic(topic, plan, request.validate_only, &mut records)
                 }
                 Err(error) => creation_error_result(&topic.name, error),
-            });
+            };
+            response.topics.push(result);
         }
-        ControllerResult {
-            records,
-            response: CreateTopicsResponse {
-                topics,
-                ..CreateTopicsResponse::default()
-            },
-        }
+
+        ControllerResult { records, response }
     }
 
+    /// Validates a new topic and assigns its replicas. Subtracts its partitions from the request's `budget`.
     pub(crate) fn plan_topic(
         &mut self,
         topic: &CreatableTopic<'_>,
         policy: &ActiveTopicPolicy,
         budget: &mut usize,
     ) -> Result<ValidatedTopic, ApiError> {
-        check_topic_name(&topic.name)
+        self.check_new_topic_name(&topic.name)?;
+        let configs = self.new_topic_configs(topic)?;
+
+        let assignments = if topic.assignments.is_empty() {
+            self.automatic_assignment(topic, budget)?
+        } else {
+            self.manual_assignment(topic, budget)?
+        };
+        if let Some(internal) = InternalTopic::by_name(&topic.name)
+            && let Some(required_count) = internal.partition_count()
+            && usize::try_from(required_count) != Ok(assignments.len())
+        {
+            return Err(internal.partition_count_error());
+        }
+
+        self.check_new_topic(policy, &topic.name, &assignments, &configs)?;
+        Ok(ValidatedTopic {
+            assignments,
+            configs,
+        })
+    }
+
+    /// Checks that a topic name is valid, is not reserved, and neither equals nor collides with that of another topic.
+    fn check_new_topic_name(&self, name: &str) -> Result<(), ApiError> {
+        check_topic_name(name)
             .map_err(|reason| ApiError::new(ErrorCode::InvalidTopicException, reason))?;
-        if topic.name == METADATA_TOPIC {
+        if name == METADATA_TOPIC {
             let reason = format!("Creation of internal topic {METADATA_TOPIC} is prohibited.");
             return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
         }
-        if self.image.topics().by_name(&topic.name).is_some() {
-            return Err(ApiError::new(
-                ErrorCode::TopicAlreadyExists,
-                format!("Topic '{}' already exists.", topic.name),
-            ));
+
+        if self.image.topics().by_name(name).is_some() {
+            let reason = format!("Topic '{name}' already exists.");
+            return Err(ApiError::new(ErrorCode::TopicAlreadyExists, reason));
         }
-        if let Some(other) = self.image.topics().colliding_name(&topic.name) {
-            let reason = format!(
-                "Topic '{}' collides with existing topic: {other}",
-                topic.name
-            );
+        if let Some(other) = self.image.topics().colliding_name(name) {
+            let reason = format!("Topic '{name}' collides with existing topic: {other}");
             return Err(ApiError::new(ErrorCode::InvalidTopicException, reason));
         }
-        if let Some(other) = InternalTopic::names()
-            .find(|other| *other != topic.name && has_collision(other, &topic.name))
-        {
-            let reason = format!(
-                "Topic '{}' collides with internal topic: {other}",
-                topic.name
-            );
-            return Err(ApiError::new(ErrorCode::InvalidTopicException, reason));
+
+        for internal in InternalTopic::names() {
+            if internal != name && has_collision(internal, name) {
+                let reason = format!("Topic '{name}' collides with internal topic: {internal}");
+                return Err(ApiError::new(ErrorCode::InvalidTopicException, reason));
+            }
         }
+
+        Ok(())
+    }
+
+    /// Returns the validated configs of a new topic, including those that an internal topic requires.
+    fn new_topic_configs(
+        &self,
+        topic: &CreatableTopic<'_>,
+    ) -> Result<BTreeMap<String, String>, ApiError> {
         let mut configs = BTreeMap::new();
         for config in &topic.configs {
             let Some(value) = &config.value else {
@@ -134,41 +165,27 @@ impl Controller {
             };
             configs.insert(config.name.to_string(), value.to_string());
         }
-        let internal = InternalTopic::by_name(&topic.name);
-        internal.map_or(Ok(()), |internal| {
-            internal.add_required_configs(&mut configs)
-        })?;
-        let checked = validate_topic(&configs)
-            .and_then(|()| self.check_tiered_storage(&BTreeMap::new(), &configs));
-        checked.map_err(|reason| ApiError::new(ErrorCode::InvalidConfig, reason))?;
-        let assignments = if topic.assignments.is_empty() {
-            self.automatic_assignment(topic, budget)?
-        } else {
-            self.manual_assignment(topic, budget)?
-        };
-        if let Some(internal) = internal
-            && internal
-                .partition_count()
-                .is_some_and(|count| usize::try_from(count) != Ok(assignments.len()))
-        {
-            return Err(internal.partition_count_error());
+
+        if let Some(internal) = InternalTopic::by_name(&topic.name) {
+            internal.add_required_configs(&mut configs)?;
         }
-        self.check_new_topic(policy, &topic.name, &assignments, &configs)?;
-        Ok(ValidatedTopic {
-            assignments,
-            configs,
-        })
+
+        validate_topic(&configs).map_err(invalid_config)?;
+        self.check_tiered_storage(&BTreeMap::new(), &configs)
+            .map_err(invalid_config)?;
+        Ok(configs)
     }
 
+    /// Chooses the replicas of each partition of a topic that has no manual assignment.
     fn automatic_assignment(
         &mut self,
         topic: &CreatableTopic<'_>,
         budget: &mut usize,
     ) -> Result<Vec<Vec<NodeId>>, ApiError> {
-        let required = InternalTopic::by_name(&topic.name).and_then(InternalTopic::partition_count);
-        let default = required.unwrap_or(self.settings.num_partitions);
-        let partitions = if topic.num_partitions == -1 {
-            default
+        let partitions = if topic.num_partitions == i32::from(UNSPECIFIED) {
+            let required =
+                InternalTopic::by_name(&topic.name).and_then(InternalTopic::partition_count);
+            required.unwrap_or(self.settings.num_partitions)
         } else {
             topic.num_partitions
         };
@@ -176,8 +193,9 @@ impl Controller {
             let reason = "Number of partitions was set to an invalid non-positive value.";
             return Err(ApiError::new(ErrorCode::InvalidPartitions, reason));
         }
+
         let factor = match topic.replication_factor {
-            -1 => self.settings.default_replication_factor,
+            UNSPECIFIED => self.settings.default_replication_factor,
             factor => factor,
         };
         if factor < 1 {
@@ -185,123 +203,131 @@ impl Controller {
                 "Replication factor must be larger than 0, or -1 to use the default value.";
             return Err(ApiError::new(ErrorCode::InvalidReplicationFactor, reason));
         }
+
         charge_partition_budget(budget, partitions)?;
         self.place_partitions(partitions as usize, factor as usize)
     }
 
+    /// Chooses `factor` replicas for each of `partitions` new partitions, among the brokers that are not cordoned.
     fn place_partitions(
         &mut self,
         partitions: usize,
         factor: usize,
     ) -> Result<Vec<Vec<NodeId>>, ApiError> {
-        let usable = |broker: &BrokerRegistration| UsableBroker {
-            node: broker.node(),
-            rack: broker.record.rack.as_deref().map(str::to_owned),
-            is_inactive: broker.is_fenced() || broker.is_shutting_down(),
-        };
-        let usable: Vec<UsableBroker> = self
-            .image
-            .brokers()
-            .filter(|broker| !broker.is_cordoned())
-            .map(usable)
-            .collect();
-        let reject = |reason: &str| {
-            let reason = format!("Unable to replicate the partition {factor} time(s): {reason}");
-            Err(ApiError::new(ErrorCode::InvalidReplicationFactor, reason))
-        };
+        let usable = self.usable_brokers();
+
         if factor > usable.len() {
-            return reject(&format!(
-                "The target replication factor of {factor} cannot be reached because only {} broker(s) are registered or some \
-                 brokers have all their log directories cordoned.",
+            let reason = format!(
+                "The target replication factor of {factor} cannot be reached because only {} \
+                 broker(s) are registered or some brokers have all their log directories cordoned.",
                 usable.len()
-            ));
+            );
+            return Err(placement_error(factor, &reason));
         }
         if usable.iter().all(|broker| broker.is_inactive) {
-            return reject(
-                "All brokers are currently fenced, or have all their log directories cordoned.",
-            );
+            let reason =
+                "All brokers are currently fenced, or have all their log directories cordoned.";
+            return Err(placement_error(factor, reason));
         }
+
         Ok(assign_replicas(&usable, partitions, factor, &mut self.rng))
     }
 
+    fn usable_brokers(&self) -> Vec<UsableBroker> {
+        self.image
+            .brokers()
+            .filter(|broker| !broker.is_cordoned())
+            .map(|broker| UsableBroker {
+                node: broker.node(),
+                rack: broker.record.rack.as_deref().map(str::to_owned),
+                is_inactive: broker.is_fenced() || broker.is_shutting_down(),
+            })
+            .collect()
+    }
+
+    /// Validates the manual assignment of a new topic, and returns the replicas of each partition.
     fn manual_assignment(
         &self,
         topic: &CreatableTopic<'_>,
         budget: &mut usize,
     ) -> Result<Vec<Vec<NodeId>>, ApiError> {
-        if topic.replication_factor != -1 || topic.num_partitions != -1 {
-            let reason = "A manual partition assignment was specified, but numPartitions or replicationFactor was not set to -1.";
+        if topic.replication_factor != UNSPECIFIED || topic.num_partitions != i32::from(UNSPECIFIED)
+        {
+            let reason = "A manual partition assignment was specified, but numPartitions or \
+                          replicationFactor was not set to -1.";
             return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
         }
-        charge_partition_budget(
-            budget,
-            i32::try_from(topic.assignments.len()).unwrap_or(i32::MAX),
-        )?;
+
+        let partition_count = i32::try_from(topic.assignments.len()).unwrap_or(i32::MAX);
+        charge_partition_budget(budget, partition_count)?;
+
         let mut by_index = BTreeMap::new();
         for assignment in &topic.assignments {
-            if by_index
-                .insert(
-                    assignment.partition_index,
-                    self.check_new_replicas(&assignment.broker_ids)?,
-                )
-                .is_some()
-            {
-                let reason = format!(
-                    "Found multiple manual partition assignments for partition {}",
-                    assignment.partition_index
-                );
-                return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
+            let index = assignment.partition_index;
+            let replicas = self.check_new_replicas(&assignment.broker_ids)?;
+            if by_index.contains_key(&index) {
+                let reason =
+                    format!("Found multiple manual partition assignments for partition {index}");
+                return Err(invalid_assignment(reason));
             }
+
+            by_index.insert(index, replicas);
         }
-        if !by_index
-            .keys()
-            .copied()
-            .eq(0..i32::try_from(by_index.len()).unwrap_or(i32::MAX))
-        {
+
+        let is_consecutive = by_index.keys().copied().eq(0..partition_count);
+        if !is_consecutive {
             let reason = "partitions should be a consecutive 0-based integer sequence";
-            return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
+            return Err(invalid_assignment(reason));
         }
+
         Ok(by_index.into_values().collect())
     }
 
     /// Validates a replica list: it must name one or more distinct, registered brokers, which may be fenced.
     pub(crate) fn check_replicas(&self, ids: &[i32]) -> Result<Vec<NodeId>, ApiError> {
-        let invalid =
-            |reason: String| Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
         if ids.is_empty() {
-            return invalid(
-                "The manual partition assignment includes an empty replica list.".into(),
-            );
+            let reason = "The manual partition assignment includes an empty replica list.";
+            return Err(invalid_assignment(reason));
         }
+
         let mut seen = BTreeSet::new();
         for id in ids {
-            if !seen.insert(id) {
-                return invalid(format!(
+            let is_first = seen.insert(id);
+            if !is_first {
+                return Err(invalid_assignment(format!(
                     "The manual partition assignment includes the broker {id} more than once."
-                ));
+                )));
             }
             if self.image.broker(NodeId(*id)).is_none() {
-                return invalid(format!(
+                return Err(invalid_assignment(format!(
                     "The manual partition assignment includes broker {id}, but no such broker is registered."
-                ));
+                )));
             }
         }
+
         Ok(ids.iter().copied().map(NodeId).collect())
     }
 
     /// Validates the manual assignment of a new partition, which also needs a broker that can lead it.
     fn check_new_replicas(&self, ids: &[i32]) -> Result<Vec<NodeId>, ApiError> {
         let replicas = self.check_replicas(ids)?;
-        if !replicas
-            .iter()
-            .any(|node| self.image.is_isr_eligible(*node, BrokerEpoch::NONE))
-        {
-            let reason = "All brokers specified in the manual partition assignment are fenced or in controlled shutdown.";
-            return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
+
+        let has_active_broker = replicas.iter().any(|node| self.is_active_broker(*node));
+        if !has_active_broker {
+            let reason = "All brokers specified in the manual partition assignment are fenced or \
+                          in controlled shutdown.";
+            return Err(invalid_assignment(reason));
         }
+
         Ok(replicas)
     }
 
+    /// Returns whether a broker is registered, unfenced and not shutting down.
+    fn is_active_broker(&self, node: NodeId) -> bool {
+        self.image.is_isr_eligible(node, BrokerEpoch::NONE)
+    }
+
+    /// Adds the records of a topic to `records`, unless `validate_only` is set. Returns the topic's result.
     fn create_validated_topic(
         &mut self,
         topic: &CreatableTopic<'_>,
@@ -311,30 +337,33 @@ impl Controller {
     ) -> CreatableTopicResult<'static> {
         // As in Kafka, a topic ID is returned even in validate-only mode.
         let topic_id = self.random_uuid();
+
         if !validate_only {
             // A topic that is restored from a backup contains batches that carry the original topic's leader epochs.
             // Its partitions therefore start at the leader epoch from the topic's restore config, rather than at 0.
-            let origin = plan
-                .configs
-                .get(RestoreSource::CONFIG_NAME)
-                .and_then(|text| text.parse::<RestoreSource>().ok());
-            let epoch = origin.map_or(LeaderEpoch(0), |origin| origin.leader_epoch);
+            let restore_config = plan.configs.get(RestoreSource::CONFIG_NAME);
+            let epoch = match restore_config.map(|text| text.parse::<RestoreSource>()) {
+                Some(Ok(source)) => source.leader_epoch,
+                Some(Err(_)) | None => LeaderEpoch(0),
+            };
             records.extend(self.new_topic_records(&topic.name, topic_id, &plan, epoch));
         }
+
         CreatableTopicResult {
             name: Cow::Owned(topic.name.to_string()),
             topic_id,
             error_message: None,
             num_partitions: i32::try_from(plan.assignments.len()).unwrap_or(i32::MAX),
-            replication_factor: plan
-                .assignments
-                .first()
-                .map_or(-1, |replicas| replicas.len() as i16),
+            replication_factor: match plan.assignments.first() {
+                Some(replicas) => replicas.len() as i16,
+                None => UNSPECIFIED,
+            },
             configs: Some(self.describe_topic_configs(&plan.configs)),
             ..CreatableTopicResult::default()
         }
     }
 
+    /// Returns the records that create a topic with its configs and partitions, which start at leader epoch `epoch`.
     pub(crate) fn new_topic_records(
         &self,
         name: &str,
@@ -342,58 +371,45 @@ impl Controller {
         plan: &ValidatedTopic,
         epoch: LeaderEpoch,
     ) -> Vec<VersionedRecord> {
-        let name: Cow<'static, str> = Cow::Owned(name.to_owned());
-        let mut records = vec![(
-            TopicRecord {
-                name: name.clone(),
-                topic_id,
-                ..TopicRecord::default()
-            }
-            .into(),
-            0,
-        )];
-        records.extend(plan.configs.iter().map(|(key, value)| {
-            let record = ConfigRecord {
-                resource_type: TOPIC_RESOURCE_TYPE,
-                resource_name: name.clone(),
-                name: Cow::Owned(key.clone()),
-                value: Some(Cow::Owned(value.clone())),
-                ..ConfigRecord::default()
-            };
-            (record.into(), 0)
-        }));
-        let new = |(replicas, index): (&Vec<NodeId>, i32)| {
-            self.new_partition(topic_id, index, replicas, epoch)
+        let topic_record = TopicRecord {
+            name: Cow::Owned(name.to_owned()),
+            topic_id,
+            ..TopicRecord::default()
         };
-        records.extend(plan.assignments.iter().zip(0..).map(new));
+        let mut records = vec![(topic_record.into(), 0)];
+
+        for (key, value) in &plan.configs {
+            records.push(config_record(TOPIC_RESOURCE_TYPE, name, key, Some(value)));
+        }
+        for (replicas, index) in plan.assignments.iter().zip(0..) {
+            records.push(self.new_partition(topic_id, index, replicas, epoch));
+        }
+
         records
     }
 
     /// Returns the records that delete a topic. Its mirror link remains only if it reserves the source's topic ID.
     pub(crate) fn topic_removal_records(&self, topic_id: Uuid) -> Vec<VersionedRecord> {
-        let link = self
-            .image
-            .mirror_link(topic_id)
-            .filter(|link| link.source_topic_id == topic_id);
-        let remaining = link
-            .map(|link| link.released().to_configs())
-            .unwrap_or_default();
-        let mut records = vec![(
-            RemoveTopicRecord {
-                topic_id,
-                ..RemoveTopicRecord::default()
-            }
-            .into(),
-            0,
-        )];
+        let removal = RemoveTopicRecord {
+            topic_id,
+            ..RemoveTopicRecord::default()
+        };
+        let mut records = vec![(removal.into(), 0)];
+
+        let remaining_link = match self.image.mirror_link(topic_id) {
+            Some(link) if link.source_topic_id == topic_id => link.released().to_configs(),
+            _ => BTreeMap::new(),
+        };
         records.extend(self.config_records(
             metadata::MIRROR_LINK_RESOURCE_TYPE,
             &topic_id.to_string(),
-            &remaining,
+            &remaining_link,
         ));
+
         records
     }
 
+    /// Returns the record that creates a partition. Its first active replica leads.
     fn new_partition(
         &self,
         topic_id: Uuid,
@@ -401,76 +417,62 @@ impl Controller {
         replicas: &[NodeId],
         leader_epoch: LeaderEpoch,
     ) -> VersionedRecord {
-        let version = self.metadata_version();
         // A broker that is shutting down does not lead new partitions and is left out of their ISR.
-        let serves = |node: &NodeId| {
-            self.image
-                .broker(*node)
-                .is_some_and(|b| !b.is_fenced() && !b.is_shutting_down())
-        };
-        let isr: Vec<NodeId> = replicas.iter().copied().filter(serves).collect();
+        let mut isr = replicas.to_vec();
+        isr.retain(|node| self.is_active_broker(*node));
+
+        let directories = replicas.iter().map(|node| self.default_directory(*node));
         let partition = PartitionRegistration {
             leader: isr.first().copied().unwrap_or(NodeId::NONE),
             isr,
-            directories: replicas
-                .iter()
-                .map(|node| self.default_directory(*node))
-                .collect(),
+            directories: directories.collect(),
             replicas: replicas.to_vec(),
             removing: Vec::new(),
             adding: Vec::new(),
             elr: Vec::new(),
             last_known_elr: Vec::new(),
-            leader_recovery_state: 0,
+            leader_recovery_state: LEADER_RECOVERED,
             leader_epoch,
             partition_epoch: 0,
         };
-        (
-            partition_record(topic_id, index, &partition, version).into(),
-            version.partition_version(),
-        )
+
+        let version = self.metadata_version();
+        let record = partition_record(topic_id, index, &partition, version);
+        (record.into(), version.partition_version())
     }
 
     /// Returns the log directory to record for a new replica on `node`. If the broker has only one log directory, that
     /// one is used. If it has several, the replica stays unassigned and the broker chooses later (KIP-858).
     pub(crate) fn default_directory(&self, node: NodeId) -> Uuid {
-        match self
-            .image
-            .broker(node)
-            .map(|broker| broker.record.log_dirs.as_slice())
-        {
-            Some([only]) => *only,
-            None | Some([]) => Uuid::MIGRATING_DIR,
-            Some(_) => Uuid::UNASSIGNED_DIR,
+        let Some(broker) = self.image.broker(node) else {
+            return Uuid::MIGRATING_DIR;
+        };
+
+        match broker.record.log_dirs[..] {
+            [] => Uuid::MIGRATING_DIR,
+            [only] => only,
+            _ => Uuid::UNASSIGNED_DIR,
         }
     }
 
+    /// Returns the effective configs of a topic with these `overrides`, for a CreateTopics response.
     fn describe_topic_configs(
         &self,
         overrides: &BTreeMap<String, String>,
     ) -> Vec<CreatableTopicConfigs<'static>> {
-        let set = |name: &str| {
-            self.image
-                .configs(4, name)
-                .map(|(k, v)| (k.to_owned(), v.to_owned()))
-                .collect::<BTreeMap<_, _>>()
-        };
-        let (default_broker, broker) = (set(""), BTreeMap::new());
-        let node = ConfigOverrides {
-            broker: &broker,
-            default_broker: &default_broker,
+        let node_configs = ConfigOverrides {
+            broker: &BTreeMap::new(),
+            default_broker: &self.current_configs(BROKER_RESOURCE_TYPE, ALL_BROKERS),
             file: &self.settings.node_configs,
         };
-        let entries = describe_topic(overrides, node).into_iter();
+
+        let entries = describe_topic(overrides, node_configs).into_iter();
         entries
             .map(|entry| CreatableTopicConfigs {
                 name: entry.name,
                 value: entry.value.map(Cow::Owned),
                 read_only: entry.read_only,
-                config_source: match entry.source {
-                    ConfigSource::Topic => 1,
-                    other => other as i8,
-                },
+                config_source: entry.source as i8,
                 is_sensitive: entry.is_sensitive,
                 ..CreatableTopicConfigs::default()
             })
@@ -485,126 +487,115 @@ impl Controller {
         version: i16,
         spend: ChargeMutationQuota<'_>,
     ) -> ControllerResult<DeleteTopicsResponse<'static>> {
-        let named = request
-            .topic_names
-            .iter()
-            .map(|name| (Some(name.to_string()), Uuid::ZERO));
-        let states = request
-            .topics
-            .iter()
-            .map(|t| (t.name.as_deref().map(str::to_owned), t.topic_id));
-        let requested: Vec<_> = if version < 6 {
-            named.collect()
-        } else {
-            states.collect()
-        };
-        // A topic that the request lists twice, or lists by both name and ID, is rejected and appears only once in the
-        // response.
-        let (mut words, mut topics) = (BTreeMap::<_, usize>::new(), BTreeMap::<Uuid, usize>::new());
-        for (name, id) in &requested {
-            *words.entry((name, id)).or_default() += 1;
-            if let Ok((_, topic_id)) = self.find_topic(name.as_deref(), *id) {
-                *topics.entry(topic_id).or_default() += 1;
-            }
-        }
+        let references = topic_references(request, version);
         let mut records = Vec::new();
-        let mut responses = Vec::new();
-        let mut responded = BTreeSet::new();
-        for (name, id) in &requested {
-            let found = self.find_topic(name.as_deref(), *id);
-            let repeated = words[&(name, id)] > 1;
-            let twofold = found
-                .as_ref()
-                .is_ok_and(|(_, topic_id)| topics[topic_id] > 1);
-            let key = match &found {
-                Ok((_, topic_id)) if twofold && !repeated => (None, *topic_id),
-                _ => (name.clone(), *id),
-            };
-            if !responded.insert(key) {
-                continue;
-            }
-            let twice = |reason: &'static str| ApiError::new(ErrorCode::InvalidRequest, reason);
-            responses.push(match found {
-                _ if repeated => deletion_error_result(
-                    name.clone(),
-                    *id,
-                    twice("The topic appears more than once in the request."),
-                ),
-                Ok((topic, topic_id)) if twofold => deletion_error_result(
-                    Some(topic),
-                    topic_id,
-                    twice("The request specifies the topic both by name and by ID."),
-                ),
-                Ok(_) if !self.settings.delete_topic_enable => {
-                    let code = if version < 3 {
-                        ErrorCode::InvalidRequest
-                    } else {
-                        ErrorCode::TopicDeletionDisabled
-                    };
-                    deletion_error_result(
-                        name.clone(),
-                        *id,
-                        ApiError::new(code, "Topic deletion is disabled."),
-                    )
-                }
-                Ok((topic, topic_id)) => {
-                    let partitions = self
-                        .image
-                        .topics()
-                        .by_id(topic_id)
-                        .map_or(0, TopicImage::partition_count);
-                    let checked = InternalTopic::by_name(&topic)
-                        .map_or(Ok(()), InternalTopic::check_deletion);
-                    match checked.and_then(|()| spend(partitions)) {
-                        Ok(()) => {
-                            records.extend(self.topic_removal_records(topic_id));
-                            let name = Some(Cow::Owned(topic));
-                            DeletableTopicResult {
-                                name,
-                                topic_id,
-                                ..DeletableTopicResult::default()
-                            }
-                        }
-                        Err(error) => deletion_error_result(name.clone(), *id, error),
+        let mut response = DeleteTopicsResponse::default();
+
+        for (reference, topic) in self.resolve_references(&references) {
+            let deletable = topic.and_then(|topic| {
+                self.check_deletion(topic, version)?;
+                spend(topic.partition_count())?;
+                Ok(topic)
+            });
+
+            let result = match deletable {
+                Ok(topic) => {
+                    records.extend(self.topic_removal_records(topic.id()));
+                    DeletableTopicResult {
+                        name: Some(Cow::Owned(topic.name().to_string())),
+                        topic_id: topic.id(),
+                        ..DeletableTopicResult::default()
                     }
                 }
-                Err(error) => deletion_error_result(name.clone(), *id, error),
-            });
+                Err(error) => deletion_error_result(reference.name, reference.id, error),
+            };
+            response.responses.push(result);
         }
-        ControllerResult {
-            records,
-            response: DeleteTopicsResponse {
-                responses,
-                ..DeleteTopicsResponse::default()
-            },
+
+        ControllerResult { records, response }
+    }
+
+    /// Finds the topic of each reference. A topic that the request lists twice, or lists by both name and ID, is
+    /// rejected and appears only once in the result.
+    fn resolve_references(
+        &self,
+        references: &[TopicReference],
+    ) -> Vec<(TopicReference, Result<&TopicImage, ApiError>)> {
+        let mut reference_counts: BTreeMap<&TopicReference, usize> = BTreeMap::new();
+        let mut topic_counts: BTreeMap<Uuid, usize> = BTreeMap::new();
+        for reference in references {
+            *reference_counts.entry(reference).or_default() += 1;
+            if let Ok(topic) = self.find_topic(reference.name.as_deref(), reference.id) {
+                *topic_counts.entry(topic.id()).or_default() += 1;
+            }
+        }
+
+        let mut resolved = Vec::new();
+        let mut rejected = BTreeSet::new();
+        for reference in references {
+            if reference_counts[reference] > 1 {
+                let is_first = rejected.insert((reference.name.as_deref(), reference.id));
+                if is_first {
+                    let reason = "The topic appears more than once in the request.";
+                    let error = ApiError::new(ErrorCode::InvalidRequest, reason);
+                    resolved.push((reference.clone(), Err(error)));
+                }
+                continue;
+            }
+
+            match self.find_topic(reference.name.as_deref(), reference.id) {
+                Ok(topic) if topic_counts[&topic.id()] > 1 => {
+                    let is_first = rejected.insert((None, topic.id()));
+                    if is_first {
+                        let reason = "The request specifies the topic both by name and by ID.";
+                        let error = ApiError::new(ErrorCode::InvalidRequest, reason);
+                        resolved.push((full_reference(topic), Err(error)));
+                    }
+                }
+                outcome => resolved.push((reference.clone(), outcome)),
+            }
+        }
+
+        resolved
+    }
+
+    /// Checks that a request of API version `version` may delete `topic`.
+    fn check_deletion(&self, topic: &TopicImage, version: i16) -> Result<(), ApiError> {
+        if !self.settings.delete_topic_enable {
+            let code = if version < 3 {
+                ErrorCode::InvalidRequest
+            } else {
+                ErrorCode::TopicDeletionDisabled
+            };
+            return Err(ApiError::new(code, "Topic deletion is disabled."));
+        }
+
+        match InternalTopic::by_name(topic.name()) {
+            Some(internal) => internal.check_deletion(),
+            None => Ok(()),
         }
     }
 
-    fn find_topic(&self, name: Option<&str>, id: Uuid) -> Result<(String, Uuid), ApiError> {
-        let found = match name {
-            Some(_) if id != Uuid::ZERO => {
-                return Err(ApiError::new(
-                    ErrorCode::InvalidRequest,
-                    "You may not specify both topic name and topic id.",
-                ));
-            }
-            Some(name) => self.image.topics().by_name(name),
-            None if id == Uuid::ZERO => {
-                return Err(ApiError::new(
-                    ErrorCode::InvalidRequest,
-                    "Neither topic name nor id were specified.",
-                ));
-            }
-            None => self.image.topics().by_id(id),
+    /// Finds a topic by either its name or its ID. A zero ID counts as absent.
+    fn find_topic(&self, name: Option<&str>, id: Uuid) -> Result<&TopicImage, ApiError> {
+        let has_id = id != Uuid::ZERO;
+        if name.is_some() && has_id {
+            let reason = "You may not specify both topic name and topic id.";
+            return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
+        }
+        if name.is_none() && !has_id {
+            let reason = "Neither topic name nor id were specified.";
+            return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
+        }
+
+        let topics = self.image.topics();
+        let topic = match name {
+            Some(name) => topics
+                .by_name(name)
+                .ok_or(ErrorCode::UnknownTopicOrPartition),
+            None => topics.by_id(id).ok_or(ErrorCode::UnknownTopicId),
         };
-        let missing = if name.is_some() {
-            ErrorCode::UnknownTopicOrPartition
-        } else {
-            ErrorCode::UnknownTopicId
-        };
-        let topic =
-            found.ok_or_else(|| ApiError::new(missing, "This server does not host this topic."))?;
-        Ok((topic.name().to_string(), topic.id()))
+        topic.map_err(|code| ApiError::new(code, "This server does not host this topic."))
     }
 
     /// Handles CreatePartitions.
@@ -613,65 +604,65 @@ impl Controller {
         request: &CreatePartitionsRequest<'_>,
         spend: ChargeMutationQuota<'_>,
     ) -> ControllerResult<CreatePartitionsResponse<'static>> {
-        let mut seen = BTreeSet::new();
-        let twice: BTreeSet<&str> = request
-            .topics
-            .iter()
-            .map(|t| &*t.name)
-            .filter(|name| !seen.insert(*name))
-            .collect();
-        let mut records = Vec::new();
-        let mut budget = MAX_PARTITIONS_PER_REQUEST;
+        let duplicates = duplicate_names(request.topics.iter().map(|topic| &*topic.name));
         let policy = self.topic_policy();
-        let mut results = Vec::new();
+        let mut budget = MAX_PARTITIONS_PER_REQUEST;
+
+        let mut records = Vec::new();
+        let mut response = CreatePartitionsResponse::default();
         let mut responded = BTreeSet::new();
-        for topic in request
-            .topics
-            .iter()
-            .filter(|topic| responded.insert(&*topic.name))
-        {
-            let added = if twice.contains(&*topic.name) {
-                Err(ApiError::new(
-                    ErrorCode::InvalidRequest,
-                    "Duplicate topic name.",
-                ))
-            } else if let Some(mirror) = self.image.mirror_of_topic(&topic.name) {
-                let reason =
-                    format!("Mirror {mirror} copies this topic. Add the partitions at the source.");
-                Err(ApiError::new(ErrorCode::PolicyViolation, reason))
+        for topic in &request.topics {
+            let is_first = responded.insert(&*topic.name);
+            if !is_first {
+                continue;
+            }
+
+            let outcome = if duplicates.contains(&*topic.name) {
+                Err(duplicate_name_error())
             } else {
-                let epoch = self.initial_leader_epoch(&topic.name);
-                self.add_partitions(topic, &policy, &mut budget, epoch)
+                self.add_requested_partitions(topic, &policy, &mut budget, spend)
             };
-            let added = added.and_then(|new| spend(new.len()).map(|()| new));
-            let name = Cow::Owned(topic.name.to_string());
-            results.push(match added {
-                Ok(new) => {
-                    if !request.validate_only {
-                        records.extend(new);
-                    }
-                    CreatePartitionsTopicResult {
-                        name,
-                        ..CreatePartitionsTopicResult::default()
-                    }
+
+            let mut result = CreatePartitionsTopicResult {
+                name: Cow::Owned(topic.name.to_string()),
+                ..CreatePartitionsTopicResult::default()
+            };
+            match outcome {
+                Ok(_) if request.validate_only => {}
+                Ok(partition_records) => records.extend(partition_records),
+                Err(error) => {
+                    result.error_code = error.code.code();
+                    result.error_message = Some(error.message);
                 }
-                Err(error) => CreatePartitionsTopicResult {
-                    name,
-                    error_code: error.code.code(),
-                    error_message: Some(error.message),
-                    ..CreatePartitionsTopicResult::default()
-                },
-            });
+            }
+            response.results.push(result);
         }
-        ControllerResult {
-            records,
-            response: CreatePartitionsResponse {
-                results,
-                ..CreatePartitionsResponse::default()
-            },
-        }
+
+        ControllerResult { records, response }
     }
 
+    /// Returns the records that add partitions at a client's request, and charges them to its mutation quota.
+    fn add_requested_partitions(
+        &mut self,
+        topic: &CreatePartitionsTopic<'_>,
+        policy: &ActiveTopicPolicy,
+        budget: &mut usize,
+        spend: ChargeMutationQuota<'_>,
+    ) -> Result<Vec<VersionedRecord>, ApiError> {
+        if let Some(mirror) = self.image.mirror_of_topic(&topic.name) {
+            let reason =
+                format!("Mirror {mirror} copies this topic. Add the partitions at the source.");
+            return Err(ApiError::new(ErrorCode::PolicyViolation, reason));
+        }
+
+        let epoch = self.initial_leader_epoch(&topic.name);
+        let records = self.add_partitions(topic, policy, budget, epoch)?;
+        spend(records.len())?;
+        Ok(records)
+    }
+
+    /// Returns one record for each partition that a topic needs to reach the requested count. Subtracts them from the
+    /// request's `budget`.
     pub(crate) fn add_partitions(
         &mut self,
         requested: &CreatePartitionsTopic<'_>,
@@ -679,82 +670,163 @@ impl Controller {
         budget: &mut usize,
         leader_epoch: LeaderEpoch,
     ) -> Result<Vec<VersionedRecord>, ApiError> {
-        let (_, id) = self.find_topic(Some(&requested.name), Uuid::ZERO)?;
-        let topic = self
-            .image
-            .topics()
-            .by_id(id)
-            .expect("the topic was just found");
-        let now = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX);
-        let invalid = |reason: String| Err(ApiError::new(ErrorCode::InvalidPartitions, reason));
-        if requested.count == now {
-            return invalid(format!("Topic already has {now} partition(s)."));
-        }
-        if requested.count < now {
-            return invalid(format!(
-                "The topic {} currently has {now} partition(s); {} would not be an increase.",
-                requested.name, requested.count
-            ));
-        }
-        if let Some(internal) = InternalTopic::by_name(&requested.name) {
-            return Err(internal.partition_count_error());
-        }
-        let factor = topic.partition(0).map_or(1, |first| first.replicas.len());
-        let more = requested.count - now;
-        charge_partition_budget(budget, more)?;
-        let assignments = match &requested.assignments {
-            Some(manual_assignments) if manual_assignments.len() as i64 != i64::from(more) => {
-                let reason = format!(
-                    "Attempted to add {more} additional partition(s), but only {} assignment(s) were specified.",
-                    manual_assignments.len()
-                );
-                return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
-            }
-            Some(manual_assignments) => manual_assignments
-                .iter()
-                .map(|one| self.check_new_replicas(&one.broker_ids))
-                .collect::<Result<_, _>>()?,
-            None => self.place_partitions(more as usize, factor)?,
-        };
+        let topic = self.find_topic(Some(&requested.name), Uuid::ZERO)?;
+        let topic_id = topic.id();
+        let current_count = i32::try_from(topic.partition_count()).unwrap_or(i32::MAX);
+        check_partition_increase(requested, current_count)?;
+
+        let added_count = requested.count - current_count;
+        charge_partition_budget(budget, added_count)?;
+
         // `factor` includes the extra replicas of an ongoing reassignment, which the new partitions would keep.
-        let existing = self
-            .image
-            .topics()
-            .by_id(id)
-            .and_then(|topic| topic.partition(0))
-            .map(target_replication_factor);
-        let configs = self.current_configs(TOPIC_RESOURCE_TYPE, &requested.name);
-        if !is_restored_from_backup(&configs) {
-            policy.enforce(&requested.name, |policy| {
-                policy.check_partitions(requested.count as usize)?;
-                let mut other_factors = assignments
-                    .iter()
-                    .map(Vec::len)
-                    .filter(|replicas| Some(*replicas) != existing);
-                other_factors.try_for_each(|replicas| policy.check_replication_factor(replicas))
-            })?;
+        let first_partition = topic.partition(0);
+        let factor = first_partition.map_or(1, |partition| partition.replicas.len());
+        let target_factor = first_partition.map(target_replication_factor);
+
+        let assignments = match &requested.assignments {
+            Some(manual) => self.check_added_assignments(manual, added_count)?,
+            None => self.place_partitions(added_count as usize, factor)?,
+        };
+        self.check_added_partitions(policy, requested, &assignments, target_factor)?;
+
+        let mut records = Vec::new();
+        for (replicas, index) in assignments.iter().zip(current_count..) {
+            records.push(self.new_partition(topic_id, index, replicas, leader_epoch));
+        }
+        Ok(records)
+    }
+
+    /// Validates the manual assignments of `added_count` new partitions, and returns the replicas of each.
+    fn check_added_assignments(
+        &self,
+        assignments: &[CreatePartitionsAssignment],
+        added_count: i32,
+    ) -> Result<Vec<Vec<NodeId>>, ApiError> {
+        if assignments.len() as i64 != i64::from(added_count) {
+            return Err(invalid_assignment(format!(
+                "Attempted to add {added_count} additional partition(s), but only {} \
+                 assignment(s) were specified.",
+                assignments.len()
+            )));
         }
 
-        let new = |(replicas, index): (&Vec<NodeId>, i32)| {
-            self.new_partition(id, index, replicas, leader_epoch)
-        };
-        Ok(assignments.iter().zip(now..).map(new).collect())
+        assignments
+            .iter()
+            .map(|assignment| self.check_new_replicas(&assignment.broker_ids))
+            .collect()
+    }
+
+    /// Checks new partitions against the topic policy. The topic's `existing_factor` is allowed in any case.
+    fn check_added_partitions(
+        &self,
+        policy: &ActiveTopicPolicy,
+        requested: &CreatePartitionsTopic<'_>,
+        assignments: &[Vec<NodeId>],
+        existing_factor: Option<usize>,
+    ) -> Result<(), ApiError> {
+        let configs = self.current_configs(TOPIC_RESOURCE_TYPE, &requested.name);
+        if is_restored_from_backup(&configs) {
+            return Ok(());
+        }
+
+        policy.enforce(&requested.name, |policy| {
+            policy.check_partitions(requested.count as usize)?;
+            for replicas in assignments {
+                if Some(replicas.len()) != existing_factor {
+                    policy.check_replication_factor(replicas.len())?;
+                }
+            }
+            Ok(())
+        })
+    }
+}
+
+/// Returns the names that occur more than once.
+fn duplicate_names<'a>(names: impl Iterator<Item = &'a str>) -> BTreeSet<&'a str> {
+    let mut seen = BTreeSet::new();
+    let mut duplicates = BTreeSet::new();
+    for name in names {
+        let is_first = seen.insert(name);
+        if !is_first {
+            duplicates.insert(name);
+        }
+    }
+    duplicates
+}
+
+/// Returns the entries of a DeleteTopics request, which has only names before version 6.
+fn topic_references(request: &DeleteTopicsRequest<'_>, version: i16) -> Vec<TopicReference> {
+    if version < 6 {
+        let references = request.topic_names.iter().map(|name| TopicReference {
+            name: Some(name.to_string()),
+            id: Uuid::ZERO,
+        });
+        return references.collect();
+    }
+
+    let references = request.topics.iter().map(|topic| TopicReference {
+        name: topic.name.as_deref().map(str::to_owned),
+        id: topic.topic_id,
+    });
+    references.collect()
+}
+
+/// Returns both the name and the ID of a topic, for a response.
+fn full_reference(topic: &TopicImage) -> TopicReference {
+    TopicReference {
+        name: Some(topic.name().to_string()),
+        id: topic.id(),
+    }
+}
+
+/// Checks that a request raises the partition count of a topic that is not internal.
+fn check_partition_increase(
+    requested: &CreatePartitionsTopic<'_>,
+    current_count: i32,
+) -> Result<(), ApiError> {
+    if requested.count == current_count {
+        let reason = format!("Topic already has {current_count} partition(s).");
+        return Err(ApiError::new(ErrorCode::InvalidPartitions, reason));
+    }
+    if requested.count < current_count {
+        let reason = format!(
+            "The topic {} currently has {current_count} partition(s); {} would not be an increase.",
+            requested.name, requested.count
+        );
+        return Err(ApiError::new(ErrorCode::InvalidPartitions, reason));
+    }
+
+    match InternalTopic::by_name(&requested.name) {
+        Some(internal) => Err(internal.partition_count_error()),
+        None => Ok(()),
     }
 }
 
 fn charge_partition_budget(budget: &mut usize, partitions: i32) -> Result<(), ApiError> {
-    match budget.checked_sub(usize::try_from(partitions).unwrap_or(usize::MAX)) {
-        Some(left) => {
-            *budget = left;
-            Ok(())
-        }
-        None => {
-            let reason = format!(
-                "Excessively large number of partitions per request: at most {MAX_PARTITIONS_PER_REQUEST} can be created at once."
-            );
-            Err(ApiError::new(ErrorCode::PolicyViolation, reason))
-        }
+    let partitions = usize::try_from(partitions).unwrap_or(usize::MAX);
+    if partitions > *budget {
+        let reason = format!(
+            "Excessively large number of partitions per request: at most \
+             {MAX_PARTITIONS_PER_REQUEST} can be created at once."
+        );
+        return Err(ApiError::new(ErrorCode::PolicyViolation, reason));
     }
+
+    *budget -= partitions;
+    Ok(())
+}
+
+fn duplicate_name_error() -> ApiError {
+    ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name.")
+}
+
+fn placement_error(factor: usize, cause: &str) -> ApiError {
+    let reason = format!("Unable to replicate the partition {factor} time(s): {cause}");
+    ApiError::new(ErrorCode::InvalidReplicationFactor, reason)
+}
+
+fn invalid_assignment(reason: impl Into<Cow<'static, str>>) -> ApiError {
+    ApiError::new(ErrorCode::InvalidReplicaAssignment, reason)
 }
 
 fn deletion_error_result(

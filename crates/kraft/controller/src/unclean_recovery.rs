@@ -16,14 +16,16 @@ use crate::log_report::{LogCondition, LogReport};
 use crate::partition_change::{LastResort, LeaderElectionType, PartitionChangeSpec};
 use crate::sweep::{PartitionCursor, first_partition};
 use crate::{Controller, ControllerResult, VersionedRecord};
-use choice::{Presence, ReplicaState, choose};
+use choice::{Choice, Presence, ReplicaState, choose};
 use metadata::is_thalweg_incarnation;
 use metadata::{
-    MetadataChanges, PartitionCondition, PartitionRegistration, TopicImage, is_online_dir,
+    BrokerRegistration, MetadataChanges, PartitionCondition, PartitionRegistration, TopicImage,
+    Topics, is_online_dir,
 };
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use protocol::metadata_record::MetadataRecord;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use types::{BrokerEpoch, MonotonicTime, NodeId, TopicPartition, Uuid};
 
 pub use choice::RecoveryBlocker;
@@ -76,6 +78,22 @@ impl RecoveryState {
             resume_at: None,
         }
     }
+
+    /// Returns the partition at which the check in progress continues, or starts a new check if one is due. A new check
+    /// first forgets the deleted topics.
+    fn start_or_resume_check(&mut self, topics: &Topics) -> Option<PartitionCursor> {
+        if self.resume_at.is_some() {
+            return self.resume_at.take();
+        }
+        if self.next_check.is_some_and(|due| self.now < due) {
+            return None;
+        }
+
+        self.next_check = Some(self.now.plus_millis(CHECK_INTERVAL_MS));
+        self.partitions
+            .retain(|(topic_id, _), _| topics.by_id(*topic_id).is_some());
+        Some(first_partition())
+    }
 }
 
 #[derive(Debug, Default)]
@@ -92,36 +110,79 @@ struct PartitionRecovery {
     blocker: Option<RecoveryBlocker>,
 }
 
+impl PartitionRecovery {
+    /// Accepts `choice`, unless it awaits further reports and the wait has not timed out. Returns an event for an
+    /// election or a new blocker.
+    fn decide(
+        &mut self,
+        choice: Result<Choice, RecoveryBlocker>,
+        now: MonotonicTime,
+        timeout_ms: i64,
+    ) -> (LastResort, Option<RecoveryEvent>) {
+        let choice = match choice {
+            Ok(choice) => choice,
+            Err(blocker) => return (LastResort::Deferred, self.set_blocker(blocker)),
+        };
+
+        let waiting_since = *self.waiting_since.get_or_insert(now);
+        let deadline = waiting_since.plus_millis(timeout_ms);
+        if !choice.awaited.is_empty() && now < deadline {
+            return (LastResort::Deferred, None);
+        }
+
+        let log_end_offsets = self
+            .reports
+            .iter()
+            .map(|(node, (_, report))| (node.0, report.log_end.0));
+        let event = RecoveryEvent::Elected {
+            leader: choice.leader,
+            log_end_offsets: log_end_offsets.collect(),
+        };
+        (LastResort::Elect(choice.leader), Some(event))
+    }
+
+    /// Ends the wait for reports. Returns an event unless `blocker` is the one that was last reported.
+    fn set_blocker(&mut self, blocker: RecoveryBlocker) -> Option<RecoveryEvent> {
+        self.waiting_since = None;
+        if self.blocker.as_ref() == Some(&blocker) {
+            return None;
+        }
+
+        self.blocker = Some(blocker.clone());
+        Some(RecoveryEvent::Blocked(blocker))
+    }
+}
+
 impl Controller {
     /// Applies a record to the image, and updates the recovery state.
     pub(crate) fn apply_and_track(&mut self, record: &MetadataRecord<'_>) {
-        let before = match record {
+        let mut changed_partition = None;
+        match record {
             MetadataRecord::PartitionChange(change) => {
                 let key = (change.topic_id, change.partition_id);
-                self.find_partition(key)
-                    .map(|(_, partition)| (key, partition.clone()))
+                if let Some((_, before)) = self.find_partition(key) {
+                    changed_partition = Some((key, before.clone()));
+                }
             }
             MetadataRecord::RegisterBroker(broker) => {
                 self.recovery.starting.insert(NodeId(broker.broker_id));
-                None
             }
             MetadataRecord::BrokerRegistrationChange(change) => {
                 self.recovery.starting.remove(&NodeId(change.broker_id));
                 self.recovery.next_check = None;
-                None
             }
             // With a lower minimum, a leader can commit records that the witnesses do not have.
             MetadataRecord::Config(config) if config.name == "min.insync.replicas" => {
-                self.recovery
-                    .partitions
-                    .values_mut()
-                    .for_each(|recovery| recovery.witnesses.clear());
-                None
+                for recovery in self.recovery.partitions.values_mut() {
+                    recovery.witnesses.clear();
+                }
             }
-            _ => None,
-        };
+            _ => {}
+        }
+
         self.image.apply(record, &mut MetadataChanges::default());
-        if let Some((key, before)) = before {
+
+        if let Some((key, before)) = changed_partition {
             self.track_witnesses(key, &before);
         }
     }
@@ -139,6 +200,7 @@ impl Controller {
         let Some((topic, after)) = self.find_partition(key) else {
             return;
         };
+
         let was_candidate = |node: &NodeId| before.isr.contains(node) || before.elr.contains(node);
         let is_dropped = |node: &NodeId| {
             was_candidate(node) && !after.isr.contains(node) && !after.elr.contains(node)
@@ -147,35 +209,40 @@ impl Controller {
         if dropped.is_empty() && !self.recovery.partitions.contains_key(&key) {
             return;
         }
-        let can_commit =
-            after.isr.len() >= self.min_isr(topic).unwrap_or(1).min(after.min_isr_cap());
+
+        let min_isr = self.min_isr(topic).unwrap_or(1).min(after.min_isr_cap());
+        let can_commit = after.isr.len() >= min_isr;
+        let has_leader = after.leader != NodeId::NONE;
         // A new leader from outside the ISR and the ELR may have a log that differs from the witnesses' logs.
-        let is_recovered = after.leader != NodeId::NONE && !was_candidate(&after.leader);
-        if can_commit && after.leader != NodeId::NONE || is_recovered {
+        let has_unclean_leader = has_leader && !was_candidate(&after.leader);
+        if (has_leader && can_commit) || has_unclean_leader {
             self.recovery.partitions.remove(&key);
             return;
         }
+
         let after = after.clone();
         let recovery = self.recovery.partitions.entry(key).or_default();
-        recovery
-            .witnesses
-            .extend(dropped.into_iter().filter(|_| !can_commit));
-        // A replica in another log directory may have been re-created empty.
-        recovery
-            .witnesses
-            .retain(|node| after.directory_of(*node) == before.directory_of(*node));
-        recovery
-            .witnesses
-            .retain(|node| after.replicas.contains(node));
+        if !can_commit {
+            recovery.witnesses.extend(dropped);
+        }
+        recovery.witnesses.retain(|node| {
+            // A replica in another log directory may have been re-created empty.
+            let has_same_dir = after.directory_of(*node) == before.directory_of(*node);
+            has_same_dir && after.replicas.contains(node)
+        });
+
         if after.leader_epoch != before.leader_epoch {
-            (recovery.reports, recovery.waiting_since, recovery.blocker) = Default::default();
+            recovery.reports.clear();
+            recovery.waiting_since = None;
+            recovery.blocker = None;
         }
     }
 
     /// Stores a broker's log reports, and returns the records that remove its damaged replicas from the ISR and ELR.
     pub(crate) fn handle_log_reports(
         &mut self,
-        (node, epoch): (NodeId, BrokerEpoch),
+        node: NodeId,
+        epoch: BrokerEpoch,
         reports: Vec<LogReport>,
     ) -> Vec<VersionedRecord> {
         // Keep one report per partition, because each change is computed from the state before the request.
@@ -183,44 +250,52 @@ impl Controller {
             .into_iter()
             .map(|report| (report.partition, report))
             .collect();
+
         let mut records = Vec::new();
-        for (key, report) in reports {
-            let found = self
-                .find_partition(key)
-                .filter(|(_, partition)| partition.replicas.contains(&node));
-            let Some((topic, partition)) = found else {
-                continue;
-            };
-            let change = self.damaged_replica_change(topic, partition, node, &report);
-            let is_lost = change.is_some()
-                || matches!(
-                    report.condition,
-                    LogCondition::Incomplete | LogCondition::Unreadable
-                );
-            records.extend(change.map(|record| self.partition_record(key, record)));
-            let is_current =
-                partition.leader == NodeId::NONE && partition.leader_epoch == report.leader_epoch;
-            if is_lost {
-                self.recovery
-                    .partitions
-                    .entry(key)
-                    .or_default()
-                    .lost
-                    .insert(node);
-            }
-            if is_current {
-                self.recovery
-                    .partitions
-                    .entry(key)
-                    .or_default()
-                    .reports
-                    .insert(node, (epoch, report));
-                self.recovery.next_check = None;
-            }
+        for report in reports.into_values() {
+            records.extend(self.handle_log_report(node, epoch, report));
         }
         records
     }
 
+    /// Stores the report of one replica. Returns the record that removes the replica from the ISR and ELR, if it must
+    /// leave them.
+    fn handle_log_report(
+        &mut self,
+        node: NodeId,
+        epoch: BrokerEpoch,
+        report: LogReport,
+    ) -> Option<VersionedRecord> {
+        let key = report.partition;
+        let (topic, partition) = self.find_partition(key)?;
+        if !partition.replicas.contains(&node) {
+            return None;
+        }
+
+        let change = self.damaged_replica_change(topic, partition, node, &report);
+        let has_lost_records = change.is_some()
+            || matches!(
+                report.condition,
+                LogCondition::Incomplete | LogCondition::Unreadable
+            );
+        let is_current =
+            partition.leader == NodeId::NONE && partition.leader_epoch == report.leader_epoch;
+
+        if has_lost_records {
+            let recovery = self.recovery.partitions.entry(key).or_default();
+            recovery.lost.insert(node);
+        }
+        if is_current {
+            let recovery = self.recovery.partitions.entry(key).or_default();
+            recovery.reports.insert(node, (epoch, report));
+            self.recovery.next_check = None;
+        }
+
+        change.map(|record| self.partition_record(key, record))
+    }
+
+    /// Returns the change that removes the replica on `node` from the ISR and ELR, if its report calls for that. The
+    /// only available copy stays, and keeps serving what is intact.
     fn damaged_replica_change(
         &self,
         topic: &TopicImage,
@@ -229,50 +304,50 @@ impl Controller {
         report: &LogReport,
     ) -> Option<PartitionChangeRecord> {
         let can_lead = |other: NodeId| other != node && self.can_lead(partition, other);
+
         let starts_new_epoch = match report.condition {
             LogCondition::Intact
             | LogCondition::Recovered
             | LogCondition::Corrupt
             | LogCondition::Absent => return None,
-            LogCondition::Incomplete | LogCondition::Unreadable if partition.replicas.len() > 1 => {
+            LogCondition::Incomplete | LogCondition::Unreadable => {
+                if partition.replicas.len() <= 1 {
+                    return None;
+                }
                 false
             }
-            // The broker is about to discard its log. The new leader epoch makes the leader forget the replica's
-            // progress, so that it cannot add the empty replica to the ISR.
-            LogCondition::NeedsRebuild
-                if report.leader_epoch == partition.leader_epoch
-                    && partition.isr.iter().copied().any(can_lead) =>
-            {
+            LogCondition::NeedsRebuild => {
+                let is_current = report.leader_epoch == partition.leader_epoch;
+                if !is_current || !partition.isr.iter().copied().any(can_lead) {
+                    return None;
+                }
+                // The broker is about to discard its log. The new leader epoch makes the leader forget the replica's
+                // progress, so that it cannot add the empty replica to the ISR.
                 true
             }
-            // The replica is the only available copy, and keeps serving what is intact.
-            LogCondition::Incomplete | LogCondition::Unreadable | LogCondition::NeedsRebuild => {
-                return None;
-            }
         };
+
         let spec = PartitionChangeSpec {
             damaged: Some(node),
             starts_new_epoch,
             ..PartitionChangeSpec::default()
         };
-        self.build_partition_change(topic, partition, spec, can_lead)
-            .map(|(_, record)| record)
+        let (_, record) = self.build_partition_change(topic, partition, spec, can_lead)?;
+        Some(record)
     }
 
+    /// Completes a partition change with its topic ID, partition index and record version.
     pub(crate) fn partition_record(
         &self,
         (topic_id, partition_id): (Uuid, i32),
         record: PartitionChangeRecord,
     ) -> VersionedRecord {
-        (
-            PartitionChangeRecord {
-                partition_id,
-                topic_id,
-                ..record
-            }
-            .into(),
-            self.metadata_version().partition_version(),
-        )
+        let record = PartitionChangeRecord {
+            partition_id,
+            topic_id,
+            ..record
+        };
+        (record.into(), self.metadata_version().partition_version())
     }
 
     /// Elects leaders for the leaderless partitions that can now have one, and returns what changed for each partition.
@@ -283,49 +358,41 @@ impl Controller {
     ) -> ControllerResult<Vec<(TopicPartition, RecoveryEvent)>> {
         self.recovery.now = now;
         let mut result = ControllerResult::response_only(Vec::new());
-        if self.recovery.resume_at.is_none()
-            && self.recovery.next_check.is_some_and(|due| now < due)
-        {
+
+        let Some(first) = self.recovery.start_or_resume_check(self.image.topics()) else {
             return result;
-        }
+        };
+
         let image = self.image.clone();
-        if self.recovery.resume_at.is_none() {
-            self.recovery.next_check = Some(now.plus_millis(CHECK_INTERVAL_MS));
-            self.recovery
-                .partitions
-                .retain(|(id, _), _| image.topics().by_id(*id).is_some());
-        }
-        let first = self
-            .recovery
-            .resume_at
-            .take()
-            .unwrap_or_else(first_partition);
         let leaderless = image
             .topics()
             .partitions_in_from(PartitionCondition::Leaderless, first);
         for (checked, (topic, index, partition)) in leaderless.enumerate() {
             if checked == MAX_PARTITIONS_PER_CALL {
-                self.recovery.resume_at = Some((std::sync::Arc::clone(topic.name()), index));
-                return result;
+                self.recovery.resume_at = Some((Arc::clone(topic.name()), index));
+                break;
             }
+
             let key = (topic.id(), index);
             let elect = self.election_type_for(topic);
             let (last_resort, event) = self.advance_recovery(key, partition, elect);
+            if let Some(event) = event {
+                let name = TopicPartition::new(Arc::clone(topic.name()), index);
+                result.response.push((name, event));
+            }
+
             let spec = PartitionChangeSpec {
                 elect,
                 last_resort,
                 ..PartitionChangeSpec::default()
             };
-            let change = self.build_partition_change(topic, partition, spec, |node| {
-                self.can_lead(partition, node)
-            });
-            let change = change.filter(|(next, _)| next.leader != NodeId::NONE);
-            result
-                .records
-                .extend(change.map(|(_, record)| self.partition_record(key, record)));
-            let name = || TopicPartition::new(std::sync::Arc::clone(topic.name()), index);
-            result.response.extend(event.map(|event| (name(), event)));
+            if let Some((next, record)) = self.change_partition(topic, partition, spec)
+                && next.leader != NodeId::NONE
+            {
+                result.records.push(self.partition_record(key, record));
+            }
         }
+
         result
     }
 
@@ -339,68 +406,16 @@ impl Controller {
         if !self.compares_logs(partition) {
             return (LastResort::ByMetadata, None);
         }
-        let is_unclean = elect == LeaderElectionType::Unclean;
+
         let replicas = self.replica_states(key, partition);
-
-        let is_eligible = |node: &NodeId| {
-            if partition.isr.is_empty() {
-                partition.elr.contains(node)
-            } else {
-                partition.isr.contains(node)
-            }
-        };
-        let mut eligible = replicas.iter().filter(|replica| is_eligible(&replica.node));
-
-        // Kafka prefers the order of the assignment to the last known leader.
-        let is_intact = |node: &&NodeId| {
-            eligible
-                .clone()
-                .any(|replica| replica.node == **node && replica.is_intact())
-        };
-        if let Some(leader) = partition.replicas.iter().find(is_intact) {
-            return (LastResort::Elect(*leader), None);
+        if let Some(decision) = decide_by_eligible_replicas(partition, &replicas, elect) {
+            return (decision, None);
         }
 
-        let has_eligible_log = eligible
-            .clone()
-            .any(|replica| replica.electable_log().is_some());
-        let is_eligible_online = eligible.clone().any(ReplicaState::can_lead);
-        let waits_for_eligible = eligible.next().is_some() && (!is_unclean || is_eligible_online);
-        if waits_for_eligible && !has_eligible_log {
-            return (LastResort::Deferred, None);
-        }
-
-        let choice = choose(&replicas, is_unclean);
-        let (now, timeout_ms) = (self.recovery.now, self.settings.unclean_recovery_timeout_ms);
+        let choice = choose(&replicas, elect);
+        let timeout_ms = self.settings.unclean_recovery_timeout_ms;
         let recovery = self.recovery.partitions.entry(key).or_default();
-        match choice {
-            Ok(choice) => {
-                let deadline = recovery
-                    .waiting_since
-                    .get_or_insert(now)
-                    .plus_millis(timeout_ms);
-                if !choice.awaited.is_empty() && now < deadline {
-                    return (LastResort::Deferred, None);
-                }
-                let ends = recovery
-                    .reports
-                    .iter()
-                    .map(|(node, (_, report))| (node.0, report.log_end.0));
-                let event = RecoveryEvent::Elected {
-                    leader: choice.leader,
-                    log_end_offsets: ends.collect(),
-                };
-                (LastResort::Elect(choice.leader), Some(event))
-            }
-            Err(blocker) => {
-                recovery.waiting_since = None;
-                let is_new = recovery.blocker.replace(blocker.clone()).as_ref() != Some(&blocker);
-                (
-                    LastResort::Deferred,
-                    is_new.then_some(RecoveryEvent::Blocked(blocker)),
-                )
-            }
-        }
+        recovery.decide(choice, self.recovery.now, timeout_ms)
     }
 
     /// Returns whether elections from outside the ISR and ELR are based on log reports. Otherwise they follow Kafka's
@@ -426,65 +441,121 @@ impl Controller {
         partition: &PartitionRegistration,
     ) -> Vec<ReplicaState<'_>> {
         let recovery = self.recovery.partitions.get(&key);
-        let state = |node: &NodeId| {
-            let broker_epoch = self
-                .image
-                .broker(*node)
-                .map(metadata::BrokerRegistration::epoch);
-            let stored = recovery.and_then(|recovery| recovery.reports.get(node));
-            let has_lost_records = recovery.is_some_and(|recovery| recovery.lost.contains(node));
-            let is_tracked = recovery.is_some_and(|recovery| recovery.witnesses.contains(node));
-            let report = stored
-                .filter(|(epoch, _)| Some(*epoch) == broker_epoch)
-                .map(|(_, report)| report);
 
-            // The metadata may not say yet that the log directory is lost. There is nothing to wait for, or to elect.
-            let has_no_log = report.is_some_and(|report| report.condition == LogCondition::Absent);
-            let presence = if has_no_log {
-                Presence::Offline
-            } else {
-                self.presence(partition, *node)
-            };
+        let mut replicas = Vec::new();
+        for node in &partition.replicas {
+            replicas.push(self.replica_state(partition, *node, recovery));
+        }
 
-            ReplicaState {
-                node: *node,
-                presence,
-                is_witness: partition.elr.contains(node)
-                    || partition.last_known_elr.contains(node)
-                    || is_tracked && !has_lost_records,
-                has_lost_records,
-                report,
-            }
-        };
-        let mut replicas: Vec<_> = partition.replicas.iter().map(state).collect();
         replicas.sort_by_key(|replica| !partition.last_known_elr.contains(&replica.node));
         replicas
     }
 
-    fn presence(&self, partition: &PartitionRegistration, node: NodeId) -> Presence {
-        let has_dir = |broker: &metadata::BrokerRegistration| {
-            is_online_dir(partition.directory_of(node), &broker.record.log_dirs)
+    fn replica_state<'r>(
+        &self,
+        partition: &PartitionRegistration,
+        node: NodeId,
+        recovery: Option<&'r PartitionRecovery>,
+    ) -> ReplicaState<'r> {
+        let broker_epoch = self.image.broker(node).map(BrokerRegistration::epoch);
+        let report = match recovery.and_then(|recovery| recovery.reports.get(&node)) {
+            Some((report_epoch, report)) if Some(*report_epoch) == broker_epoch => Some(report),
+            _ => None,
         };
-        let last_contact = self
-            .heartbeat_times
-            .get(&node)
-            .map_or(self.recovery.activated_at, |[_, last]| *last);
+
+        // The metadata may not say yet that the log directory is lost. There is nothing to wait for, or to elect.
+        let has_no_log = report.is_some_and(|report| report.condition == LogCondition::Absent);
+        let presence = if has_no_log {
+            Presence::Offline
+        } else {
+            self.presence(partition, node)
+        };
+
+        let has_lost_records = recovery.is_some_and(|recovery| recovery.lost.contains(&node));
+        let is_tracked = recovery.is_some_and(|recovery| recovery.witnesses.contains(&node));
+        let is_witness = partition.elr.contains(&node)
+            || partition.last_known_elr.contains(&node)
+            || (is_tracked && !has_lost_records);
+
+        ReplicaState {
+            node,
+            presence,
+            is_witness,
+            has_lost_records,
+            report,
+        }
+    }
+
+    /// Returns whether the replica on `node` is online, and if not, whether its report can be expected soon.
+    fn presence(&self, partition: &PartitionRegistration, node: NodeId) -> Presence {
         if self.can_lead(partition, node) {
-            if self.sends_reports(node) {
+            return if self.sends_reports(node) {
                 Presence::Online
             } else {
                 Presence::OnlineWithoutReports
-            }
-        } else if !self.image.broker(node).is_some_and(has_dir) || !self.sends_reports(node) {
-            Presence::Offline
-        } else if self.recovery.starting.contains(&node) {
-            Presence::Starting
-        } else if self.recovery.now
-            < last_contact.plus_millis(self.settings.unclean_recovery_timeout_ms)
-        {
+            };
+        }
+
+        let Some(broker) = self.image.broker(node) else {
+            return Presence::Offline;
+        };
+        let has_dir = is_online_dir(partition.directory_of(node), &broker.record.log_dirs);
+        if !has_dir || !self.sends_reports(node) {
+            return Presence::Offline;
+        }
+
+        if self.recovery.starting.contains(&node) {
+            return Presence::Starting;
+        }
+
+        let last_contact = self
+            .last_heartbeat(node)
+            .unwrap_or(self.recovery.activated_at);
+        let deadline = last_contact.plus_millis(self.settings.unclean_recovery_timeout_ms);
+        if self.recovery.now < deadline {
             Presence::RecentlySeen
         } else {
             Presence::Offline
         }
     }
+}
+
+/// Elects an intact member of the ISR, or of the ELR if the ISR is empty, or decides to wait for a member's report.
+/// Returns `None` if the logs must be compared instead.
+fn decide_by_eligible_replicas(
+    partition: &PartitionRegistration,
+    replicas: &[ReplicaState<'_>],
+    elect: LeaderElectionType,
+) -> Option<LastResort> {
+    let members = if partition.isr.is_empty() {
+        &partition.elr
+    } else {
+        &partition.isr
+    };
+    let mut eligible = replicas.to_vec();
+    eligible.retain(|replica| members.contains(&replica.node));
+
+    // Kafka prefers the order of the assignment to the last known leader.
+    for node in &partition.replicas {
+        if eligible
+            .iter()
+            .any(|replica| replica.node == *node && replica.is_intact())
+        {
+            return Some(LastResort::Elect(*node));
+        }
+    }
+
+    let has_eligible_log = eligible
+        .iter()
+        .any(|replica| replica.electable_log().is_some());
+    let waits_for_eligible = if elect == LeaderElectionType::Unclean {
+        eligible.iter().any(ReplicaState::can_lead)
+    } else {
+        !eligible.is_empty()
+    };
+    if waits_for_eligible && !has_eligible_log {
+        return Some(LastResort::Deferred);
+    }
+
+    None
 }

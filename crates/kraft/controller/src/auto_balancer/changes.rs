@@ -5,6 +5,7 @@
 
 use crate::load_report::LoadReport;
 use crate::partition_change::LeaderElectionType;
+use crate::reassignments::ReplicationFactorChange;
 use crate::{Controller, ControllerResult, VersionedRecord};
 use balancer::PlannedReassignment;
 use metadata::{MetadataImage, PartitionCondition, PartitionRegistration};
@@ -54,44 +55,49 @@ impl Controller {
         ControllerResult { records, response }
     }
 
+    /// Adds the record of one change to `records`. Fails if the change is no longer valid.
     fn apply_balancer_change(
         &self,
         change: &BalancerChange,
         records: &mut Vec<VersionedRecord>,
     ) -> Result<(), ApiError> {
-        let reject =
-            |reason: &'static str| Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
         let planned = change.planned();
-        let (topic, partition_index) = (
-            self.image.topics().by_name(&planned.current.topic),
-            planned.current.partition,
-        );
+        let topic = self.image.topics().by_name(&planned.current.topic);
+        let partition_index = planned.current.partition;
+
         let replicas = match change {
-            BalancerChange::Start(_) if can_start(&self.image, planned) => {
+            BalancerChange::Start(_) => {
+                if !can_start(&self.image, planned) {
+                    let reason = "the partition or a target broker has changed since the plan";
+                    return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
+                }
                 Some(planned.target_replicas.clone())
             }
-            BalancerChange::Start(_) => {
-                return reject("the partition or a target broker has changed since the plan");
-            }
-            BalancerChange::Cancel(_) if can_cancel(&self.image, planned) => None,
             BalancerChange::Cancel(_) => {
-                return reject("the reassignment has changed, or a new replica is needed");
+                if !can_cancel(&self.image, planned) {
+                    let reason = "the reassignment has changed, or a new replica is needed";
+                    return Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
+                }
+                // KIP-455: a reassignment without replicas is a cancellation.
+                None
             }
             BalancerChange::Elect(_) => {
-                return self.elect_partition(
-                    topic,
-                    partition_index,
-                    LeaderElectionType::Preferred,
-                    records,
-                );
+                let elect = LeaderElectionType::Preferred;
+                return self.elect_partition(topic, partition_index, elect, records);
             }
         };
+
         let requested = ReassignablePartition {
             partition_index,
             replicas,
             ..ReassignablePartition::default()
         };
-        self.reassign_partition(topic, &requested, false, records)
+        self.reassign_partition(
+            topic,
+            &requested,
+            ReplicationFactorChange::Forbidden,
+            records,
+        )
     }
 }
 
@@ -123,32 +129,38 @@ pub(super) fn is_fully_replicated(partition: &PartitionRegistration) -> bool {
 
 /// Returns whether a reassignment still matches the metadata and is safe to start.
 pub(super) fn can_start(image: &MetadataImage, planned: &PlannedReassignment) -> bool {
-    let is_ready = find_partition(image, planned).is_some_and(|partition| {
-        // A full disk or a dead broker is itself a cause of under-replication, so an urgent move needs only a leader.
-        let is_repair = planned.reason.is_urgent() && partition.leader != NodeId::NONE;
-        target_replicas(partition) == planned.current.replicas
-            && (is_repair || is_fully_replicated(partition))
-    });
-    is_ready
-        && planned
-            .target_replicas
-            .iter()
-            .all(|id| image.broker(NodeId(*id)).is_some())
-        && planned
-            .added_replicas()
-            .all(|id| image.is_isr_eligible(NodeId(id), BrokerEpoch::NONE))
+    let Some(partition) = find_partition(image, planned) else {
+        return false;
+    };
+    if target_replicas(partition) != planned.current.replicas {
+        return false;
+    }
+
+    // A full disk or a dead broker is itself a cause of under-replication, so an urgent move needs only a leader.
+    let is_repair = planned.reason.is_urgent() && partition.leader != NodeId::NONE;
+    if !is_repair && !is_fully_replicated(partition) {
+        return false;
+    }
+
+    let is_registered = |id: &i32| image.broker(NodeId(*id)).is_some();
+    let can_join_isr = |id: i32| image.is_isr_eligible(NodeId(id), BrokerEpoch::NONE);
+    planned.target_replicas.iter().all(is_registered) && planned.added_replicas().all(can_join_isr)
 }
 
 /// Returns whether a reassignment is still the balancer's, and its partition does not depend on an added replica.
 fn can_cancel(image: &MetadataImage, planned: &PlannedReassignment) -> bool {
-    find_partition(image, planned).is_some_and(|partition| {
-        let has_all_records =
-            |node: &NodeId| partition.isr.contains(node) || partition.elr.contains(node);
-        let are_originals_in_sync = partition
-            .replicas
-            .iter()
-            .all(|node| partition.adding.contains(node) || partition.isr.contains(node));
-        target_replicas(partition) == planned.target_replicas
-            && (are_originals_in_sync || !partition.adding.iter().any(has_all_records))
-    })
+    let Some(partition) = find_partition(image, planned) else {
+        return false;
+    };
+    if target_replicas(partition) != planned.target_replicas {
+        return false;
+    }
+
+    let has_all_records =
+        |node: &NodeId| partition.isr.contains(node) || partition.elr.contains(node);
+    let are_originals_in_sync = partition
+        .replicas
+        .iter()
+        .all(|node| partition.adding.contains(node) || partition.isr.contains(node));
+    are_originals_in_sync || !partition.adding.iter().any(has_all_records)
 }

@@ -3,6 +3,7 @@
 use super::BrokerStatus;
 use super::changes::{can_start, find_partition, is_fully_replicated, target_replicas};
 use crate::load_report::LoadReport;
+use crate::resource_types::TOPIC_RESOURCE_TYPE;
 use balancer::{
     Broker, ClusterLoad, PlannedReassignment, Reason, ReplicaAssignment, Schedule, plan_balance,
     plan_urgent,
@@ -10,9 +11,6 @@ use balancer::{
 use metadata::{MetadataImage, PartitionCondition, TopicImage};
 use std::collections::{BTreeMap, BTreeSet};
 use types::{NodeId, Uuid};
-
-/// The config resource type for topics.
-const TOPIC_CONFIGS: i8 = 2;
 
 /// The goals that a plan may serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,13 +104,7 @@ fn cluster_load(input: &PlanInput<'_>, scope: Scope) -> (ClusterLoad, BTreeSet<u
         }
     }
 
-    let mut sizes: BTreeMap<(Uuid, i32), u64> = BTreeMap::new();
-    for replica in input.reports.values().flat_map(LoadReport::replicas) {
-        // A replica that is catching up will grow to the size of the largest one.
-        let largest = sizes.entry((replica.topic, replica.partition)).or_default();
-        *largest = replica.size_bytes.max(*largest);
-    }
-
+    let sizes = partition_sizes(input);
     let mut at_risk = BTreeSet::new();
     for topic in input.image.topics().iter() {
         cluster
@@ -120,7 +112,7 @@ fn cluster_load(input: &PlanInput<'_>, scope: Scope) -> (ClusterLoad, BTreeSet<u
             .insert(topic.name().to_string(), segment_bytes(input, topic));
 
         for (index, partition) in topic.partitions_from(0) {
-            let at = cluster.assignments.len();
+            let position = cluster.assignments.len();
             let replicas = target_replicas(partition);
 
             let has_dead_replica = replicas.iter().any(|id| !cluster.brokers.contains_key(id));
@@ -132,10 +124,10 @@ fn cluster_load(input: &PlanInput<'_>, scope: Scope) -> (ClusterLoad, BTreeSet<u
 
             // Without a report from a leader, the partition's size is unknown or there is nothing to copy from.
             if is_left_alone || !input.reports.contains_key(&partition.leader) {
-                cluster.pinned.insert(at);
+                cluster.pinned.insert(position);
             }
             if !is_fully_replicated(partition) {
-                at_risk.insert(at);
+                at_risk.insert(position);
             }
 
             cluster.assignments.push(ReplicaAssignment {
@@ -149,6 +141,17 @@ fn cluster_load(input: &PlanInput<'_>, scope: Scope) -> (ClusterLoad, BTreeSet<u
 
     at_risk.extend(&cluster.pinned);
     (cluster, at_risk)
+}
+
+/// Returns the reported size of each partition in bytes, by topic ID and partition index.
+fn partition_sizes(input: &PlanInput<'_>) -> BTreeMap<(Uuid, i32), u64> {
+    let mut sizes: BTreeMap<(Uuid, i32), u64> = BTreeMap::new();
+    for replica in input.reports.values().flat_map(LoadReport::replicas) {
+        // A replica that is catching up will grow to the size of the largest one.
+        let largest = sizes.entry((replica.topic, replica.partition)).or_default();
+        *largest = replica.size_bytes.max(*largest);
+    }
+    sizes
 }
 
 fn broker_load(input: &PlanInput<'_>, node: NodeId) -> Broker {
@@ -170,9 +173,11 @@ fn broker_load(input: &PlanInput<'_>, node: NodeId) -> Broker {
 }
 
 fn segment_bytes(input: &PlanInput<'_>, topic: &TopicImage) -> u64 {
-    let mut configs = input.image.configs(TOPIC_CONFIGS, topic.name());
-    match configs.find(|(name, _)| *name == "segment.bytes") {
-        Some((_, value)) => value.trim().parse().unwrap_or(input.default_segment_bytes),
+    match input
+        .image
+        .config(TOPIC_RESOURCE_TYPE, topic.name(), "segment.bytes")
+    {
+        Some(value) => value.trim().parse().unwrap_or(input.default_segment_bytes),
         None => input.default_segment_bytes,
     }
 }

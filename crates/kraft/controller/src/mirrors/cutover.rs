@@ -1,6 +1,7 @@
 //! Starts and advances the promotion or failover of a mirror, or of some of its topics.
 
-use super::{TOPIC_RESOURCE_TYPE, invalid};
+use super::invalid;
+use crate::resource_types::TOPIC_RESOURCE_TYPE;
 use crate::{Controller, VersionedRecord};
 use metadata::Mirror;
 use protocol::messages::alter_mirror_request::AlterMirrorRequest;
@@ -98,11 +99,11 @@ impl Controller {
     }
 
     fn is_tiered_topic(&self, topic: &str) -> bool {
-        let mut configs = self.image.configs(TOPIC_RESOURCE_TYPE, topic);
+        let enabled = self
+            .image
+            .config(TOPIC_RESOURCE_TYPE, topic, "remote.storage.enable");
 
-        configs.any(|(key, value)| {
-            key == "remote.storage.enable" && value.trim().eq_ignore_ascii_case("true")
-        })
+        enabled.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     }
 
     /// Moves a cutover to its next state, at the request of the mirror coordinator.
@@ -118,21 +119,7 @@ impl Controller {
             }
             // The selected topics stop by themselves, so an offline partition of theirs does not hold up the others.
             MirrorState::Promoting | MirrorState::FailingOver => {
-                for topic in std::mem::take(&mut mirror.selection) {
-                    let was_deleted = self.image.mirror_of_topic(&topic).is_none();
-                    if !was_deleted {
-                        mirror.departed.insert(topic, mirror.cutover);
-                    }
-                }
-
-                // The applications that move need a writable registry. The mirror merges the source's schemas from
-                // now on, so the topic need not be complete.
-                if self.image.mirror_of_topic(SCHEMAS_TOPIC).as_ref() == Some(&mirror.name) {
-                    let departure = mirror.departed.entry(SCHEMAS_TOPIC.to_owned());
-                    departure.or_insert(CutoverKind::KeepAll);
-                }
-
-                mirror.cutover = CutoverKind::Promotion;
+                self.depart_selected_topics(&mut mirror);
                 mirror.unselected_state
             }
             MirrorState::Stopping if is_writable => match mirror.cutover {
@@ -151,6 +138,25 @@ impl Controller {
         // An earlier version of Thalweg may have created the mirror without changing the producer IDs.
         records.extend(self.private_producer_ids_record());
         Ok(records)
+    }
+
+    /// Moves the selected topics of a waiting cutover to the mirror's departed topics, and resets the cutover.
+    fn depart_selected_topics(&self, mirror: &mut Mirror) {
+        for topic in std::mem::take(&mut mirror.selection) {
+            let was_deleted = self.image.mirror_of_topic(&topic).is_none();
+            if !was_deleted {
+                mirror.departed.insert(topic, mirror.cutover);
+            }
+        }
+
+        // The applications that move need a writable registry. The mirror merges the source's schemas from now on, so
+        // the topic need not be complete.
+        if self.image.mirror_of_topic(SCHEMAS_TOPIC).as_ref() == Some(&mirror.name) {
+            let departure = mirror.departed.entry(SCHEMAS_TOPIC.to_owned());
+            departure.or_insert(CutoverKind::KeepAll);
+        }
+
+        mirror.cutover = CutoverKind::Promotion;
     }
 }
 

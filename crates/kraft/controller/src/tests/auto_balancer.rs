@@ -2,6 +2,7 @@
 
 use super::{ControllerFixture, creatable_topic, heartbeat_request};
 use crate::partition_change::PartitionChangeSpec;
+use crate::reassignments::ReplicationFactorChange;
 use crate::{
     AutoBalancer, BalancerChange, BalancerEvent, BalancerOutput, BalancerSettings,
     ControllerResult, LoadReport, PauseReason, ReplicaLoad,
@@ -153,7 +154,12 @@ impl Rig {
         };
         self.fixture
             .controller
-            .reassign_partition(image.topics().by_name("t"), &requested, true, &mut records)
+            .reassign_partition(
+                image.topics().by_name("t"),
+                &requested,
+                ReplicationFactorChange::Allowed,
+                &mut records,
+            )
             .unwrap();
         self.fixture.commit(ControllerResult {
             records,

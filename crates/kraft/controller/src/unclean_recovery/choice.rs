@@ -5,6 +5,7 @@
 //! was damaged without noticing. A second witness covers that case.
 
 use crate::log_report::{LogCondition, LogReport};
+use crate::partition_change::LeaderElectionType;
 use types::{NodeId, Offset};
 
 /// The state of a replica's broker and log directory.
@@ -47,6 +48,17 @@ impl<'r> ReplicaState<'r> {
             .is_some_and(|report| report.condition == LogCondition::Intact)
     }
 
+    /// Returns whether the replica has reported that its log directory is gone.
+    pub(super) fn has_no_log(&self) -> bool {
+        self.report
+            .is_some_and(|report| report.condition == LogCondition::Absent)
+    }
+
+    /// Returns whether the replica's log is unknown or unavailable, and may still be of use.
+    fn is_unreported(&self) -> bool {
+        self.electable_log().is_none() && !self.is_unreadable()
+    }
+
     fn is_unreadable(&self) -> bool {
         self.report
             .is_some_and(|report| report.condition == LogCondition::Unreadable)
@@ -54,9 +66,10 @@ impl<'r> ReplicaState<'r> {
 
     /// Returns the replica's log if the replica can be elected on the basis of its report.
     pub(super) fn electable_log(&self) -> Option<&'r LogReport> {
-        self.report.filter(|report| {
-            self.can_lead() && !self.is_unreadable() && report.condition != LogCondition::Absent
-        })
+        if !self.can_lead() || self.is_unreadable() || self.has_no_log() {
+            return None;
+        }
+        self.report
     }
 }
 
@@ -83,16 +96,9 @@ pub enum RecoveryBlocker {
 
 impl std::fmt::Display for RecoveryBlocker {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let list = |nodes: &[NodeId]| {
-            nodes
-                .iter()
-                .map(NodeId::to_string)
-                .collect::<Vec<_>>()
-                .join(", ")
-        };
         match self {
             Self::KafkaReplicas(nodes) => {
-                let nodes = list(nodes);
+                let nodes = comma_separated(nodes);
                 write!(
                     out,
                     "the Apache Kafka brokers {nodes} cannot report their logs, so the most complete log is unknown; \
@@ -101,7 +107,7 @@ impl std::fmt::Display for RecoveryBlocker {
                 )
             }
             Self::UnreportedReplicas(nodes) => {
-                let nodes = list(nodes);
+                let nodes = comma_separated(nodes);
                 write!(
                     out,
                     "waiting for the replicas on brokers {nodes}, which may have the most complete log"
@@ -118,86 +124,142 @@ impl std::fmt::Display for RecoveryBlocker {
     }
 }
 
-/// Chooses the replica with the most complete log. Ties go to the earlier entry of `replicas`. If `is_unclean` is set,
+fn comma_separated(nodes: &[NodeId]) -> String {
+    let ids: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
+    ids.join(", ")
+}
+
+/// Chooses the replica with the most complete log. Ties go to the earlier entry of `replicas`. In an unclean election,
 /// the operator has accepted data loss, so any replica that can lead is acceptable.
 pub(super) fn choose(
     replicas: &[ReplicaState<'_>],
-    is_unclean: bool,
+    election: LeaderElectionType,
 ) -> Result<Choice, RecoveryBlocker> {
+    let is_unclean = election == LeaderElectionType::Unclean;
     let witnesses = replicas
         .iter()
         .filter(|replica| replica.is_witness && replica.electable_log().is_some())
         .count();
-    let unreported = || {
-        replicas
-            .iter()
-            .filter(|replica| replica.electable_log().is_none() && !replica.is_unreadable())
-    };
-    let mut unreported_online = unreported().filter(|replica| replica.can_lead());
-    let unreported_witness = unreported_online.clone().find(|replica| replica.is_witness);
-    let best = most_complete(replicas);
-    let leader = if witnesses > 0 || unreported().next().is_none() {
-        best
+    let has_second_witness = witnesses >= 2;
+
+    let leader = if witnesses > 0 || !replicas.iter().any(ReplicaState::is_unreported) {
+        most_complete(replicas)
     } else if is_unclean {
-        let undamaged = best.filter(|best| !best.has_lost_records);
-        unreported_witness
-            .or(undamaged)
-            .or_else(|| unreported_online.next())
-            .or(best)
+        best_unclean_leader(replicas)
     } else {
-        unreported_witness.or_else(|| only_kafka_copy(replicas))
+        unreported_witness(replicas).or_else(|| only_kafka_copy(replicas))
     };
     let Some(leader) = leader else {
-        let nodes: Vec<NodeId> = unreported().map(|replica| replica.node).collect();
-        return Err(if nodes.is_empty() {
-            RecoveryBlocker::NoReadableLog
-        } else if unreported().all(|replica| replica.presence == Presence::OnlineWithoutReports) {
-            RecoveryBlocker::KafkaReplicas(nodes)
-        } else {
-            RecoveryBlocker::UnreportedReplicas(nodes)
-        });
+        return Err(find_blocker(replicas));
     };
-    if let Some(log) = leader.report.filter(|_| !is_unclean && witnesses < 2) {
-        let unavailable = replicas
-            .iter()
-            .filter(|replica| replica.electable_log().is_none());
-        let mut committed =
-            unavailable.filter_map(|replica| Some((replica.node, replica.report?.high_watermark)));
-        if let Some((node, end)) = committed.find(|(_, end)| *end > log.log_end) {
-            return Err(RecoveryBlocker::MissingRecords(node, end));
+
+    if !is_unclean
+        && !has_second_witness
+        && let Some(log) = leader.report
+    {
+        check_no_missing_records(replicas, log)?;
+    }
+
+    let mut awaited = Vec::new();
+    for replica in replicas.iter().filter(|replica| replica.is_unreported()) {
+        let is_awaited = match replica.presence {
+            Presence::Online => true,
+            Presence::Starting => !has_second_witness,
+            Presence::RecentlySeen => !has_second_witness && !is_unclean,
+            Presence::OnlineWithoutReports | Presence::Offline => false,
+        };
+        if is_awaited {
+            awaited.push(replica.node);
         }
     }
-    let is_awaited = |replica: &&ReplicaState<'_>| match replica.presence {
-        Presence::Online => true,
-        Presence::Starting => witnesses < 2,
-        Presence::RecentlySeen => witnesses < 2 && !is_unclean,
-        Presence::OnlineWithoutReports | Presence::Offline => false,
-    };
-    let mut awaited: Vec<NodeId> = unreported()
-        .filter(is_awaited)
-        .map(|replica| replica.node)
-        .collect();
-    if is_unclean
-        && awaited == [leader.node]
-        && replicas.iter().filter(|replica| replica.can_lead()).count() == 1
-    {
+
+    let online_count = replicas.iter().filter(|replica| replica.can_lead()).count();
+    if is_unclean && awaited == [leader.node] && online_count == 1 {
         // There is no other log to compare with.
         awaited.clear();
     }
+
     Ok(Choice {
         leader: leader.node,
         awaited,
     })
 }
 
+/// Returns the best leader for an unclean election in which no witness has reported its log.
+fn best_unclean_leader<'a, 'r>(replicas: &'a [ReplicaState<'r>]) -> Option<&'a ReplicaState<'r>> {
+    if let Some(witness) = unreported_witness(replicas) {
+        return Some(witness);
+    }
+
+    let best_reported = most_complete(replicas);
+    if let Some(replica) = best_reported
+        && !replica.has_lost_records
+    {
+        return Some(replica);
+    }
+
+    // An unknown log is preferred to one that is known to have lost records.
+    let unreported = replicas
+        .iter()
+        .find(|replica| replica.is_unreported() && replica.can_lead());
+    unreported.or(best_reported)
+}
+
+/// Returns the first witness that can lead but has not reported its log.
+fn unreported_witness<'a, 'r>(replicas: &'a [ReplicaState<'r>]) -> Option<&'a ReplicaState<'r>> {
+    replicas
+        .iter()
+        .find(|replica| replica.is_witness && replica.is_unreported() && replica.can_lead())
+}
+
+/// Returns the reason why none of `replicas` was chosen.
+fn find_blocker(replicas: &[ReplicaState<'_>]) -> RecoveryBlocker {
+    let mut unreported = replicas.iter().filter(|replica| replica.is_unreported());
+    let nodes: Vec<NodeId> = unreported.clone().map(|replica| replica.node).collect();
+
+    if nodes.is_empty() {
+        RecoveryBlocker::NoReadableLog
+    } else if unreported.all(|replica| replica.presence == Presence::OnlineWithoutReports) {
+        RecoveryBlocker::KafkaReplicas(nodes)
+    } else {
+        RecoveryBlocker::UnreportedReplicas(nodes)
+    }
+}
+
+/// Checks that no replica that cannot be elected has reported committed records beyond the end of `leader_log`.
+fn check_no_missing_records(
+    replicas: &[ReplicaState<'_>],
+    leader_log: &LogReport,
+) -> Result<(), RecoveryBlocker> {
+    for replica in replicas {
+        if replica.electable_log().is_none()
+            && let Some(log) = replica.report
+            && log.high_watermark > leader_log.log_end
+        {
+            return Err(RecoveryBlocker::MissingRecords(
+                replica.node,
+                log.high_watermark,
+            ));
+        }
+    }
+
+    Ok(())
+}
+
 /// Returns the replica on an Apache Kafka broker if all other replicas have reported that they have no records.
 fn only_kafka_copy<'a, 'r>(replicas: &'a [ReplicaState<'r>]) -> Option<&'a ReplicaState<'r>> {
-    let mut copies = replicas.iter().filter(|one| {
-        one.electable_log()
-            .is_none_or(|log| log.log_end > Offset::ZERO)
-    });
+    let mut copies = replicas
+        .iter()
+        .filter(|replica| match replica.electable_log() {
+            Some(log) => log.log_end > Offset::ZERO,
+            None => true,
+        });
+
     let first = copies.next()?;
-    (first.presence == Presence::OnlineWithoutReports && copies.next().is_none()).then_some(first)
+    if first.presence != Presence::OnlineWithoutReports || copies.next().is_some() {
+        return None;
+    }
+    Some(first)
 }
 
 /// Returns the electable replica with the most complete log.
@@ -206,44 +268,68 @@ fn only_kafka_copy<'a, 'r>(replicas: &'a [ReplicaState<'r>]) -> Option<&'a Repli
 /// writing in its own epoch, while a former leader holds uncommitted records of an epoch in between. A log therefore
 /// wins against a witness only if it extends the witness's log.
 fn most_complete<'a, 'r>(replicas: &'a [ReplicaState<'r>]) -> Option<&'a ReplicaState<'r>> {
-    let latest = |is_included: &dyn Fn(&ReplicaState<'r>, &LogReport) -> bool| {
-        let logs = replicas
-            .iter()
-            .filter_map(|replica| Some((replica, replica.electable_log()?)));
-        let included = logs.filter(|(replica, log)| is_included(replica, log));
-        included.reduce(|best, next| {
-            if next.1.is_ahead_of(best.1) {
-                next
-            } else {
-                best
-            }
-        })
+    // Every witness has all committed records, so a corrupt epoch need not decide between them.
+    let plausible = latest_log(replicas, |replica, log| {
+        replica.is_witness && !log.ends_in_unknown_epoch()
+    });
+    let best_witness = plausible.or_else(|| latest_log(replicas, |replica, _| replica.is_witness));
+    let Some((witness, witness_log)) = best_witness else {
+        let (latest, _) = latest_log(replicas, |_, _| true)?;
+        return Some(latest);
     };
 
-    // Every witness has all committed records, so a corrupt epoch need not decide between them.
-    let plausible = latest(&|replica, log| replica.is_witness && !log.ends_in_unknown_epoch());
-    let best_witness = plausible.or_else(|| latest(&|replica, _| replica.is_witness));
-    let Some((witness, base)) = best_witness else {
-        return latest(&|_, _| true).map(|(replica, _)| replica);
-    };
+    match latest_log(replicas, |_, log| may_replace_witness(log, witness_log)) {
+        Some((longer, _)) => Some(longer),
+        None => Some(witness),
+    }
+}
+
+/// Returns the first of the included electable replicas whose log ends latest, and that log.
+fn latest_log<'a, 'r>(
+    replicas: &'a [ReplicaState<'r>],
+    is_included: impl Fn(&ReplicaState<'r>, &LogReport) -> bool,
+) -> Option<(&'a ReplicaState<'r>, &'r LogReport)> {
+    let mut latest = None;
+
+    for replica in replicas {
+        if let Some(log) = replica.electable_log()
+            && is_included(replica, log)
+        {
+            match latest {
+                Some((_, latest_log)) if !log.is_ahead_of(latest_log) => {}
+                _ => latest = Some((replica, log)),
+            }
+        }
+    }
+
+    latest
+}
+
+/// Returns whether `log` extends the log of a witness, and is safe to elect in its place.
+fn may_replace_witness(log: &LogReport, witness_log: &LogReport) -> bool {
+    if !log.extends(witness_log) {
+        return false;
+    }
 
     // A log with an earlier start offset would bring back deleted records. Accept that only if the witness has
     // demonstrably lost committed records.
-    let is_acceptable =
-        |log: &LogReport| log.log_start >= base.log_start || log.high_watermark > base.log_end;
+    let restores_deleted_records = log.log_start < witness_log.log_start;
+    let has_witness_lost_records = log.high_watermark > witness_log.log_end;
+    if restores_deleted_records && !has_witness_lost_records {
+        return false;
+    }
+
     // A mirror truncates committed records, so a longer log that ends in mirrored ones may have missed a rollback.
-    let is_mirrored = |log: &LogReport| {
-        log.epochs
-            .last()
-            .is_some_and(|(last, _)| log.leader_epoch.is_past_cluster_gap(*last))
-    };
-    let longer = latest(&|_, log| log.extends(base) && is_acceptable(log) && !is_mirrored(log));
-    Some(longer.map_or(witness, |(replica, _)| replica))
+    match log.epochs.last() {
+        Some((last_epoch, _)) => !log.leader_epoch.is_past_cluster_gap(*last_epoch),
+        None => true,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::{LogCondition, LogReport, NodeId, Offset, Presence, ReplicaState, choose};
+    use crate::partition_change::LeaderElectionType;
     use types::{LeaderEpoch, Uuid};
 
     /// Chooses between two logs. The first ends in an epoch that the partition has not had, and is no longer than the
@@ -271,7 +357,9 @@ mod tests {
             report: Some(report),
         });
 
-        choose(&replicas, false).unwrap().leader
+        choose(&replicas, LeaderElectionType::Online)
+            .unwrap()
+            .leader
     }
 
     /// Regression test, found by the simulator: the log with the corrupt epoch won, and the other was truncated.
@@ -306,7 +394,12 @@ mod tests {
                     has_lost_records: false,
                     report: Some(report),
                 });
-            assert_eq!(choose(&replicas, false).unwrap().leader, NodeId(leader));
+            assert_eq!(
+                choose(&replicas, LeaderElectionType::Online)
+                    .unwrap()
+                    .leader,
+                NodeId(leader)
+            );
         }
     }
 }

@@ -27,7 +27,7 @@ impl Controller {
         let mut replicas = self.replica_states(key, partition);
         // The operator wants a leader now, so do not wait for brokers that are still starting.
         replicas.retain(|replica| replica.presence != Presence::Starting);
-        let Ok(choice) = choose(&replicas, true) else {
+        let Ok(choice) = choose(&replicas, LeaderElectionType::Unclean) else {
             return Ok(LastResort::Deferred);
         };
 
@@ -64,10 +64,7 @@ impl Controller {
 
         let replicas = self.replica_states((topic.id(), index), partition);
         let chosen = replicas.iter().find(|replica| {
-            let has_no_log = replica
-                .report
-                .is_some_and(|report| report.condition == LogCondition::Absent);
-            has_no_log && self.can_lead_from(replica.node, Uuid::UNASSIGNED_DIR)
+            replica.has_no_log() && self.can_lead_from(replica.node, Uuid::UNASSIGNED_DIR)
         });
         let leader = chosen?.node;
 
@@ -121,15 +118,9 @@ impl Controller {
             ),
         };
 
-        for absent in replicas
-            .iter()
-            .filter(|replica| !self.can_lead(partition, replica.node))
-        {
-            let has_no_log = absent
-                .report
-                .is_some_and(|report| report.condition == LogCondition::Absent);
-            if !has_no_log {
-                let node = absent.node;
+        for replica in &replicas {
+            if !self.can_lead(partition, replica.node) && !replica.has_no_log() {
+                let node = replica.node;
                 write!(
                     text,
                     ". If broker {node} returns, it deletes the records that only it has"
