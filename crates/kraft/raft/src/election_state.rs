@@ -48,6 +48,7 @@ impl ElectionState {
     pub fn to_json(&self, version: QuorumStateVersion) -> String {
         let leader = self.leader.unwrap_or(NodeId::NONE).0;
         let (voted, directory) = self.voted.unwrap_or((NodeId::NONE, Uuid::ZERO));
+
         let value = match version {
             QuorumStateVersion::Static => {
                 let voters: Vec<Value> = self
@@ -73,6 +74,7 @@ impl ElectionState {
                 "data_version": 1,
             }),
         };
+
         value.to_string()
     }
 
@@ -81,43 +83,64 @@ impl ElectionState {
     /// # Errors
     /// Returns an error if the text is not JSON, or a field is missing or out of range.
     pub fn from_json(text: &str) -> Result<ElectionState, QuorumStateError> {
-        let invalid = |message: &str| QuorumStateError(message.to_owned());
-        let map: Map<String, Value> =
+        let fields: Map<String, Value> =
             serde_json::from_str(text).map_err(|error| QuorumStateError(error.to_string()))?;
-        let number = |key: &str| {
-            let number = map
-                .get(key)
-                .and_then(Value::as_i64)
-                .and_then(|number| i32::try_from(number).ok());
-            number.ok_or_else(|| QuorumStateError(format!("{key} is missing or not a number")))
-        };
-        let version = number("data_version")?;
+
+        let version = i32_field(&fields, "data_version")?;
         if !(0..=1).contains(&version) {
-            return Err(invalid("data_version must be 0 or 1"));
+            return Err(QuorumStateError("data_version must be 0 or 1".to_owned()));
         }
-        let node = |id: i32| (id >= 0).then_some(NodeId(id));
-        let directory = map
-            .get("votedDirectoryId")
-            .and_then(Value::as_str)
-            .unwrap_or("AAAAAAAAAAAAAAAAAAAAAA");
-        let directory: Uuid = directory
-            .parse()
-            .map_err(|_| invalid("votedDirectoryId is not a valid ID"))?;
-        let voters = map.get("currentVoters").and_then(Value::as_array);
-        let voters = voters
-            .into_iter()
-            .flatten()
-            .filter_map(|voter| voter.get("voterId")?.as_i64());
+
+        let voted_directory_id = voted_directory_id(&fields)?;
+        let epoch = LeaderEpoch(i32_field(&fields, "leaderEpoch")?);
+        let leader = node_field(&fields, "leaderId")?;
+        let voted_id = node_field(&fields, "votedId")?;
+
         Ok(ElectionState {
-            epoch: LeaderEpoch(number("leaderEpoch")?),
-            leader: node(number("leaderId")?),
-            voted: node(number("votedId")?).map(|voted| (voted, directory)),
-            static_voters: voters
-                .filter_map(|id| i32::try_from(id).ok())
-                .map(NodeId)
-                .collect(),
+            epoch,
+            leader,
+            voted: voted_id.map(|node| (node, voted_directory_id)),
+            static_voters: static_voters(&fields),
         })
     }
+}
+
+fn i32_field(fields: &Map<String, Value>, key: &str) -> Result<i32, QuorumStateError> {
+    fields
+        .get(key)
+        .and_then(as_i32)
+        .ok_or_else(|| QuorumStateError(format!("{key} is missing or not a number")))
+}
+
+/// Reads a node ID, where a negative value means no node.
+fn node_field(fields: &Map<String, Value>, key: &str) -> Result<Option<NodeId>, QuorumStateError> {
+    let id = i32_field(fields, key)?;
+    Ok((id >= 0).then_some(NodeId(id)))
+}
+
+/// Reads `votedDirectoryId`, which version 0 of the file does not have.
+fn voted_directory_id(fields: &Map<String, Value>) -> Result<Uuid, QuorumStateError> {
+    let Some(text) = fields.get("votedDirectoryId").and_then(Value::as_str) else {
+        return Ok(Uuid::ZERO);
+    };
+    text.parse()
+        .map_err(|_| QuorumStateError("votedDirectoryId is not a valid ID".to_owned()))
+}
+
+/// Reads the IDs in `currentVoters`, which version 1 of the file does not have. Skips invalid entries.
+fn static_voters(fields: &Map<String, Value>) -> Vec<NodeId> {
+    let Some(voters) = fields.get("currentVoters").and_then(Value::as_array) else {
+        return Vec::new();
+    };
+    voters
+        .iter()
+        .filter_map(|voter| voter.get("voterId").and_then(as_i32))
+        .map(NodeId)
+        .collect()
+}
+
+fn as_i32(value: &Value) -> Option<i32> {
+    i32::try_from(value.as_i64()?).ok()
 }
 
 #[cfg(test)]

@@ -85,24 +85,29 @@ impl LogEpochs {
     /// the log start offset.
     #[must_use]
     pub fn epoch_ending_at(&self, end: Offset) -> Option<EpochEnd> {
-        let last = self.epoch_starts.iter().rfind(|(_, start)| *start < end);
-        let epoch = last.map_or(self.epoch_before_start.epoch, |(epoch, _)| *epoch);
-        (end >= self.epoch_before_start.end).then_some(EpochEnd { epoch, end })
+        if end < self.epoch_before_start.end {
+            return None;
+        }
+
+        let epoch = match self.epoch_starts.iter().rfind(|(_, start)| *start < end) {
+            Some((epoch, _)) => *epoch,
+            None => self.epoch_before_start.epoch,
+        };
+        Some(EpochEnd { epoch, end })
     }
 
     /// Returns an epoch's start offset, clamped to the log start offset.
     #[must_use]
     pub fn epoch_start(&self, epoch: LeaderEpoch) -> Option<Offset> {
-        let found = self
-            .epoch_starts
-            .iter()
-            .rev()
-            .find(|(known, _)| *known == epoch)
-            .map(|(_, start)| *start);
-        found.or(
-            (self.epoch_before_start.epoch == epoch && epoch != LeaderEpoch::NONE)
-                .then_some(self.epoch_before_start.end),
-        )
+        for &(listed_epoch, start) in self.epoch_starts.iter().rev() {
+            if listed_epoch == epoch {
+                return Some(start);
+            }
+        }
+
+        let began_before_log_start =
+            epoch == self.epoch_before_start.epoch && epoch != LeaderEpoch::NONE;
+        began_before_log_start.then_some(self.epoch_before_start.end)
     }
 
     /// Returns the largest epoch in the log that is at most `epoch`, with its end offset, as OffsetForLeaderEpoch does.
@@ -110,23 +115,20 @@ impl LogEpochs {
     /// of the record before it.
     #[must_use]
     pub fn epoch_end(&self, epoch: LeaderEpoch) -> EpochEnd {
-        let after = self
+        let later_index = self
             .epoch_starts
-            .partition_point(|(known, _)| *known <= epoch);
-        let end = self
-            .epoch_starts
-            .get(after)
-            .map_or(self.end, |(_, start)| *start);
-        match after.checked_sub(1) {
-            Some(at) => EpochEnd {
-                epoch: self.epoch_starts[at].0,
-                end,
-            },
-            None => EpochEnd {
-                epoch: self.epoch_before_start.epoch,
-                end,
-            },
-        }
+            .partition_point(|(listed_epoch, _)| *listed_epoch <= epoch);
+        let (earlier_epochs, later_epochs) = self.epoch_starts.split_at(later_index);
+
+        let epoch = match earlier_epochs.last() {
+            Some((epoch, _)) => *epoch,
+            None => self.epoch_before_start.epoch,
+        };
+        let end = match later_epochs.first() {
+            Some((_, start)) => *start,
+            None => self.end,
+        };
+        EpochEnd { epoch, end }
     }
 
     /// Updates the history after a batch was appended. `epoch` is the batch's leader epoch, and `end` is the new log
@@ -160,15 +162,17 @@ impl LogEpochs {
     }
 
     fn start_epoch(&mut self, epoch: LeaderEpoch, start: Offset) {
-        if let Some((last, at)) = self.epoch_starts.last() {
-            if *last == epoch {
+        if let Some(&(last_epoch, last_start)) = self.epoch_starts.last() {
+            if last_epoch == epoch {
                 return;
             }
             assert!(
-                *last < epoch && *at <= start,
-                "epochs must be ascending: epoch {epoch} at offset {start} follows epoch {last} at offset {at}"
+                last_epoch < epoch && last_start <= start,
+                "epochs must be ascending: epoch {epoch} at offset {start} follows epoch {last_epoch} at offset \
+                 {last_start}"
             );
         }
+
         if epoch > self.epoch_before_start.epoch {
             self.epoch_starts.push((epoch, start));
         }

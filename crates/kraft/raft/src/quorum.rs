@@ -19,7 +19,7 @@ mod replication;
 
 use crate::election_state::ElectionState;
 use crate::log_epochs::{EpochEnd, LogEpochs};
-use crate::message::{EpochResponse, FetchResponse, Request, Response, VoteResponse};
+use crate::message::{EpochResponse, FetchResponse, Request, Response, VoteRequest, VoteResponse};
 use crate::snapshot::SnapshotId;
 use crate::voters::{VoterHistory, VoterSet};
 use catch_up::CatchUp;
@@ -315,15 +315,21 @@ impl Quorum {
         log: LogEpochs,
         voters: VoterHistory,
     ) -> Self {
+        // A snapshot contains only committed records.
+        let log_start = log.epoch_before_start();
+        let snapshot = if log_start.end > Offset::ZERO {
+            Some(SnapshotId::from(log_start))
+        } else {
+            None
+        };
+
         let mut quorum = Self {
             voter_states: BTreeMap::new(),
             role: Role::Starting,
             durable_end_offset: Offset::NONE,
-            // A snapshot contains only committed records.
-            high_watermark: log.epoch_before_start().end,
-            leader_high_watermark: log.epoch_before_start().end,
-            snapshot: (log.epoch_before_start().end > Offset::ZERO)
-                .then(|| log.epoch_before_start().into()),
+            high_watermark: log_start.end,
+            leader_high_watermark: log_start.end,
+            snapshot,
             epoch_start: log.log_end(),
             rng: SeededRng::new(settings.seed),
             now: MonotonicTime(0),
@@ -342,6 +348,7 @@ impl Quorum {
             #[cfg(test)]
             injected_bug: None,
         };
+
         quorum.on_voters_changed();
         quorum
     }
@@ -357,16 +364,8 @@ impl Quorum {
     ) {
         self.now = self.now.max(now);
         self.wall_time = wall;
-        if let (
-            RaftInput::Request { from, .. }
-            | RaftInput::Response { from, .. }
-            | RaftInput::ResponseProgress(from),
-            Some((leader, last_contact)),
-        ) = (&input, &mut self.last_leader)
-            && from == leader
-        {
-            *last_contact = self.now;
-        }
+        self.record_leader_contact(&input);
+
         match input {
             RaftInput::Tick => self.on_tick(out),
             RaftInput::Request { from, id, request } => self.on_request(from, id, request, out),
@@ -384,6 +383,22 @@ impl Quorum {
         }
     }
 
+    /// Updates the time of the last contact with the last leader, if `input` is a message from that node.
+    fn record_leader_contact(&mut self, input: &RaftInput) {
+        let (RaftInput::Request { from, .. }
+        | RaftInput::Response { from, .. }
+        | RaftInput::ResponseProgress(from)) = input
+        else {
+            return;
+        };
+
+        if let Some((leader, last_contact)) = &mut self.last_leader
+            && from == leader
+        {
+            *last_contact = self.now;
+        }
+    }
+
     fn on_request(
         &mut self,
         from: NodeId,
@@ -392,27 +407,17 @@ impl Quorum {
         out: &mut Vec<RaftOutput>,
     ) {
         match request {
-            Request::Vote(vote) if !self.is_acceptable_epoch(vote.epoch, REQUEST_EPOCH_MAX) => {
-                let (epoch, leader, pre_vote) = (self.state.epoch, self.leader(), vote.pre_vote);
-                let response = Response::Vote(VoteResponse {
-                    epoch,
-                    leader,
-                    granted: false,
-                    pre_vote,
-                });
-                out.push(RaftOutput::Respond {
-                    request: id,
-                    response,
-                });
+            Request::Vote(vote) => {
+                if self.is_acceptable_epoch(vote.epoch, REQUEST_EPOCH_MAX) {
+                    self.on_vote(from, id, vote, out);
+                } else {
+                    self.deny_vote(id, &vote, out);
+                }
             }
-            Request::BeginQuorumEpoch { epoch }
-                if !self.is_acceptable_epoch(epoch, REQUEST_EPOCH_MAX) =>
-            {
-                self.respond_with_epoch(id, out);
-            }
-            Request::Vote(request) => self.on_vote(from, id, request, out),
             Request::BeginQuorumEpoch { epoch } => {
-                self.adopt_epoch_and_leader(epoch, Some(from), out);
+                if self.is_acceptable_epoch(epoch, REQUEST_EPOCH_MAX) {
+                    self.adopt_epoch_and_leader(epoch, Some(from), out);
+                }
                 self.respond_with_epoch(id, out);
             }
             Request::EndQuorumEpoch { epoch, successors } => {
@@ -448,15 +453,26 @@ impl Quorum {
         epoch.0 <= limit.max(self.state.epoch.0.saturating_add(1))
     }
 
+    fn deny_vote(&self, id: RequestId, request: &VoteRequest, out: &mut Vec<RaftOutput>) {
+        let response = VoteResponse {
+            epoch: self.state.epoch,
+            leader: self.leader(),
+            granted: false,
+            pre_vote: request.pre_vote,
+        };
+        Self::respond(id, Response::Vote(response), out);
+    }
+
     fn respond_with_epoch(&self, id: RequestId, out: &mut Vec<RaftOutput>) {
         let response = EpochResponse {
             epoch: self.state.epoch,
             leader: self.leader(),
         };
-        out.push(RaftOutput::Respond {
-            request: id,
-            response: Response::Epoch(response),
-        });
+        Self::respond(id, Response::Epoch(response), out);
+    }
+
+    fn respond(request: RequestId, response: Response, out: &mut Vec<RaftOutput>) {
+        out.push(RaftOutput::Respond { request, response });
     }
 
     fn send_request(to: NodeId, request: Request, out: &mut Vec<RaftOutput>) {
@@ -517,7 +533,11 @@ impl Quorum {
             .outdated_leader
             .is_some_and(|outdated| outdated.node == leader);
 
-        (!has_stepped_down && !is_outdated).then_some(leader)
+        if has_stepped_down || is_outdated {
+            None
+        } else {
+            Some(leader)
+        }
     }
 
     /// Returns the last leader that this node followed since startup, and when it last heard from it.
@@ -529,25 +549,26 @@ impl Quorum {
     /// Returns whether this node is the leader.
     #[must_use]
     pub fn is_leader(&self) -> bool {
-        matches!(self.role, Role::Leader { .. })
+        matches!(self.role, Role::Leader(_))
     }
 
     /// Returns whether this node's high watermark covers all records committed before the current epoch. A follower
     /// must also have reached the high watermark that its leader last reported.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
-        let epoch_committed = self
-            .log
-            .epoch_start(self.state.epoch)
-            .is_some_and(|start| self.high_watermark > start);
+        let Some(epoch_start) = self.log.epoch_start(self.state.epoch) else {
+            return false;
+        };
+        let is_epoch_committed = self.high_watermark > epoch_start;
+
         match &self.role {
-            Role::Leader { .. } => epoch_committed,
+            Role::Leader(_) => is_epoch_committed,
             Role::Follower(_) => {
-                epoch_committed && self.high_watermark >= self.leader_high_watermark
+                is_epoch_committed && self.high_watermark >= self.leader_high_watermark
             }
             Role::Starting
             | Role::Unattached { .. }
-            | Role::Campaigning { .. }
+            | Role::Campaigning(_)
             | Role::Resigned { .. } => false,
         }
     }
@@ -580,10 +601,11 @@ impl Quorum {
     /// deleted, and its end offset becomes the log start offset.
     pub fn on_snapshot_created(&mut self, newest: SnapshotId, floor: Option<SnapshotId>) {
         self.snapshot = self.snapshot.max(Some(newest));
+
         // A snapshot contains only committed records.
-        self.high_watermark = self
-            .high_watermark
-            .max(newest.end_offset.min(self.log_end()));
+        let committed_end = newest.end_offset.min(self.log_end());
+        self.high_watermark = self.high_watermark.max(committed_end);
+
         if let Some(floor) = floor {
             self.log.advance_start(floor.into());
             self.voters.prune_before(floor.end_offset);
@@ -592,11 +614,12 @@ impl Quorum {
 
     /// Returns the other replicas that fetch from this leader. Empty if this node is not the leader.
     pub fn replicas(&self) -> impl Iterator<Item = (NodeId, ReplicaState)> {
-        let replicas = if let Role::Leader { replicas, .. } = &self.role {
-            Some(replicas)
+        let replicas = if let Role::Leader(leading) = &self.role {
+            Some(&leading.replicas)
         } else {
             None
         };
+
         replicas
             .into_iter()
             .flatten()
@@ -634,14 +657,17 @@ impl Quorum {
         self.become_candidate(out);
     }
 
+    /// Takes over as leader after winning an election, and writes the first batch of the epoch.
     fn start_leader_epoch(&mut self, out: &mut Vec<RaftOutput>) {
         self.finish_catching_up(out);
+
         self.state.leader = Some(self.local_id());
         self.state.voted = None;
         out.push(RaftOutput::PersistElectionState(self.state.clone()));
         self.become_leader(out);
         self.epoch_start = self.log_end();
-        let mut batch = self.batch_builder(true);
+
+        let mut batch = self.control_batch_builder();
         add_control(
             &mut batch,
             self.wall_time,
@@ -652,22 +678,27 @@ impl Quorum {
             self.add_voters(&mut batch, voters);
         }
         self.append_batch(batch, out);
+
         self.send_begin_quorum_epoch(out);
     }
 
     /// Builds the LeaderChange record that starts an epoch. Kafka 4.4 writes version 0, without directory IDs, even in
     /// a dynamic quorum, and its tools read only that version.
     fn leader_change(&self) -> LeaderChange {
-        let voter = |node: &NodeId| LeaderVoter {
-            node: *node,
-            directory_id: Uuid::ZERO,
-        };
-        let voters: Vec<LeaderVoter> = self.voter_states.keys().map(voter).collect();
+        let voters: Vec<LeaderVoter> = self
+            .voter_states
+            .keys()
+            .map(|&node| LeaderVoter {
+                node,
+                directory_id: Uuid::ZERO,
+            })
+            .collect();
         let granting = voters
             .iter()
             .copied()
             .filter(|voter| voter.node == self.local_id())
             .collect();
+
         LeaderChange {
             version: 0,
             leader: self.local_id(),
@@ -676,20 +707,24 @@ impl Quorum {
         }
     }
 
-    fn batch_builder(&self, control: bool) -> BatchBuilder {
+    fn control_batch_builder(&self) -> BatchBuilder {
         BatchBuilder::new(BatchOptions {
-            base_offset: self.log_end(),
-            leader_epoch: self.state.epoch,
-            control,
-            ..BatchOptions::default()
+            control: true,
+            ..self.next_batch_options()
         })
     }
 
+    fn next_batch_options(&self) -> BatchOptions {
+        BatchOptions {
+            base_offset: self.log_end(),
+            leader_epoch: self.state.epoch,
+            ..BatchOptions::default()
+        }
+    }
+
     fn append_batch(&mut self, batch: BatchBuilder, out: &mut Vec<RaftOutput>) {
-        self.log.append(
-            self.state.epoch,
-            self.log_end().plus(i64::from(batch.record_count())),
-        );
+        let log_end = self.log_end().plus(i64::from(batch.record_count()));
+        self.log.append(self.state.epoch, log_end);
         out.push(RaftOutput::Append(batch.build()));
     }
 
@@ -712,7 +747,8 @@ impl Quorum {
             !values.is_empty(),
             "a batch must contain at least one record"
         );
-        let mut batch = self.batch_builder(false);
+
+        let mut batch = BatchBuilder::new(self.next_batch_options());
         for value in values {
             batch.append(&NewRecord {
                 timestamp: now,
@@ -721,6 +757,7 @@ impl Quorum {
                 headers: &[],
             });
         }
+
         self.append_batch(batch, out);
         self.complete_ready_fetches(out);
         Offset(self.log_end().0 - 1)
@@ -729,42 +766,54 @@ impl Quorum {
     /// Records that a voter's log is on disk up to `end`. The server reports this for the local node; other voters
     /// report it through their fetches.
     pub fn on_log_durable(&mut self, voter: NodeId, end: Offset, out: &mut Vec<RaftOutput>) {
-        if voter == self.local_id() {
-            self.durable_end_offset = self.durable_end_offset.max(end.min(self.log_end()));
+        let end = end.min(self.log_end());
+        let is_local = voter == self.local_id();
+
+        if is_local {
+            self.durable_end_offset = self.durable_end_offset.max(end);
         }
         if let Some(state) = self.voter_states.get_mut(&voter) {
-            state.durable_end_offset = state.durable_end_offset.max(end.min(self.log.log_end()));
+            state.durable_end_offset = state.durable_end_offset.max(end);
         }
+
         if self.is_leader() {
             self.advance_leader_high_watermark(out);
-        } else if voter == self.local_id() {
+        } else if is_local {
             self.advance_follower_high_watermark(out);
             self.fetch_if_none_in_flight(out);
         }
     }
 
     fn advance_leader_high_watermark(&mut self, out: &mut Vec<RaftOutput>) {
-        let me = self.local_id();
-        let end_of = |(node, state): (&NodeId, &VoterState)| {
-            if *node == me && self.has_injected_bug(InjectedBug::CountsUnsyncedRecords) {
-                self.log_end()
-            } else {
-                state.durable_end_offset
-            }
-        };
-        let mut ends: Vec<Offset> = self.voter_states.iter().map(end_of).collect();
-        ends.sort_unstable();
-        // The voters' synced offsets are in ascending order, so the entry at this index is the highest offset that a
-        // majority has synced.
-        let committed = ends[(ends.len() - 1) / 2];
-        let has_own_record = committed > self.epoch_start
+        let majority_end = self.majority_durable_end_offset();
+        let covers_own_epoch = majority_end > self.epoch_start
             || self.has_injected_bug(InjectedBug::CommitsEarlierEpochs);
-        if has_own_record && committed > self.high_watermark {
-            self.high_watermark = committed;
-            out.push(RaftOutput::HighWatermark(committed));
-            self.complete_ready_fetches(out);
-            self.on_voters_committed(out);
+        if !covers_own_epoch || majority_end <= self.high_watermark {
+            return;
         }
+
+        self.high_watermark = majority_end;
+        out.push(RaftOutput::HighWatermark(majority_end));
+
+        self.complete_ready_fetches(out);
+        self.on_voters_committed(out);
+    }
+
+    /// Returns the highest offset up to which a majority of voters has the log on disk.
+    fn majority_durable_end_offset(&self) -> Offset {
+        let mut end_offsets = Vec::with_capacity(self.voter_states.len());
+        for (node, state) in &self.voter_states {
+            if *node == self.local_id() && self.has_injected_bug(InjectedBug::CountsUnsyncedRecords)
+            {
+                end_offsets.push(self.log_end());
+            } else {
+                end_offsets.push(state.durable_end_offset);
+            }
+        }
+
+        // In ascending order, the entries from this index on belong to the smallest possible majority.
+        end_offsets.sort_unstable();
+        end_offsets[(end_offsets.len() - 1) / 2]
     }
 }
 

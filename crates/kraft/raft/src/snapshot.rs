@@ -107,6 +107,7 @@ impl SnapshotWriter {
             offset: Offset::ZERO,
             open: None,
         };
+
         let header = SnapshotHeader {
             last_contained_log_timestamp: last_contained,
         };
@@ -118,22 +119,24 @@ impl SnapshotWriter {
             ));
             records.push((ControlType::KRaftVoters, voters.encode()));
         }
+
         writer.append_control_batch(&records);
         writer
     }
 
-    fn batch_builder(&self, control: bool) -> BatchBuilder {
-        let options = BatchOptions {
+    fn next_batch_options(&self) -> BatchOptions {
+        BatchOptions {
             base_offset: self.offset,
             leader_epoch: self.epoch,
-            control,
             ..BatchOptions::default()
-        };
-        BatchBuilder::new(options)
+        }
     }
 
     fn append_control_batch(&mut self, records: &[(ControlType, Vec<u8>)]) {
-        let mut batch = self.batch_builder(true);
+        let mut batch = BatchBuilder::new(BatchOptions {
+            control: true,
+            ..self.next_batch_options()
+        });
         for (kind, value) in records {
             batch.append(&NewRecord {
                 timestamp: self.now,
@@ -155,13 +158,14 @@ impl SnapshotWriter {
         let mut batch = self
             .open
             .take()
-            .unwrap_or_else(|| self.batch_builder(false));
+            .unwrap_or_else(|| BatchBuilder::new(self.next_batch_options()));
         batch.append(&NewRecord {
             timestamp: self.now,
             key: None,
             value: Some(frame),
             headers: &[],
         });
+
         if batch.uncompressed_size() >= BATCH_BYTES {
             self.finish_batch(batch);
         } else {
@@ -213,7 +217,9 @@ impl SnapshotReader {
         for batch in Batches::new(bytes) {
             reader.read_batch(&batch?)?;
         }
-        reader.check_complete().map(|()| reader)
+
+        reader.check_complete()?;
+        Ok(reader)
     }
 
     /// Parses the next bytes of a snapshot, which may end anywhere. To bound memory use, remove the `frames` after each
@@ -224,9 +230,11 @@ impl SnapshotReader {
     pub fn read_chunk(&mut self, chunk: &[u8]) -> Result<(), SnapshotError> {
         let mut bytes = std::mem::take(&mut self.partial_batch);
         bytes.extend_from_slice(chunk);
-        let mut read = 0;
+
+        let mut consumed_bytes = 0;
         for batch in Batches::new(&bytes) {
             let batch = match batch {
+                // The rest of this batch is in the next chunk.
                 Err(BatchError::Truncated { needed_bytes, .. })
                     if needed_bytes <= MAX_DECOMPRESSED_BYTES =>
                 {
@@ -235,9 +243,10 @@ impl SnapshotReader {
                 other => other?,
             };
             self.read_batch(&batch)?;
-            read += batch.bytes().len();
+            consumed_bytes += batch.bytes().len();
         }
-        bytes.drain(..read);
+
+        bytes.drain(..consumed_bytes);
         self.partial_batch = bytes;
         Ok(())
     }
@@ -256,26 +265,37 @@ impl SnapshotReader {
 
     fn read_batch(&mut self, batch: &BatchView<'_>) -> Result<(), SnapshotError> {
         batch.verify_crc()?;
+
         let mut scratch = Vec::new();
         for record in batch.records(&mut scratch, MAX_DECOMPRESSED_BYTES)? {
             let record = record?;
             let value = record.value.unwrap_or_default();
-            if !batch.header.is_control() {
+            if batch.header.is_control() {
+                let kind = record.key.and_then(ControlType::from_key);
+                self.read_control_record(kind, value)?;
+            } else {
                 self.frames.push(value.to_vec());
-                continue;
             }
-            match record.key.and_then(ControlType::from_key) {
-                Some(ControlType::SnapshotHeader) => {
-                    self.last_contained_timestamp =
-                        SnapshotHeader::decode(value)?.last_contained_log_timestamp;
-                }
-                Some(ControlType::KRaftVersion) => {
-                    self.kraft_version = KRaftVersion::decode(value)?.level
-                }
-                Some(ControlType::KRaftVoters) => self.voters = Some(Voters::decode(value)?),
-                Some(ControlType::SnapshotFooter) => self.has_footer = true,
-                _ => {}
+        }
+        Ok(())
+    }
+
+    fn read_control_record(
+        &mut self,
+        kind: Option<ControlType>,
+        value: &[u8],
+    ) -> Result<(), MalformedControlRecord> {
+        match kind {
+            Some(ControlType::SnapshotHeader) => {
+                self.last_contained_timestamp =
+                    SnapshotHeader::decode(value)?.last_contained_log_timestamp;
             }
+            Some(ControlType::KRaftVersion) => {
+                self.kraft_version = KRaftVersion::decode(value)?.level
+            }
+            Some(ControlType::KRaftVoters) => self.voters = Some(Voters::decode(value)?),
+            Some(ControlType::SnapshotFooter) => self.has_footer = true,
+            _ => {}
         }
         Ok(())
     }

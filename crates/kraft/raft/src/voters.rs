@@ -42,8 +42,10 @@ impl VoterSet {
     /// a different directory ID is not a voter, because it lacks that voter's data.
     #[must_use]
     pub fn contains_replica(&self, node: NodeId, directory_id: Uuid) -> bool {
-        let known = self.voters.get(&node).map(|voter| voter.directory_id);
-        known.is_some_and(|known| known == directory_id || known == Uuid::ZERO)
+        let Some(voter) = self.voters.get(&node) else {
+            return false;
+        };
+        voter.directory_id == directory_id || voter.directory_id == Uuid::ZERO
     }
 }
 
@@ -77,33 +79,44 @@ impl VoterHistory {
     /// Returns the current voters.
     #[must_use]
     pub fn latest(&self) -> &VoterSet {
-        &self.latest_entry().1
+        let (_, voters) = self.latest_entry();
+        voters
     }
 
     /// Returns the offset of the record that defined the current voters, or [`Offset::NONE`] if they have not been
     /// written to the log yet.
     pub(crate) fn latest_offset(&self) -> Offset {
-        self.latest_entry().0
+        let (offset, _) = self.latest_entry();
+        *offset
     }
 
     /// Returns the voters after applying all records below `end`.
     #[must_use]
     pub fn voters_at(&self, end: Offset) -> &VoterSet {
-        let known = self.voter_sets.partition_point(|(offset, _)| *offset < end);
-        &self.voter_sets[known.saturating_sub(1)].1
+        let (_, voters) = &self.voter_sets[self.index_at(end)];
+        voters
+    }
+
+    /// Returns the index of the voter set that is in effect after all records below `end`. The first set also stands
+    /// for all earlier offsets.
+    fn index_at(&self, end: Offset) -> usize {
+        let sets_below_end = self.voter_sets.partition_point(|(offset, _)| *offset < end);
+        sets_below_end.saturating_sub(1)
     }
 
     /// Returns whether a record below `end` lists this node and directory ID as a voter.
     pub(crate) fn was_voter(&self, node: NodeId, directory_id: Uuid, end: Offset) -> bool {
-        let mut earlier = self
-            .voter_sets
-            .iter()
-            .take_while(|(offset, _)| *offset < end);
-        earlier.any(|(_, set)| {
-            set.voters
-                .get(&node)
-                .is_some_and(|voter| voter.directory_id == directory_id)
-        })
+        for (offset, set) in &self.voter_sets {
+            if *offset >= end {
+                break;
+            }
+            if let Some(voter) = set.voters.get(&node)
+                && voter.directory_id == directory_id
+            {
+                return true;
+            }
+        }
+        false
     }
 
     /// Applies a control record from the log.
@@ -128,6 +141,7 @@ impl VoterHistory {
             },
             _ => return Ok(()),
         };
+
         self.push(offset, next);
         Ok(())
     }
@@ -143,18 +157,13 @@ impl VoterHistory {
 
     /// Drops the voter sets whose records were removed when the log was truncated to `end`.
     pub(crate) fn truncate(&mut self, end: Offset) {
-        let retained = self.voter_sets.partition_point(|(offset, _)| *offset < end);
-        self.voter_sets.truncate(retained.max(1));
+        self.voter_sets.truncate(self.index_at(end) + 1);
     }
 
     /// Drops the voter sets that were already superseded before offset `end`. The log can no longer be truncated below
     /// `end`, so those sets can never become current again.
     pub(crate) fn prune_before(&mut self, end: Offset) {
-        let replaced = self
-            .voter_sets
-            .partition_point(|(offset, _)| *offset < end)
-            .saturating_sub(1);
-        self.voter_sets.drain(..replaced);
+        self.voter_sets.drain(..self.index_at(end));
     }
 }
 

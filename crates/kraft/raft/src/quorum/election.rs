@@ -43,30 +43,10 @@ pub(super) enum Role {
     Unattached { deadline: MonotonicTime },
     /// Fetches from the leader. Observers have this role too.
     Follower(FollowerState),
-    /// The node is collecting votes as a candidate or, if `pre_vote` is set, collecting pre-votes (Kafka's prospective
-    /// state).
-    Campaigning {
-        pre_vote: bool,
-        votes: Votes,
-        deadline: MonotonicTime,
-        retry_at: MonotonicTime,
-    },
+    /// The node is collecting votes as a candidate, or collecting pre-votes (Kafka's prospective state).
+    Campaigning(Campaign),
     /// Leads the epoch.
-    Leader {
-        /// The time of each other voter's last fetch, plus the time allowed for transferring the response.
-        last_fetch_by_voter: BTreeMap<NodeId, MonotonicTime>,
-        /// The time at which BeginQuorumEpoch is sent again.
-        resend_begin_epoch_at: MonotonicTime,
-        /// Delayed fetches that wait for new data, at most one per replica.
-        delayed_fetches: BTreeMap<NodeId, DelayedQuorumFetch>,
-        /// Every replica that has fetched.
-        replicas: BTreeMap<NodeId, ReplicaState>,
-        /// The pending voter change request and the offset of its uncommitted record.
-        pending_voter_change: Option<(RequestId, Offset)>,
-        /// The directory IDs, endpoints and supported kraft.version ranges that the voters of a static quorum have
-        /// reported. They are written to the log when the quorum becomes dynamic.
-        reported_voters: BTreeMap<NodeId, Voter>,
-    },
+    Leader(LeaderState),
     /// The node was the leader of this epoch and has resigned.
     Resigned { deadline: MonotonicTime },
 }
@@ -94,10 +74,51 @@ pub(super) struct FollowerState {
     pub(super) is_voter_update_acked: bool,
 }
 
-#[derive(Clone, Debug, Default)]
-pub(super) struct Votes {
-    granted: BTreeSet<NodeId>,
+/// The state of a leader.
+#[derive(Clone, Debug)]
+pub(super) struct LeaderState {
+    /// The time of each other voter's last fetch, plus the time allowed for transferring the response.
+    pub(super) last_fetch_by_voter: BTreeMap<NodeId, MonotonicTime>,
+    /// The time at which BeginQuorumEpoch is sent again.
+    resend_begin_epoch_at: MonotonicTime,
+    /// Delayed fetches that wait for new data, at most one per replica.
+    pub(super) delayed_fetches: BTreeMap<NodeId, DelayedQuorumFetch>,
+    /// Every replica that has fetched.
+    pub(super) replicas: BTreeMap<NodeId, ReplicaState>,
+    /// The pending voter change request and the offset of its uncommitted record.
+    pub(super) pending_voter_change: Option<(RequestId, Offset)>,
+    /// The directory IDs, endpoints and supported kraft.version ranges that the voters of a static quorum have
+    /// reported. They are written to the log when the quorum becomes dynamic.
+    pub(super) reported_voters: BTreeMap<NodeId, Voter>,
+}
+
+/// The state of a node that is collecting votes or pre-votes.
+#[derive(Clone, Debug)]
+pub(super) struct Campaign {
+    kind: VoteKind,
+    granted_by: BTreeSet<NodeId>,
     denied_by: BTreeSet<NodeId>,
+    /// When to give up.
+    deadline: MonotonicTime,
+    /// When to repeat the requests that have no response.
+    retry_at: MonotonicTime,
+}
+
+/// What a campaign collects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum VoteKind {
+    PreVote,
+    Vote,
+}
+
+impl Campaign {
+    fn is_pre_vote(&self) -> bool {
+        self.kind == VoteKind::PreVote
+    }
+
+    fn has_response_from(&self, voter: NodeId) -> bool {
+        self.granted_by.contains(&voter) || self.denied_by.contains(&voter)
+    }
 }
 
 impl Quorum {
@@ -111,93 +132,101 @@ impl Quorum {
                 Some(following.deadline)
             }
             Role::Follower(following) => Some(following.deadline.min(following.next_fetch_at)),
-            Role::Campaigning {
-                deadline, retry_at, ..
-            } => Some(*deadline.min(retry_at)),
-            Role::Leader {
-                resend_begin_epoch_at,
-                delayed_fetches,
-                ..
-            } => {
-                let resend_begin_epoch_at = self.has_peers().then_some(*resend_begin_epoch_at);
-                let others = self.quorum_deadline().into_iter().chain(
-                    delayed_fetches
-                        .values()
-                        .map(|delayed_fetches| delayed_fetches.deadline),
-                );
-                resend_begin_epoch_at.into_iter().chain(others).min()
-            }
+            Role::Campaigning(campaign) => Some(campaign.deadline.min(campaign.retry_at)),
+            Role::Leader(leading) => self.next_leader_deadline(leading),
         }
     }
 
+    /// Returns the earliest time at which this leader must resign, repeat BeginQuorumEpoch or expire a delayed fetch.
+    fn next_leader_deadline(&self, leading: &LeaderState) -> Option<MonotonicTime> {
+        let resend_at = self.has_peers().then_some(leading.resend_begin_epoch_at);
+        let resign_at = self.quorum_deadline();
+        let first_fetch_expiry = leading
+            .delayed_fetches
+            .values()
+            .map(|delayed| delayed.deadline)
+            .min();
+
+        [resend_at, resign_at, first_fetch_expiry]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// Acts on the current role's most important expired timer, if any.
     pub(super) fn on_tick(&mut self, out: &mut Vec<RaftOutput>) {
         let now = self.now;
+
         match &self.role {
             Role::Starting => self.start(out),
-            Role::Unattached { deadline } if now >= *deadline => self.discover_leader(out),
-            Role::Follower(following) if now >= following.deadline => self.discover_leader(out),
-            Role::Follower(following)
-                if now >= following.next_fetch_at && following.snapshot_being_fetched.is_none() =>
-            {
-                self.send_keep_alive_if_syncing(out);
-                self.fetch_from_leader_if_ready(out);
+            Role::Unattached { deadline } | Role::Resigned { deadline } if now < *deadline => {}
+            Role::Unattached { .. } => self.discover_leader(out),
+            Role::Follower(following) => {
+                let is_fetch_due =
+                    now >= following.next_fetch_at && following.snapshot_being_fetched.is_none();
+                if now >= following.deadline {
+                    self.discover_leader(out);
+                } else if is_fetch_due {
+                    self.send_keep_alive_if_syncing(out);
+                    self.fetch_from_leader_if_ready(out);
+                }
             }
-            Role::Campaigning {
-                pre_vote: false,
-                deadline,
-                ..
-            } if now >= *deadline => self.request_votes(true, out),
-            Role::Campaigning { deadline, .. } if now >= *deadline => self.abandon_pre_vote(out),
-            Role::Campaigning { retry_at, .. } if now >= *retry_at => self.send_vote_requests(out),
-            Role::Leader { .. } if self.quorum_deadline().is_some_and(|at| now >= at) => {
-                self.resign(out)
+            Role::Campaigning(campaign) => {
+                if now >= campaign.deadline {
+                    match campaign.kind {
+                        VoteKind::PreVote => self.abandon_pre_vote(out),
+                        VoteKind::Vote => self.start_campaign(VoteKind::PreVote, out),
+                    }
+                } else if now >= campaign.retry_at {
+                    self.send_vote_requests(out);
+                }
             }
-            Role::Leader {
-                resend_begin_epoch_at,
-                ..
-            } if now >= *resend_begin_epoch_at && self.has_peers() => {
-                self.send_begin_quorum_epoch(out);
+            Role::Leader(leading) => {
+                let has_lost_majority = self
+                    .quorum_deadline()
+                    .is_some_and(|deadline| now >= deadline);
+                if has_lost_majority {
+                    self.resign(out);
+                } else if now >= leading.resend_begin_epoch_at && self.has_peers() {
+                    self.send_begin_quorum_epoch(out);
+                } else {
+                    self.expire_delayed_fetches(out);
+                }
             }
-            Role::Leader { .. } => self.expire_delayed_fetches(out),
-            Role::Resigned { deadline } if now >= *deadline && self.may_lead() => {
-                self.become_unattached(LeaderEpoch(self.state.epoch.0 + 1), out);
+            Role::Resigned { .. } => {
+                if self.may_lead() {
+                    self.become_unattached(LeaderEpoch(self.state.epoch.0 + 1), out);
+                } else {
+                    self.discover_leader(out);
+                }
             }
-            Role::Resigned { deadline } if now >= *deadline => self.discover_leader(out),
-            Role::Unattached { .. }
-            | Role::Follower(_)
-            | Role::Campaigning { .. }
-            | Role::Resigned { .. } => {}
         }
     }
 
     /// Transitions to `role`. A former leader completes its delayed fetches and pending voter change with a not-leader
     /// response.
     pub(super) fn transition_to(&mut self, role: Role, out: &mut Vec<RaftOutput>) {
-        if let Role::Leader {
-            delayed_fetches,
-            pending_voter_change,
-            ..
-        } = std::mem::replace(&mut self.role, role)
-        {
-            if let Some((request, _)) = pending_voter_change {
-                out.push(RaftOutput::Respond {
-                    request,
-                    response: Response::ChangeVoters(VoterChangeOutcome::NotLeader),
-                });
-            }
-            for delayed_fetches in delayed_fetches.into_values() {
-                let response = Response::Fetch(self.fetch_response(&delayed_fetches.fetch));
-                out.push(RaftOutput::Respond {
-                    request: delayed_fetches.request,
-                    response,
-                });
-            }
+        let previous_role = std::mem::replace(&mut self.role, role);
+        let Role::Leader(leading) = previous_role else {
+            return;
+        };
+
+        if let Some((request, _)) = leading.pending_voter_change {
+            let response = Response::ChangeVoters(VoterChangeOutcome::NotLeader);
+            Self::respond(request, response, out);
+        }
+
+        for delayed in leading.delayed_fetches.into_values() {
+            self.respond_without_records(&delayed, out);
         }
     }
 
     fn start(&mut self, out: &mut Vec<RaftOutput>) {
+        if self.is_sole_voter() {
+            return self.become_candidate(out);
+        }
+
         match self.state.leader {
-            _ if self.is_sole_voter() => self.become_candidate(out),
             Some(leader) if leader != self.local_id() => self.become_follower(leader, out),
             _ => self.back_off_election(out),
         }
@@ -207,10 +236,12 @@ impl Quorum {
     /// from the next voter or bootstrap server, whose response names the leader.
     fn discover_leader(&mut self, out: &mut Vec<RaftOutput>) {
         if self.may_lead() {
-            return self.request_votes(true, out);
+            return self.start_campaign(VoteKind::PreVote, out);
         }
+
         let deadline = self.now.plus(self.settings.timeouts.request_timeout);
         self.transition_to(Role::Unattached { deadline }, out);
+
         let mut peers = self.peers();
         peers.extend(&self.settings.bootstrap);
         self.fetch_round_robin(&peers, out);
@@ -247,9 +278,11 @@ impl Quorum {
             .keys()
             .position(|node| *node == self.local_id())
             .unwrap_or(0);
-        let timing = self.settings.timeouts;
+        let rank = u32::try_from(rank).unwrap_or(0);
+
+        let timeouts = self.settings.timeouts;
         self.now
-            .plus(timing.fetch_timeout + timing.election_stagger * u32::try_from(rank).unwrap_or(0))
+            .plus(timeouts.fetch_timeout + timeouts.election_stagger * rank)
     }
 
     /// Updates the election state and persists it if it changed.
@@ -265,6 +298,7 @@ impl Quorum {
             "the epoch must not decrease: got {epoch} after {}",
             self.state.epoch
         );
+
         let state = ElectionState {
             epoch,
             leader,
@@ -281,6 +315,7 @@ impl Quorum {
         if epoch > self.state.epoch {
             self.set_election_state(epoch, None, None, out);
         }
+
         let deadline = self.election_deadline();
         self.transition_to(Role::Unattached { deadline }, out);
     }
@@ -297,27 +332,32 @@ impl Quorum {
         leader: Option<NodeId>,
         out: &mut Vec<RaftOutput>,
     ) {
-        let leader = leader.filter(|leader| *leader != self.local_id());
         let is_newer = epoch > self.state.epoch;
-        match leader {
-            Some(leader)
-                if is_newer || (epoch == self.state.epoch && self.should_follow(leader)) =>
-            {
+
+        if let Some(leader) = leader
+            && leader != self.local_id()
+        {
+            let is_current = epoch == self.state.epoch;
+            if is_newer || (is_current && self.should_follow(leader)) {
                 self.set_election_state(epoch, Some(leader), None, out);
-                self.become_follower(leader, out);
+                return self.become_follower(leader, out);
             }
-            _ if is_newer && self.may_lead() => self.become_unattached(epoch, out),
-            _ => {}
+        }
+
+        if is_newer && self.may_lead() {
+            self.become_unattached(epoch, out);
         }
     }
 
     /// Returns whether this node should start following `leader`, the leader of the current epoch. That is the case if
     /// the node did not know the leader yet, or knew it but had stopped following it.
     fn should_follow(&self, leader: NodeId) -> bool {
-        let has_stopped = matches!(self.role, Role::Unattached { .. });
-        self.state
-            .leader
-            .is_none_or(|known| known == leader && has_stopped)
+        let Some(known_leader) = self.state.leader else {
+            return true;
+        };
+
+        let has_stopped_following = matches!(self.role, Role::Unattached { .. });
+        known_leader == leader && has_stopped_following
     }
 
     /// Starts a new epoch and votes for itself. A sole voter wins immediately.
@@ -329,27 +369,28 @@ impl Quorum {
         }
 
         self.on_voting_for(self.log.last_epoch_end(), out);
-        let me = (self.local_id(), self.settings.local_replica.directory_id);
-        self.set_election_state(LeaderEpoch(self.state.epoch.0 + 1), None, Some(me), out);
-        self.request_votes(false, out);
+
+        let next_epoch = LeaderEpoch(self.state.epoch.0 + 1);
+        let local_key = (self.local_id(), self.settings.local_replica.directory_id);
+        self.set_election_state(next_epoch, None, Some(local_key), out);
+
+        self.start_campaign(VoteKind::Vote, out);
     }
 
     /// Starts collecting votes or pre-votes.
-    fn request_votes(&mut self, pre_vote: bool, out: &mut Vec<RaftOutput>) {
-        let deadline = self.election_deadline();
-        let mut votes = Votes::default();
+    fn start_campaign(&mut self, kind: VoteKind, out: &mut Vec<RaftOutput>) {
+        let mut campaign = Campaign {
+            kind,
+            granted_by: BTreeSet::new(),
+            denied_by: BTreeSet::new(),
+            deadline: self.election_deadline(),
+            retry_at: self.now,
+        };
         if self.is_voter() && self.may_vote_for_self() {
-            votes.granted.insert(self.local_id());
+            campaign.granted_by.insert(self.local_id());
         }
-        self.transition_to(
-            Role::Campaigning {
-                pre_vote,
-                votes,
-                deadline,
-                retry_at: self.now,
-            },
-            out,
-        );
+        self.transition_to(Role::Campaigning(campaign), out);
+
         self.send_vote_requests(out);
         self.count_votes(out);
     }
@@ -366,6 +407,7 @@ impl Quorum {
     fn abandon_pre_vote(&mut self, out: &mut Vec<RaftOutput>) {
         let servers = self.settings.bootstrap.clone();
         self.fetch_round_robin(&servers, out);
+
         match self.leader() {
             Some(leader) => self.become_follower(leader, out),
             None => self.back_off_election(out),
@@ -375,31 +417,25 @@ impl Quorum {
     /// Sends a vote request to each voter that has not responded yet.
     fn send_vote_requests(&mut self, out: &mut Vec<RaftOutput>) {
         let peers = self.peers();
-        let next = self.now.plus(self.settings.timeouts.request_timeout);
-        let Role::Campaigning {
-            pre_vote,
-            votes,
-            retry_at,
-            ..
-        } = &mut self.role
-        else {
+        let Role::Campaigning(campaign) = &mut self.role else {
             return;
         };
-        *retry_at = next;
-        let request = |voter| VoteRequest {
-            epoch: self.state.epoch,
-            directory_id: self.settings.local_replica.directory_id,
-            voter_directory_id: self.voter_states[&voter].directory_id,
-            log_end: self.log.last_epoch_end(),
-            pre_vote: *pre_vote,
-        };
-        let unresponsive = peers
-            .into_iter()
-            .filter(|node| !votes.granted.contains(node) && !votes.denied_by.contains(node));
-        out.extend(unresponsive.map(|to| RaftOutput::SendRequest {
-            to,
-            request: Request::Vote(request(to)),
-        }));
+        campaign.retry_at = self.now.plus(self.settings.timeouts.request_timeout);
+
+        for voter in peers {
+            if campaign.has_response_from(voter) {
+                continue;
+            }
+
+            let request = VoteRequest {
+                epoch: self.state.epoch,
+                directory_id: self.settings.local_replica.directory_id,
+                voter_directory_id: self.voter_states[&voter].directory_id,
+                log_end: self.log.last_epoch_end(),
+                pre_vote: campaign.is_pre_vote(),
+            };
+            Self::send_request(voter, Request::Vote(request), out);
+        }
     }
 
     /// Handles a vote request. The request is considered even if this node or the candidate is missing from this node's
@@ -418,47 +454,74 @@ impl Quorum {
         if request.pre_vote {
             self.record_voter_log(from, request.log_end, out);
         }
-        let up_to_date = request.log_end >= self.log.last_epoch_end();
-        let local_dir = self.settings.local_replica.directory_id;
-        let is_for_self = [local_dir, Uuid::ZERO].contains(&request.voter_directory_id)
-            || self.has_injected_bug(InjectedBug::VotesAfterDiskReplaced);
+
         // This node is an observer, but the candidate considers it a voter. If the candidate's log is behind, this node
         // must deny the vote. It must then run for election itself, or the election would never complete.
-        self.must_start_election |=
-            request.voter_directory_id == local_dir && !up_to_date && !self.is_voter();
-        let granted = is_for_self
-            && request.epoch == self.state.epoch
-            && self.covers_lost_records(request.log_end)
-            && if request.pre_vote {
-                up_to_date && self.grants_pre_votes()
-            } else {
-                self.grant_vote(from, request.directory_id, up_to_date, out)
-            };
+        let is_candidate_behind = self.is_candidate_behind(&request);
+        let is_candidates_voter =
+            request.voter_directory_id == self.settings.local_replica.directory_id;
+        if !self.is_voter() && is_candidates_voter && is_candidate_behind {
+            self.must_start_election = true;
+        }
+
+        let granted = self.decide_vote(from, &request, out);
         if granted && !request.pre_vote {
             self.on_voting_for(request.log_end, out);
         }
-        let pre_vote = request.pre_vote;
+
         let response = VoteResponse {
             epoch: self.state.epoch,
             leader: self.leader(),
             granted,
-            pre_vote,
+            pre_vote: request.pre_vote,
         };
-        out.push(RaftOutput::Respond {
-            request: id,
-            response: Response::Vote(response),
-        });
-        // Ask the sender for its pre-vote again. It denied the earlier request because it was still following the
-        // leader. Now that it is requesting pre-votes itself, it must have lost the leader too, and its log is too far
-        // behind for it to win.
-        if let Role::Campaigning {
-            pre_vote: true,
-            votes,
-            ..
-        } = &mut self.role
-            && (request.pre_vote && !up_to_date)
-            && votes.denied_by.remove(&from)
-        {
+        Self::respond(id, Response::Vote(response), out);
+
+        // If the sender denied this node's pre-vote, it was still following the leader. Now that it is requesting
+        // pre-votes itself, it must have lost the leader too, and its log is too far behind for it to win.
+        if request.pre_vote && is_candidate_behind {
+            self.retry_denied_pre_vote(from, out);
+        }
+    }
+
+    fn is_candidate_behind(&self, request: &VoteRequest) -> bool {
+        request.log_end < self.log.last_epoch_end()
+    }
+
+    /// Returns whether this node grants a vote or pre-vote. A granted vote is persisted.
+    fn decide_vote(
+        &mut self,
+        candidate: NodeId,
+        request: &VoteRequest,
+        out: &mut Vec<RaftOutput>,
+    ) -> bool {
+        // A candidate in a static quorum does not know the voters' directory IDs.
+        let is_for_this_disk = request.voter_directory_id
+            == self.settings.local_replica.directory_id
+            || request.voter_directory_id == Uuid::ZERO
+            || self.has_injected_bug(InjectedBug::VotesAfterDiskReplaced);
+        if !is_for_this_disk || request.epoch != self.state.epoch {
+            return false;
+        }
+        if !self.covers_lost_records(request.log_end) {
+            return false;
+        }
+
+        if request.pre_vote {
+            !self.is_candidate_behind(request) && self.grants_pre_votes()
+        } else {
+            self.grant_vote(candidate, request, out)
+        }
+    }
+
+    /// Asks `voter` for its pre-vote again, if it has denied it in the current campaign.
+    fn retry_denied_pre_vote(&mut self, voter: NodeId, out: &mut Vec<RaftOutput>) {
+        let Role::Campaigning(campaign) = &mut self.role else {
+            return;
+        };
+
+        if campaign.is_pre_vote() && campaign.denied_by.contains(&voter) {
+            campaign.denied_by.remove(&voter);
             self.send_vote_requests(out);
         }
     }
@@ -467,14 +530,14 @@ impl Quorum {
     /// disconnected voter cannot depose the leader (KIP-996).
     fn grants_pre_votes(&self) -> bool {
         match &self.role {
-            Role::Leader { .. } => false,
+            Role::Leader(_) => false,
             Role::Follower(following) => {
                 !following.fetched
                     || self.has_injected_bug(InjectedBug::GrantsPreVoteWithLiveLeader)
             }
             Role::Starting
             | Role::Unattached { .. }
-            | Role::Campaigning { .. }
+            | Role::Campaigning(_)
             | Role::Resigned { .. } => true,
         }
     }
@@ -483,25 +546,28 @@ impl Quorum {
     fn grant_vote(
         &mut self,
         candidate: NodeId,
-        directory: Uuid,
-        up_to_date: bool,
+        request: &VoteRequest,
         out: &mut Vec<RaftOutput>,
     ) -> bool {
-        let key = (candidate, directory);
-        if self.state.leader.is_some() || self.state.voted.is_some_and(|voted| voted != key) {
+        if self.state.leader.is_some() {
             return false;
         }
-        if self.state.voted == Some(key) {
-            return true;
+
+        let candidate_key = (candidate, request.directory_id);
+        if let Some(voted_key) = self.state.voted {
+            // A node votes once per epoch, but the candidate may repeat its request.
+            return voted_key == candidate_key;
         }
-        if !up_to_date {
+        if self.is_candidate_behind(request) {
             return false;
         }
-        let actions = out.len();
-        self.set_election_state(self.state.epoch, None, Some(key), out);
+
+        let outputs_before_vote = out.len();
+        self.set_election_state(self.state.epoch, None, Some(candidate_key), out);
         if self.has_injected_bug(InjectedBug::VoteNotPersisted) {
-            out.truncate(actions);
+            out.truncate(outputs_before_vote);
         }
+
         self.become_unattached(self.state.epoch, out);
         true
     }
@@ -514,81 +580,91 @@ impl Quorum {
     ) {
         // If the voter granted a pre-vote, ignore the leader that its response names. Granting a pre-vote means that
         // the voter has also lost contact with that leader.
-        if !(response.pre_vote && response.granted) {
+        let is_granted_pre_vote = response.pre_vote && response.granted;
+        if !is_granted_pre_vote {
             self.adopt_epoch_and_leader(response.epoch, response.leader, out);
         }
+
         if response.epoch != self.state.epoch || !self.voter_states.contains_key(&from) {
             return;
         }
-        let Role::Campaigning {
-            pre_vote, votes, ..
-        } = &mut self.role
-        else {
+        let Role::Campaigning(campaign) = &mut self.role else {
             return;
         };
-        if *pre_vote != response.pre_vote {
+        if campaign.is_pre_vote() != response.pre_vote {
             return;
         }
+
         if response.granted {
-            votes.granted.insert(from)
+            campaign.granted_by.insert(from);
         } else {
-            votes.denied_by.insert(from)
-        };
+            campaign.denied_by.insert(from);
+        }
         self.count_votes(out);
     }
 
+    /// Ends the campaign if a majority has granted its vote, or if too many voters have denied it.
     fn count_votes(&mut self, out: &mut Vec<RaftOutput>) {
-        let majority = self.majority_size();
-        let Role::Campaigning {
-            pre_vote, votes, ..
-        } = &self.role
-        else {
+        let Role::Campaigning(campaign) = &self.role else {
             return;
         };
-        let can_still_win = votes.denied_by.len() + majority <= self.voter_states.len();
-        match (votes.granted.len() >= majority, *pre_vote) {
-            (true, true) => self.become_candidate(out),
-            (true, false) => self.start_leader_epoch(out),
-            (false, true) if !can_still_win => self.abandon_pre_vote(out),
-            (false, false) if !can_still_win => self.back_off_election(out),
-            (false, _) => {}
+
+        let majority = self.majority_size();
+        let has_won = campaign.granted_by.len() >= majority;
+        let can_still_win = campaign.denied_by.len() + majority <= self.voter_states.len();
+
+        if has_won {
+            match campaign.kind {
+                VoteKind::PreVote => self.become_candidate(out),
+                VoteKind::Vote => self.start_leader_epoch(out),
+            }
+        } else if !can_still_win {
+            match campaign.kind {
+                VoteKind::PreVote => self.abandon_pre_vote(out),
+                VoteKind::Vote => self.back_off_election(out),
+            }
         }
     }
 
     /// Waits for a short random time before starting an election. Used after a lost election and before the first
     /// election. If another candidate has won, this node will learn of it during the wait.
     fn back_off_election(&mut self, out: &mut Vec<RaftOutput>) {
-        let timing = self.settings.timeouts;
-        let step = timing.election_stagger.min(timing.election_backoff_max / 6);
+        // The delay is between two and six steps, so it stays within the maximum backoff.
+        let timeouts = self.settings.timeouts;
+        let step = timeouts
+            .election_stagger
+            .min(timeouts.election_backoff_max / 6);
         let delay = step * 2 + self.random_jitter(step * 4);
+
         let deadline = self.now.plus(delay);
         self.transition_to(Role::Unattached { deadline }, out);
     }
 
+    /// Enters the leader role. The other voters' offsets are unknown until they fetch, and their timeouts start now.
     pub(super) fn become_leader(&mut self, out: &mut Vec<RaftOutput>) {
-        let me = self.local_id();
+        let local_id = self.local_id();
         for (node, state) in &mut self.voter_states {
-            state.durable_end_offset = if *node == me {
+            state.durable_end_offset = if *node == local_id {
                 self.durable_end_offset
             } else {
                 Offset::NONE
             };
         }
+
         let last_fetch_by_voter = self
             .peers()
             .into_iter()
             .map(|node| (node, self.now))
             .collect();
-        let (delayed_fetches, replicas, reported_voters) = Default::default();
-        let role = Role::Leader {
+        let leading = LeaderState {
             last_fetch_by_voter,
             resend_begin_epoch_at: self.now,
-            delayed_fetches,
-            replicas,
+            delayed_fetches: BTreeMap::new(),
+            replicas: BTreeMap::new(),
             pending_voter_change: None,
-            reported_voters,
+            reported_voters: BTreeMap::new(),
         };
-        self.transition_to(role, out);
+        self.transition_to(Role::Leader(leading), out);
     }
 
     /// Sends BeginQuorumEpoch to the other voters. Repeated periodically because messages can be lost.
@@ -597,36 +673,40 @@ impl Quorum {
         for to in self.peers() {
             Self::send_request(to, Request::BeginQuorumEpoch { epoch }, out);
         }
-        let next = self.now.plus(self.settings.timeouts.fetch_timeout / 2);
-        if let Role::Leader {
-            resend_begin_epoch_at,
-            ..
-        } = &mut self.role
-        {
-            *resend_begin_epoch_at = next;
+
+        if let Role::Leader(leading) = &mut self.role {
+            leading.resend_begin_epoch_at = self.now.plus(self.settings.timeouts.fetch_timeout / 2);
         }
     }
 
     /// Returns the time at which this leader must resign unless it receives fetches from a majority of voters, counting
     /// itself.
     fn quorum_deadline(&self) -> Option<MonotonicTime> {
-        let Role::Leader {
-            last_fetch_by_voter,
-            ..
-        } = &self.role
-        else {
+        let Role::Leader(leading) = &self.role else {
             return None;
         };
-        let others = self.majority_size() - usize::from(self.is_voter());
-        let mut times: Vec<MonotonicTime> = last_fetch_by_voter.values().copied().collect();
-        times.sort_unstable_by(|a, b| b.cmp(a));
-        let oldest_needed = times.get(others.checked_sub(1)?)?;
+
+        // A leader that has removed itself from the voters does not count toward the majority.
+        let peers_needed = if self.is_voter() {
+            self.majority_size() - 1
+        } else {
+            self.majority_size()
+        };
+        if peers_needed == 0 {
+            return None;
+        }
+
+        let mut newest_first: Vec<MonotonicTime> =
+            leading.last_fetch_by_voter.values().copied().collect();
+        newest_first.sort_unstable_by(|a, b| b.cmp(a));
+
+        let oldest_needed = newest_first.get(peers_needed - 1)?;
         Some(oldest_needed.plus(self.settings.timeouts.voter_liveness_timeout()))
     }
 
     /// Records a replica's fetch.
     pub(super) fn record_fetch(&mut self, from: NodeId, request: &FetchRequest) {
-        let (now, wall, log_end) = (self.now, self.wall_time, self.log_end());
+        let is_caught_up = request.log_end.end >= self.log_end();
         let is_voter = self.has_voter(from, request.directory_id);
 
         // The voter has lost its log, so its earlier acknowledgements must not count toward a majority.
@@ -637,35 +717,32 @@ impl Quorum {
             state.durable_end_offset = Offset::NONE;
         }
 
-        let Role::Leader {
-            last_fetch_by_voter,
-            replicas,
-            ..
-        } = &mut self.role
-        else {
+        let Role::Leader(leading) = &mut self.role else {
             return;
         };
-        if is_voter && let Some(at) = last_fetch_by_voter.get_mut(&from) {
-            *at = now;
+        if is_voter && let Some(last_fetch_at) = leading.last_fetch_by_voter.get_mut(&from) {
+            *last_fetch_at = self.now;
         }
-        let before = replicas
-            .get(&from)
-            .map_or(Timestamp::NONE, |state| state.last_caught_up_wall_time);
-        if replicas.len() < REPLICAS_MAX || replicas.contains_key(&from) {
-            let state = ReplicaState {
-                directory_id: request.directory_id,
-                log_end: request.log_end.end,
-                high_watermark: request.high_watermark,
-                last_fetch_at: now,
-                last_fetch_wall_time: wall,
-                last_caught_up_wall_time: if request.log_end.end >= log_end {
-                    wall
-                } else {
-                    before
-                },
-            };
-            replicas.insert(from, state);
+
+        let previous = leading.replicas.get(&from);
+        if previous.is_none() && leading.replicas.len() >= REPLICAS_MAX {
+            return;
         }
+
+        let last_caught_up_wall_time = if is_caught_up {
+            self.wall_time
+        } else {
+            previous.map_or(Timestamp::NONE, |state| state.last_caught_up_wall_time)
+        };
+        let state = ReplicaState {
+            directory_id: request.directory_id,
+            log_end: request.log_end.end,
+            high_watermark: request.high_watermark,
+            last_fetch_at: self.now,
+            last_fetch_wall_time: self.wall_time,
+            last_caught_up_wall_time,
+        };
+        leading.replicas.insert(from, state);
     }
 
     /// Resigns leadership in favor of the voter with the longest log. Called on shutdown, or when a majority has
@@ -674,21 +751,20 @@ impl Quorum {
         if !self.is_leader() {
             return;
         }
-        let epoch = self.state.epoch;
+
         let mut successors = self.peers();
         successors
             .sort_by_key(|node| std::cmp::Reverse(self.voter_states[node].durable_end_offset));
+
         let deadline = self.election_deadline();
         self.transition_to(Role::Resigned { deadline }, out);
+
         for to in self.peers() {
-            Self::send_request(
-                to,
-                Request::EndQuorumEpoch {
-                    epoch,
-                    successors: successors.clone(),
-                },
-                out,
-            );
+            let request = Request::EndQuorumEpoch {
+                epoch: self.state.epoch,
+                successors: successors.clone(),
+            };
+            Self::send_request(to, request, out);
         }
     }
 
@@ -713,24 +789,26 @@ impl Quorum {
             .filter(|other| *other != node)
             .collect();
         self.schedule_successor_election(node, &successors);
-        if let Role::Campaigning { votes, .. } = &mut self.role
-            && !votes.granted.contains(&node)
+
+        // A voter that has exited will not respond, so it counts as a denial.
+        if let Role::Campaigning(campaign) = &mut self.role
+            && !campaign.granted_by.contains(&node)
             && self.voter_states.contains_key(&node)
         {
-            votes.denied_by.insert(node);
+            campaign.denied_by.insert(node);
             self.count_votes(out);
         }
     }
 
     /// Handles a lost request. A follower retries after a backoff; vote requests have their own retry timer.
     pub(super) fn on_request_failed(&mut self, node: NodeId) {
-        let later = self.now.plus(self.settings.timeouts.retry_backoff);
+        let retry_at = self.now.plus(self.settings.timeouts.retry_backoff);
         if let Role::Follower(following) = &mut self.role
             && following.leader == node
             && following.snapshot_being_fetched.is_none()
         {
             following.in_flight_fetch = None;
-            following.next_fetch_at = following.next_fetch_at.min(later);
+            following.next_fetch_at = following.next_fetch_at.min(retry_at);
         }
     }
 
@@ -741,9 +819,11 @@ impl Quorum {
             .iter()
             .position(|node| *node == self.local_id())
             .unwrap_or(successors.len());
+
         let step = self.settings.timeouts.election_stagger;
         let delay = step * u32::try_from(rank).unwrap_or(u32::MAX) + self.random_jitter(step / 2);
         let deadline = self.now.plus(delay);
+
         if let Role::Follower(following) = &mut self.role
             && following.leader == leader
         {

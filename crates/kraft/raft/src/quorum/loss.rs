@@ -114,7 +114,7 @@ impl Quorum {
         }
 
         let mut outdated = match self.outdated_leader {
-            Some(known) if known.node == from && known.epoch == response.epoch => known,
+            Some(tracked) if tracked.node == from && tracked.epoch == response.epoch => tracked,
             Some(_) | None => OutdatedLeader {
                 node: from,
                 epoch: response.epoch,

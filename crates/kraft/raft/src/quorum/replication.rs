@@ -39,15 +39,33 @@ pub(super) struct DelayedQuorumFetch {
     pub(super) deadline: MonotonicTime,
 }
 
+impl FollowerState {
+    /// Returns whether a response belongs to the in-flight keep-alive fetch, and if so marks that fetch as complete.
+    fn complete_keep_alive(&mut self, correlation: u64) -> bool {
+        let is_in_flight = self.keep_alive_fetch == Some(correlation);
+        if is_in_flight {
+            self.keep_alive_fetch = None;
+        }
+        is_in_flight
+    }
+
+    /// Returns whether a response belongs to the in-flight fetch, and if so marks that fetch as complete.
+    fn complete_fetch(&mut self, from: NodeId, correlation: u64) -> bool {
+        let is_in_flight = self.leader == from && self.in_flight_fetch == Some(correlation);
+        if is_in_flight {
+            self.in_flight_fetch = None;
+        }
+        is_in_flight
+    }
+}
+
 impl Quorum {
     /// Becomes a follower of `leader`, which must already be set in the election state.
     pub(super) fn become_follower(&mut self, leader: NodeId, out: &mut Vec<RaftOutput>) {
-        let deadline = self.now.plus(self.settings.timeouts.fetch_timeout);
-        let next_fetch_at = self.now;
         let following = FollowerState {
             leader,
-            deadline,
-            next_fetch_at,
+            deadline: self.now.plus(self.settings.timeouts.fetch_timeout),
+            next_fetch_at: self.now,
             in_flight_fetch: None,
             keep_alive_fetch: None,
             fetched: false,
@@ -55,6 +73,7 @@ impl Quorum {
             next_voter_change_at: self.now,
             is_voter_update_acked: false,
         };
+
         self.transition_to(Role::Follower(following), out);
         self.fetch_from_leader_if_ready(out);
     }
@@ -62,17 +81,19 @@ impl Quorum {
     pub(super) fn fetch_from_leader_if_ready(&mut self, out: &mut Vec<RaftOutput>) {
         let is_synced = self.durable_end_offset >= self.log_end()
             || self.has_injected_bug(InjectedBug::CountsUnsyncedRecords);
-        let keep_alive_at = self.now.plus(self.settings.timeouts.fetch_timeout / 2);
-        let again = if is_synced {
+        let next_fetch_at = if is_synced {
             self.fetch_retry_time()
         } else {
-            keep_alive_at
+            // The next fetch is a keep-alive, which must arrive well before the fetch timeout.
+            self.now.plus(self.settings.timeouts.fetch_timeout / 2)
         };
-        let correlation = self.correlation + 1;
+
+        let correlation = self.next_correlation();
         let Role::Follower(following) = &mut self.role else {
             return;
         };
-        following.next_fetch_at = again;
+        following.next_fetch_at = next_fetch_at;
+
         // Fetch only if the whole log is on disk and no snapshot is being fetched. If a sync is still in progress,
         // `fetch_if_none_in_flight` sends the fetch when the sync completes.
         if is_synced && following.snapshot_being_fetched.is_none() {
@@ -85,15 +106,22 @@ impl Quorum {
     /// If a sync keeps this follower from fetching, fetches at the offset up to which its log is on disk. Otherwise a
     /// busy disk would make the follower and its leader consider each other dead.
     pub(super) fn send_keep_alive_if_syncing(&mut self, out: &mut Vec<RaftOutput>) {
-        let durable = self
-            .log
-            .epoch_ending_at(self.durable_end_offset)
-            .filter(|durable| durable.end < self.log_end());
-        if let (Some(durable), Role::Follower(following)) = (durable, &mut self.role) {
-            following.keep_alive_fetch = Some(self.correlation + 1);
+        let Some(durable) = self.log.epoch_ending_at(self.durable_end_offset) else {
+            return;
+        };
+        let is_syncing = durable.end < self.log_end();
+
+        let correlation = self.next_correlation();
+        if is_syncing && let Role::Follower(following) = &mut self.role {
+            following.keep_alive_fetch = Some(correlation);
             let leader = following.leader;
             self.send_fetch_at(leader, durable, out);
         }
+    }
+
+    /// Returns the correlation ID that the next fetch will have.
+    fn next_correlation(&self) -> u64 {
+        self.correlation + 1
     }
 
     fn fetch_retry_time(&self) -> MonotonicTime {
@@ -103,45 +131,41 @@ impl Quorum {
 
     /// Restarts a follower's timeouts while a response from its leader is arriving over a slow link.
     pub(super) fn on_response_progress(&mut self, from: NodeId) {
-        let (deadline, again) = (self.fetch_deadline(), self.fetch_retry_time());
+        let deadline = self.fetch_deadline();
+        let retry_at = self.fetch_retry_time();
+
         if let Role::Follower(following) = &mut self.role
             && following.leader == from
         {
             following.deadline = deadline;
             if following.in_flight_fetch.is_some() {
-                following.next_fetch_at = again;
+                following.next_fetch_at = retry_at;
             }
         }
     }
 
     /// Allows a voter time to receive `bytes` of records before this leader considers it unreachable.
     pub fn on_records_sent(&mut self, to: NodeId, bytes: usize) {
-        if let Some(at) = self.last_fetch_by(to) {
-            *at = at.plus(
-                (Duration::from_secs(bytes as u64) / MIN_LINK_BYTES_PER_SECOND)
-                    .min(MAX_TRANSFER_TIME),
-            );
+        if let Some(last_fetch_at) = self.last_fetch_by(to) {
+            let transfer_time = Duration::from_secs(bytes as u64) / MIN_LINK_BYTES_PER_SECOND;
+            *last_fetch_at = last_fetch_at.plus(transfer_time.min(MAX_TRANSFER_TIME));
         }
     }
 
     /// Counts a snapshot fetch as contact with a voter, which sends no other fetch until it has the whole snapshot.
     pub(super) fn on_snapshot_chunk_sent(&mut self, to: NodeId, bytes: usize) {
         let now = self.now;
-        if let Some(at) = self.last_fetch_by(to) {
-            *at = now;
+        if let Some(last_fetch_at) = self.last_fetch_by(to) {
+            *last_fetch_at = now;
         }
         self.on_records_sent(to, bytes);
     }
 
     fn last_fetch_by(&mut self, voter: NodeId) -> Option<&mut MonotonicTime> {
-        let Role::Leader {
-            last_fetch_by_voter,
-            ..
-        } = &mut self.role
-        else {
+        let Role::Leader(leading) = &mut self.role else {
             return None;
         };
-        last_fetch_by_voter.get_mut(&voter)
+        leading.last_fetch_by_voter.get_mut(&voter)
     }
 
     pub(super) fn send_fetch(&mut self, to: NodeId, out: &mut Vec<RaftOutput>) {
@@ -149,7 +173,7 @@ impl Quorum {
     }
 
     fn send_fetch_at(&mut self, to: NodeId, log_end: EpochEnd, out: &mut Vec<RaftOutput>) {
-        self.correlation += 1;
+        self.correlation = self.next_correlation();
         let request = FetchRequest {
             correlation: self.correlation,
             epoch: self.state.epoch,
@@ -192,6 +216,17 @@ impl Quorum {
         }
     }
 
+    /// Completes a delayed fetch with an empty response.
+    pub(super) fn respond_without_records(
+        &self,
+        delayed: &DelayedQuorumFetch,
+        out: &mut Vec<RaftOutput>,
+    ) {
+        let response = self.fetch_response(&delayed.fetch);
+        Self::respond(delayed.request, Response::Fetch(response), out);
+    }
+
+    /// Handles a replica's fetch. A replica that cannot continue from its log end offset is told what to do instead.
     pub(super) fn on_fetch(
         &mut self,
         from: NodeId,
@@ -201,45 +236,53 @@ impl Quorum {
     ) {
         let mut response = self.fetch_response(&request);
         if !self.is_leader() || request.epoch != self.state.epoch {
-            return out.push(RaftOutput::Respond {
-                request: id,
-                response: Response::Fetch(response),
-            });
+            return Self::respond(id, Response::Fetch(response), out);
         }
-        let is_voter = self.has_voter(from, request.directory_id);
+
         self.record_fetch(from, &request);
-        let floor = self.log.epoch_before_start();
-        if request.log_end.end < floor.end || request.log_end.epoch < floor.epoch {
+
+        let log_start = self.log.epoch_before_start();
+        let needs_snapshot =
+            request.log_end.end < log_start.end || request.log_end.epoch < log_start.epoch;
+        if needs_snapshot {
             response.snapshot = self.snapshot;
-            return out.push(RaftOutput::Respond {
-                request: id,
-                response: Response::Fetch(response),
-            });
+            return Self::respond(id, Response::Fetch(response), out);
         }
-        let known = self.log.epoch_end(request.log_end.epoch);
-        let is_ignored = self.has_injected_bug(InjectedBug::DivergenceIgnored)
-            && request.log_end.end <= self.log_end();
-        if (known.epoch != request.log_end.epoch || known.end < request.log_end.end) && !is_ignored
-        {
-            // If the follower's last epoch is older than every epoch in this log, tell the follower that its epoch ends
-            // at this log's start offset. Do not report epoch -1: Kafka followers take a negative epoch to mean that
-            // the logs have not diverged, and would repeat the fetch forever.
-            let epoch = if known.epoch == LeaderEpoch::NONE {
-                request.log_end.epoch
-            } else {
-                known.epoch
-            };
-            response.diverging = Some(EpochEnd { epoch, ..known });
-            return out.push(RaftOutput::Respond {
-                request: id,
-                response: Response::Fetch(response),
-            });
+
+        if let Some(diverging) = self.diverging_epoch(request.log_end) {
+            response.diverging = Some(diverging);
+            return Self::respond(id, Response::Fetch(response), out);
         }
-        if is_voter && from != self.local_id() {
+
+        // The fetch offset acknowledges that the replica has all earlier records on disk.
+        if self.has_voter(from, request.directory_id) && from != self.local_id() {
             self.on_log_durable(from, request.log_end.end, out);
         }
+
         self.delay_fetch(from, id, request, out);
         self.complete_ready_fetches(out);
+    }
+
+    /// Returns the epoch and end offset to report to a replica whose log has diverged, or `None` if the replica's log
+    /// is a prefix of this log.
+    fn diverging_epoch(&self, replica_end: EpochEnd) -> Option<EpochEnd> {
+        let local_end = self.log.epoch_end(replica_end.epoch);
+        let is_prefix = local_end.epoch == replica_end.epoch && replica_end.end <= local_end.end;
+        let is_ignored = self.has_injected_bug(InjectedBug::DivergenceIgnored)
+            && replica_end.end <= self.log_end();
+        if is_prefix || is_ignored {
+            return None;
+        }
+
+        // If the follower's last epoch is older than every epoch in this log, tell the follower that its epoch ends
+        // at this log's start offset. Do not report epoch -1: Kafka followers take a negative epoch to mean that
+        // the logs have not diverged, and would repeat the fetch forever.
+        let epoch = if local_end.epoch == LeaderEpoch::NONE {
+            replica_end.epoch
+        } else {
+            local_end.epoch
+        };
+        Some(EpochEnd { epoch, ..local_end })
     }
 
     /// Delays a fetch until there are new records or a new high watermark. A replica has only one fetch in flight, so
@@ -251,47 +294,41 @@ impl Quorum {
         fetch: FetchRequest,
         out: &mut Vec<RaftOutput>,
     ) {
-        let deadline = self.now.plus(self.settings.timeouts.fetch_wait);
-        let now = self.now;
-        let Role::Leader {
-            delayed_fetches, ..
-        } = &mut self.role
-        else {
+        let Role::Leader(leading) = &mut self.role else {
             return;
         };
-        let deadline = if delayed_fetches.len() < MAX_DELAYED_FETCHES {
-            deadline
+
+        let deadline = if leading.delayed_fetches.len() < MAX_DELAYED_FETCHES {
+            self.now.plus(self.settings.timeouts.fetch_wait)
         } else {
-            now
+            self.now
         };
-        if let Some(earlier) = delayed_fetches.insert(
-            from,
-            DelayedQuorumFetch {
-                request,
-                fetch,
-                deadline,
-            },
-        ) {
-            let response = Response::Fetch(self.fetch_response(&earlier.fetch));
-            out.push(RaftOutput::Respond {
-                request: earlier.request,
-                response,
-            });
+        let delayed = DelayedQuorumFetch {
+            request,
+            fetch,
+            deadline,
+        };
+
+        let replaced = leading.delayed_fetches.insert(from, delayed);
+        if let Some(obsolete) = replaced {
+            self.respond_without_records(&obsolete, out);
         }
     }
 
     /// Completes the delayed fetches for which there are new records or a new high watermark.
     pub(super) fn complete_ready_fetches(&mut self, out: &mut Vec<RaftOutput>) {
-        let (log_end, high_watermark) = (self.log_end(), self.reported_high_watermark());
-        self.complete_fetches_where(out, |parked| {
-            parked.fetch.log_end.end < log_end || parked.fetch.high_watermark < high_watermark
+        let log_end = self.log_end();
+        let high_watermark = self.reported_high_watermark();
+
+        self.complete_fetches_where(out, |delayed| {
+            delayed.fetch.log_end.end < log_end || delayed.fetch.high_watermark < high_watermark
         });
     }
 
     /// Completes the delayed fetches that have expired.
     pub(super) fn expire_delayed_fetches(&mut self, out: &mut Vec<RaftOutput>) {
         let now = self.now;
-        self.complete_fetches_where(out, |parked| parked.deadline <= now);
+        self.complete_fetches_where(out, |delayed| delayed.deadline <= now);
     }
 
     fn complete_fetches_where(
@@ -299,30 +336,26 @@ impl Quorum {
         out: &mut Vec<RaftOutput>,
         is_due: impl Fn(&DelayedQuorumFetch) -> bool,
     ) {
-        let Role::Leader {
-            delayed_fetches, ..
-        } = &mut self.role
-        else {
+        let Role::Leader(leading) = &mut self.role else {
             return;
         };
-        let due: Vec<_> = delayed_fetches
-            .extract_if(.., |_, delayed_fetches| is_due(delayed_fetches))
+        let due_fetches: Vec<_> = leading
+            .delayed_fetches
+            .extract_if(.., |_, delayed| is_due(delayed))
             .collect();
-        for (to, DelayedQuorumFetch { request, fetch, .. }) in due {
-            let response = self.fetch_response(&fetch);
-            out.push(if fetch.log_end.end < self.log_end() {
-                RaftOutput::RespondWithRecords {
-                    to,
-                    request,
-                    start_offset: fetch.log_end.end,
-                    response,
-                }
+
+        for (replica, delayed) in due_fetches {
+            let fetch_offset = delayed.fetch.log_end.end;
+            if fetch_offset < self.log_end() {
+                out.push(RaftOutput::RespondWithRecords {
+                    to: replica,
+                    request: delayed.request,
+                    start_offset: fetch_offset,
+                    response: self.fetch_response(&delayed.fetch),
+                });
             } else {
-                RaftOutput::Respond {
-                    request,
-                    response: Response::Fetch(response),
-                }
-            });
+                self.respond_without_records(&delayed, out);
+            }
         }
     }
 
@@ -334,77 +367,136 @@ impl Quorum {
     ) {
         self.check_for_outdated_leader(from, &response, out);
 
-        let was_abandoned =
+        let names_abandoned_leader =
             matches!(self.role, Role::Unattached { .. }) && response.leader == self.state.leader;
         self.adopt_epoch_and_leader(response.epoch, response.leader, out);
-        let is_leaders = response.epoch == self.state.epoch && response.leader == Some(from);
-        let has_conflicting_snapshot = response
-            .snapshot
-            .is_some_and(|snapshot| self.conflicts_with_committed(snapshot.into()));
-        let timing = self.settings.timeouts;
-        let now = self.now;
-        let (may_lead, deadline) = (self.may_lead(), self.fetch_deadline());
-        if let Role::Unattached { deadline } = &mut self.role
-            && !may_lead
+
+        if !self.may_lead()
+            && let Role::Unattached { deadline } = &mut self.role
         {
             // The voter that this observer asked does not know a leader either, so try again after a short backoff.
-            *deadline = (*deadline).min(now.plus(timing.retry_backoff));
-        }
-        let Role::Follower(following) = &mut self.role else {
-            return;
-        };
-        let is_keep_alive = following
-            .keep_alive_fetch
-            .take_if(|sent| *sent == response.correlation)
-            .is_some();
-        if is_leaders && (is_keep_alive || !may_lead) {
-            following.deadline = deadline;
-        } else if !may_lead && was_abandoned {
-            // This observer has already timed out on the leader that the voter reported, and the voter may soon time
-            // out on it too. Wait only half the fetch timeout for that leader to respond, because a broker must find
-            // the next leader before its session expires.
-            following.deadline = now.plus(timing.fetch_timeout / 2);
-        }
-        if following.leader != from || following.in_flight_fetch != Some(response.correlation) {
+            let retry_at = self.now.plus(self.settings.timeouts.retry_backoff);
+            *deadline = retry_at.min(*deadline);
             return;
         }
-        following.in_flight_fetch = None;
-        if !is_leaders && may_lead {
-            following.next_fetch_at = now.plus(timing.retry_backoff);
-            return;
-        }
-        if !is_leaders {
-            return self.transition_to(
-                Role::Unattached {
-                    deadline: now.plus(timing.retry_backoff),
-                },
+
+        let is_from_leader = response.epoch == self.state.epoch && response.leader == Some(from);
+        if is_from_leader {
+            self.on_response_from_leader(from, response, out);
+        } else {
+            self.on_response_from_non_leader(
+                from,
+                response.correlation,
+                names_abandoned_leader,
                 out,
             );
         }
-        following.fetched = true;
-        following.deadline = deadline;
-        (self.must_start_election, self.last_leader) = (false, Some((from, now)));
-        if let Some(snapshot) = response.snapshot {
-            if has_conflicting_snapshot {
-                return self.report_metadata_loss(out);
-            }
-            following.snapshot_being_fetched = Some(snapshot);
-            return out.push(RaftOutput::Load { from, snapshot });
+    }
+
+    /// Handles a fetch response from a node that does not lead the current epoch. `names_abandoned_leader` is set if
+    /// this node had already timed out on the leader that the response names.
+    fn on_response_from_non_leader(
+        &mut self,
+        from: NodeId,
+        correlation: u64,
+        names_abandoned_leader: bool,
+        out: &mut Vec<RaftOutput>,
+    ) {
+        let is_observer = !self.may_lead();
+        let timeouts = self.settings.timeouts;
+        let Role::Follower(following) = &mut self.role else {
+            return;
+        };
+
+        if is_observer && names_abandoned_leader {
+            // The voter that responded may soon time out on that leader too. Wait only half the fetch timeout for the
+            // leader to respond, because a broker must find the next leader before its session expires.
+            following.deadline = self.now.plus(timeouts.fetch_timeout / 2);
         }
-        if let Some(diverging) = response.diverging {
-            return self.truncate_diverging_records(diverging, out);
-        }
-        let is_valid =
-            response.records.is_empty() || self.accept_fetched_batches(&response.records);
-        if !is_valid {
-            pause_fetching(&mut self.role, now.plus(timing.retry_backoff));
+
+        following.complete_keep_alive(correlation);
+        let is_latest_fetch = following.complete_fetch(from, correlation);
+        if !is_latest_fetch {
             return;
         }
+
+        // The node that this replica follows no longer leads. An observer looks for another leader after the backoff.
+        let retry_at = self.now.plus(timeouts.retry_backoff);
+        if is_observer {
+            self.transition_to(Role::Unattached { deadline: retry_at }, out);
+        } else {
+            following.next_fetch_at = retry_at;
+        }
+    }
+
+    /// Handles a fetch response from the current epoch's leader. Only the response to the latest fetch changes the log.
+    fn on_response_from_leader(
+        &mut self,
+        leader: NodeId,
+        response: FetchResponse,
+        out: &mut Vec<RaftOutput>,
+    ) {
+        let is_observer = !self.may_lead();
+        let deadline = self.fetch_deadline();
+        let Role::Follower(following) = &mut self.role else {
+            return;
+        };
+
+        let is_keep_alive = following.complete_keep_alive(response.correlation);
+        let is_latest_fetch = following.complete_fetch(leader, response.correlation);
+        if is_latest_fetch || is_keep_alive || is_observer {
+            following.deadline = deadline;
+        }
+        if !is_latest_fetch {
+            return;
+        }
+
+        following.fetched = true;
+        self.must_start_election = false;
+        self.last_leader = Some((leader, self.now));
+
+        if let Some(snapshot) = response.snapshot {
+            self.start_snapshot_fetch(leader, snapshot, out);
+        } else if let Some(diverging) = response.diverging {
+            self.truncate_diverging_records(diverging, out);
+        } else {
+            self.append_fetched_records(response, out);
+        }
+    }
+
+    /// Starts fetching the snapshot that the leader offers, unless it contradicts this node's committed records.
+    fn start_snapshot_fetch(
+        &mut self,
+        leader: NodeId,
+        snapshot: SnapshotId,
+        out: &mut Vec<RaftOutput>,
+    ) {
+        if self.conflicts_with_committed(snapshot.into()) {
+            return self.report_metadata_loss(out);
+        }
+
+        if let Role::Follower(following) = &mut self.role {
+            following.snapshot_being_fetched = Some(snapshot);
+        }
+        out.push(RaftOutput::Load {
+            from: leader,
+            snapshot,
+        });
+    }
+
+    /// Appends a response's records, adopts its high watermark and fetches again. Backs off if a batch is invalid.
+    fn append_fetched_records(&mut self, response: FetchResponse, out: &mut Vec<RaftOutput>) {
         if !response.records.is_empty() {
+            let is_accepted = self.accept_fetched_batches(&response.records);
+            if !is_accepted {
+                return self.back_off_fetching();
+            }
             out.push(RaftOutput::Append(response.records));
         }
+
         self.leader_high_watermark = response.high_watermark;
         self.advance_follower_high_watermark(out);
+
         self.fetch_from_leader_if_ready(out);
         self.send_voter_change(out);
     }
@@ -412,11 +504,11 @@ impl Quorum {
     /// Truncates records that the leader does not have (KIP-595). The last epoch that both logs have in common may end
     /// at a different offset in each. The logs agree up to the smaller of those offsets, where fetching continues.
     fn truncate_diverging_records(&mut self, diverging: EpochEnd, out: &mut Vec<RaftOutput>) {
-        let mine = self.log.epoch_end(diverging.epoch);
-        let end = if mine.epoch == diverging.epoch {
-            mine.end.min(diverging.end)
+        let local_end = self.log.epoch_end(diverging.epoch);
+        let end = if local_end.epoch == diverging.epoch {
+            local_end.end.min(diverging.end)
         } else {
-            mine.end
+            local_end.end
         };
         if self.truncation_loses_metadata(end) {
             return self.report_metadata_loss(out);
@@ -425,12 +517,14 @@ impl Quorum {
         if end < self.log_end() {
             self.log.truncate(end);
             self.durable_end_offset = self.durable_end_offset.min(end);
+
             self.voters.truncate(end);
             self.on_voters_changed();
-            let me = self.local_id();
-            if let Some(state) = self.voter_states.get_mut(&me) {
+            let local_id = self.local_id();
+            if let Some(state) = self.voter_states.get_mut(&local_id) {
                 state.durable_end_offset = state.durable_end_offset.min(end);
             }
+
             out.push(RaftOutput::Truncate(end));
         }
 
@@ -442,23 +536,30 @@ impl Quorum {
     fn accept_fetched_batches(&mut self, records: &[u8]) -> bool {
         let mut log = self.log.clone();
         let mut voters = self.voters.clone();
+
         for batch in Batches::new(records) {
             let Ok(batch) = batch else { return false };
             let header = &batch.header;
-            let epoch = header.leader_epoch;
-            let fits = header.base_offset == log.log_end() && header.next_offset() > log.log_end();
-            if !fits
-                || epoch < log.last_epoch_end().epoch
-                || epoch > self.state.epoch
+
+            let is_contiguous =
+                header.base_offset == log.log_end() && header.next_offset() > log.log_end();
+            let allowed_epochs = log.last_epoch_end().epoch..=self.state.epoch;
+            if !is_contiguous
+                || !allowed_epochs.contains(&header.leader_epoch)
                 || batch.verify_crc().is_err()
             {
                 return false;
             }
-            if header.is_control() && apply_voter_records(&mut voters, &batch).is_none() {
-                return false;
+
+            if header.is_control() {
+                let applied = apply_voter_records(&mut voters, &batch);
+                if applied.is_err() {
+                    return false;
+                }
             }
-            log.append(epoch, header.next_offset());
+            log.append(header.leader_epoch, header.next_offset());
         }
+
         self.log = log;
         if voters != self.voters {
             self.voters = voters;
@@ -496,9 +597,13 @@ impl Quorum {
     /// Returns whether this snapshot is still needed. The leader may have changed during the fetch.
     #[must_use]
     pub fn is_fetching_snapshot(&self, snapshot: SnapshotId) -> bool {
-        matches!(&self.role, Role::Follower(following) if following.snapshot_being_fetched == Some(snapshot))
+        let Role::Follower(following) = &self.role else {
+            return false;
+        };
+        following.snapshot_being_fetched == Some(snapshot)
     }
 
+    /// Resets the log state to an empty log that starts at the end of `snapshot`, and resumes fetching from there.
     pub(super) fn on_snapshot_loaded(
         &mut self,
         snapshot: SnapshotId,
@@ -508,51 +613,66 @@ impl Quorum {
         if !self.is_fetching_snapshot(snapshot) {
             return;
         }
-        let floor = EpochEnd::from(snapshot);
-        self.log = LogEpochs::new(floor, [], floor.end);
-        self.durable_end_offset = floor.end;
-        let is_in_log = voters.is_some();
-        let last = if is_in_log {
-            Offset(floor.end.0 - 1)
-        } else {
-            Offset::NONE
-        };
-        self.voters =
-            VoterHistory::new(last, voters.unwrap_or_else(|| self.settings.voters.clone()));
-        self.on_voters_changed();
+
+        let log_start = snapshot.end_offset;
+        self.log = LogEpochs::new(snapshot.into(), [], log_start);
+        self.durable_end_offset = log_start;
         self.snapshot = self.snapshot.max(Some(snapshot));
-        if floor.end > self.high_watermark {
-            self.high_watermark = floor.end;
-            out.push(RaftOutput::HighWatermark(floor.end));
+
+        self.voters = match voters {
+            Some(voters) => VoterHistory::new(Offset(log_start.0 - 1), voters),
+            // The snapshots of a static quorum do not store the voters.
+            None => VoterHistory::new(Offset::NONE, self.settings.voters.clone()),
+        };
+        self.on_voters_changed();
+
+        // A snapshot contains only committed records.
+        if log_start > self.high_watermark {
+            self.high_watermark = log_start;
+            out.push(RaftOutput::HighWatermark(log_start));
         }
-        self.on_snapshot_failed();
+
+        self.end_snapshot_fetch();
         self.fetch_from_leader_if_ready(out);
     }
 
     pub(super) fn on_snapshot_failed(&mut self) {
-        let later = self.now.plus(self.settings.timeouts.retry_backoff);
+        self.end_snapshot_fetch();
+        self.back_off_fetching();
+    }
+
+    fn end_snapshot_fetch(&mut self) {
         if let Role::Follower(following) = &mut self.role {
             following.snapshot_being_fetched = None;
-            following.next_fetch_at = later;
+        }
+    }
+
+    fn back_off_fetching(&mut self) {
+        if let Role::Follower(following) = &mut self.role {
+            following.next_fetch_at = self.now.plus(self.settings.timeouts.retry_backoff);
         }
     }
 }
 
-/// Applies the voter records of a control batch. Returns `None` if the batch is malformed.
-fn apply_voter_records(voters: &mut VoterHistory, batch: &BatchView<'_>) -> Option<()> {
+/// A control batch whose records cannot be decoded.
+struct MalformedBatch;
+
+/// Applies the voter records of a control batch.
+fn apply_voter_records(
+    voters: &mut VoterHistory,
+    batch: &BatchView<'_>,
+) -> Result<(), MalformedBatch> {
     let mut scratch = Vec::new();
-    for record in batch.records(&mut scratch, CONTROL_BYTES_MAX).ok()? {
-        let record = record.ok()?;
+    let records = batch
+        .records(&mut scratch, CONTROL_BYTES_MAX)
+        .map_err(|_| MalformedBatch)?;
+
+    for record in records {
+        let record = record.map_err(|_| MalformedBatch)?;
         let kind = record.key.and_then(ControlType::from_key);
         voters
             .apply_control_record(record.offset, kind, record.value.unwrap_or_default())
-            .ok()?;
+            .map_err(|_| MalformedBatch)?;
     }
-    Some(())
-}
-
-fn pause_fetching(role: &mut Role, until: MonotonicTime) {
-    if let Role::Follower(following) = role {
-        following.next_fetch_at = until;
-    }
+    Ok(())
 }
