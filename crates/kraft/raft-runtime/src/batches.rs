@@ -29,7 +29,9 @@ fn may_start_batch(record: &MetadataRecord<'_>) -> bool {
 /// Returns INVALID_REQUEST if a value does not fit its record, and POLICY_VIOLATION if the records that must stay
 /// together do not fit in a batch.
 pub(crate) fn encode_records(records: &[VersionedRecord]) -> Result<Vec<Vec<u8>>, ApiError> {
-    let (mut frames, mut total) = (Vec::with_capacity(records.len()), BATCH_OVERHEAD);
+    let mut frames = Vec::with_capacity(records.len());
+    let mut inseparable_bytes = BATCH_OVERHEAD;
+
     for (record, version) in records {
         let frame = record.encode_frame(*version).map_err(|error| {
             ApiError::new(
@@ -37,18 +39,18 @@ pub(crate) fn encode_records(records: &[VersionedRecord]) -> Result<Vec<Vec<u8>>
                 format!("the change cannot be stored in the metadata log: {error}"),
             )
         })?;
-        total += if may_start_batch(record) {
-            0
-        } else {
-            frame.len() + RECORD_OVERHEAD_BYTES
-        };
-        if frame.len() > RECORD_BYTES_MAX || total > BATCH_BYTES_MAX {
+
+        if !may_start_batch(record) {
+            inseparable_bytes += frame.len() + RECORD_OVERHEAD_BYTES;
+        }
+        if frame.len() > RECORD_BYTES_MAX || inseparable_bytes > BATCH_BYTES_MAX {
             let reason = format!(
                 "the change is too large for the metadata log (at most {RECORD_BYTES_MAX} bytes per record and \
                  {BATCH_BYTES_MAX} per request); split it into smaller requests"
             );
             return Err(ApiError::new(ErrorCode::PolicyViolation, reason));
         }
+
         frames.push(frame);
     }
     Ok(frames)
@@ -60,27 +62,35 @@ fn batch_lengths(
     frames: &[Vec<u8>],
     records_max: usize,
 ) -> Vec<usize> {
-    let (mut lengths, mut first) = (Vec::new(), 0);
-    let (mut length, mut bytes) = (0, BATCH_OVERHEAD);
-    for inseparable in records.chunk_by(|_, (next, _)| !may_start_batch(next)) {
-        let encoded = &frames[first..first + inseparable.len()];
-        let added_bytes: usize = encoded
+    let mut lengths = Vec::new();
+    let mut batch_records = 0;
+    let mut batch_bytes = BATCH_OVERHEAD;
+    let mut remaining_frames = frames;
+
+    // A group is a run of records that must stay in one batch.
+    for group in records.chunk_by(|_, (next, _)| !may_start_batch(next)) {
+        let (group_frames, later_frames) = remaining_frames.split_at(group.len());
+        remaining_frames = later_frames;
+        let group_bytes: usize = group_frames
             .iter()
             .map(|frame| frame.len() + RECORD_OVERHEAD_BYTES)
             .sum();
-        if length > 0
-            && (length + encoded.len() > records_max || bytes + added_bytes > BATCH_BYTES_MAX)
-        {
-            lengths.push(length);
-            (length, bytes) = (0, BATCH_OVERHEAD);
+
+        let fits = batch_records + group.len() <= records_max
+            && batch_bytes + group_bytes <= BATCH_BYTES_MAX;
+        if !fits && batch_records > 0 {
+            lengths.push(batch_records);
+            batch_records = 0;
+            batch_bytes = BATCH_OVERHEAD;
         }
-        (first, length, bytes) = (
-            first + encoded.len(),
-            length + encoded.len(),
-            bytes + added_bytes,
-        );
+
+        batch_records += group.len();
+        batch_bytes += group_bytes;
     }
-    lengths.extend((length > 0).then_some(length));
+
+    if batch_records > 0 {
+        lengths.push(batch_records);
+    }
     lengths
 }
 
@@ -94,17 +104,17 @@ impl LockedQuorumState {
 
     /// Applies the next batch of the partition sweep, and adds it to the records that are about to be appended.
     fn add_sweep_batch(&mut self, records: &mut Vec<VersionedRecord>, frames: &mut Vec<Vec<u8>>) {
-        let changes = self
-            .controller
-            .continue_sweep(self.quorum.log_end().plus(records.len() as i64));
-        frames.extend(
-            encode_records(&changes)
-                .expect("a change of a leader or an ISR should encode in its version"),
-        );
-        changes
-            .iter()
-            .for_each(|(record, _)| self.controller.apply(record));
+        let first_offset = self.quorum.log_end().plus(records.len() as i64);
+        let changes = self.controller.continue_sweep(first_offset);
+        let change_frames = encode_records(&changes)
+            .expect("a change of a leader or an ISR should encode in its version");
+
+        for (record, _) in &changes {
+            self.controller.apply(record);
+        }
+
         records.extend(changes);
+        frames.extend(change_frames);
     }
 }
 
@@ -120,9 +130,10 @@ impl MetadataQuorum {
         mut records: Vec<VersionedRecord>,
         mut frames: Vec<Vec<u8>>,
     ) {
-        records
-            .iter()
-            .for_each(|(record, _)| inner.controller.apply(record));
+        for (record, _) in &records {
+            inner.controller.apply(record);
+        }
+
         if inner.is_sweep_due() {
             inner.add_sweep_batch(&mut records, &mut frames);
         }
@@ -132,12 +143,15 @@ impl MetadataQuorum {
     /// Appends all that remains of the partition sweep, without waiting for commits in between.
     pub(crate) fn finish_sweep(&self, inner: &mut LockedQuorumState) {
         while inner.quorum.is_leader() && inner.controller.is_sweep_due(0) {
-            let (mut records, mut frames) = (Vec::new(), Vec::new());
+            let mut records = Vec::new();
+            let mut frames = Vec::new();
             inner.add_sweep_batch(&mut records, &mut frames);
             self.append_applied(inner, records, &frames);
         }
     }
 
+    /// Passes records that the controller has already applied to the Raft state machine, and queues them until they are
+    /// committed. `frames` holds their encoded form.
     fn append_applied(
         &self,
         inner: &mut LockedQuorumState,
@@ -147,11 +161,11 @@ impl MetadataQuorum {
         if records.is_empty() {
             return;
         }
-        let (now, epoch, first) = (
-            self.deps.clock.wall_time(),
-            inner.quorum.epoch(),
-            inner.quorum.log_end(),
-        );
+
+        let now = self.deps.clock.wall_time();
+        let epoch = inner.quorum.epoch();
+        let first_offset = inner.quorum.log_end();
+
         // Apache Kafka would not complete a failover of which only the first batch was committed.
         let records_max = if inner.controller.may_have_kafka_controller() {
             usize::MAX
@@ -164,7 +178,8 @@ impl MetadataQuorum {
             frames = rest;
         }
         inner.has_unsynced_records = true;
-        for ((record, _), offset) in records.into_iter().zip(first.0..) {
+
+        for ((record, _), offset) in records.into_iter().zip(first_offset.0..) {
             let provenance = MetadataProvenance {
                 offset: Offset(offset),
                 epoch,

@@ -13,16 +13,12 @@ use types::Timestamp;
 /// Returns the record that sets a feature's initial level.
 #[must_use]
 pub fn feature_level(name: &str, feature_level: i16) -> VersionedRecord {
-    let name = name.to_owned().into();
-    (
-        FeatureLevelRecord {
-            name,
-            feature_level,
-            ..FeatureLevelRecord::default()
-        }
-        .into(),
-        0,
-    )
+    let record = FeatureLevelRecord {
+        name: name.to_owned().into(),
+        feature_level,
+        ..FeatureLevelRecord::default()
+    };
+    (record.into(), 0)
 }
 
 /// Returns the records that set the initial feature levels of a new cluster whose `metadata.version` is `release`.
@@ -51,12 +47,17 @@ pub fn write_bootstrap(
         .map_err(DiskError::context("create", &dir))?;
     disk.sync_dir(log_dir)
         .map_err(DiskError::context("sync", log_dir))?;
+
     let path = dir.join(SnapshotId::BOOTSTRAP.file_name());
     let mut writer = SnapshotWriter::new(SnapshotId::BOOTSTRAP, now, now, voters);
     for (record, version) in records {
-        let frame = record.encode_frame(*version).map_err(std::io::Error::other);
-        writer.append(&frame.map_err(DiskError::context("write", &path))?);
+        let frame = record
+            .encode_frame(*version)
+            .map_err(std::io::Error::other)
+            .map_err(DiskError::context("write", &path))?;
+        writer.append(&frame);
     }
+
     disk.replace_atomically(&path, &writer.finish())
         .map_err(DiskError::context("write", &path))
 }

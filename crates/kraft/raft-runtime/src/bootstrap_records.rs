@@ -33,12 +33,13 @@ fn decode_snapshot_records(
     path: &Path,
     reader: &SnapshotReader,
 ) -> Result<Vec<VersionedRecord>, LogError> {
-    let decode = |frame: &Vec<u8>| {
+    let mut records = Vec::with_capacity(reader.frames.len());
+    for frame in &reader.frames {
         let (record, version) = MetadataRecord::decode_frame(frame)
             .map_err(|error| LogError::malformed(path, error))?;
-        Ok((record.into_owned(), version))
-    };
-    reader.frames.iter().map(decode).collect()
+        records.push((record.into_owned(), version));
+    }
+    Ok(records)
 }
 
 /// Reads the bootstrap records. Since Kafka 4.4 they are in a snapshot in the metadata directory (KIP-1170); earlier
@@ -48,18 +49,24 @@ pub(crate) fn read_bootstrap_records(
     root: &Path,
     dir: &Path,
 ) -> Result<BootstrapMetadata, LogError> {
-    let mut found = BootstrapMetadata::default();
-    for path in [
+    let paths = [
         dir.join(SnapshotId::BOOTSTRAP.file_name()),
         root.join("bootstrap.checkpoint"),
-    ] {
-        if let Some(reader) = read_snapshot(disk, &path)? {
-            found.voters = found.voters.or(reader.voters.clone());
-            let records = decode_snapshot_records(&path, &reader)?;
-            if !records.is_empty() {
-                found.records = records;
-            }
+    ];
+
+    let mut bootstrap = BootstrapMetadata::default();
+    for path in paths {
+        let Some(reader) = read_snapshot(disk, &path)? else {
+            continue;
+        };
+
+        let records = decode_snapshot_records(&path, &reader)?;
+        if !records.is_empty() {
+            bootstrap.records = records;
+        }
+        if bootstrap.voters.is_none() {
+            bootstrap.voters = reader.voters;
         }
     }
-    Ok(found)
+    Ok(bootstrap)
 }

@@ -26,6 +26,7 @@ impl LoadedMetadata {
         if !self.quorum.has_voter(node, self.nodes.directory_id) {
             return Ok(());
         }
+
         Err(format!(
             "node {node} is a voter according to its metadata log, but process.roles lacks `controller`: start it as \
              a controller again, run `thalweg cluster remove-controller {node}`, then change its roles"
@@ -36,40 +37,59 @@ impl LoadedMetadata {
     /// Fails if the voters newly added to `controller.quorum.voters` form a majority on their own. The new voters could
     /// elect a leader with an empty log, and this node would then lose its metadata or continue as a separate cluster.
     fn check_new_voters(&self, config: &NodeConfig) -> Result<(), ConfigError> {
-        let is_static = self.quorum.voter_history().latest().kraft_version == 0;
-        // A dynamic quorum does not take its voters from `controller.quorum.voters`, so that config may still list
-        // controllers that have been removed.
-        let is_known = |node: NodeId| match is_static {
-            true => self.last_static_voters.contains(&node),
-            false => {
-                node == self.node || !self.quorum.is_sole_voter() || self.has_registration_of(node)
-            }
-        };
-        let named = config.quorum_voters.iter().map(|voter| voter.node_id);
-        let new: Vec<i32> = named.filter(|node| !is_known(NodeId(*node))).collect();
-        if !is_known(self.node) || 2 * new.len() <= config.quorum_voters.len() {
+        if !self.is_known_voter(self.node) {
             return Ok(());
         }
-        let remedy = match is_static {
-            true => "remove the added voters and upgrade to a dynamic quorum",
-            false => "replace controller.quorum.voters with controller.quorum.bootstrap.servers",
+
+        let configured = config.quorum_voters.iter().map(|voter| voter.node_id);
+        let new_voters: Vec<i32> = configured
+            .filter(|node| !self.is_known_voter(NodeId(*node)))
+            .collect();
+        let is_majority = 2 * new_voters.len() > config.quorum_voters.len();
+        if !is_majority {
+            return Ok(());
+        }
+
+        let remedy = if self.is_static_quorum() {
+            "remove the added voters and upgrade to a dynamic quorum"
+        } else {
+            "replace controller.quorum.voters with controller.quorum.bootstrap.servers"
         };
         Err(format!(
-            "controller.quorum.voters adds {new:?}; these new voters form a majority and could elect a leader that \
-             lacks this node's metadata: {remedy}. Then add one voter at a time with `thalweg cluster add-controller`"
+            "controller.quorum.voters adds {new_voters:?}; these new voters form a majority and could elect a leader \
+             that lacks this node's metadata: {remedy}. Then add one voter at a time with `thalweg cluster \
+             add-controller`"
         )
-        .into())
+.into())
+    }
+
+    fn is_static_quorum(&self) -> bool {
+        self.quorum.voter_history().latest().kraft_version == 0
+    }
+
+    /// Returns whether `node` is an entry of `controller.quorum.voters` that must not count as newly added.
+    fn is_known_voter(&self, node: NodeId) -> bool {
+        if self.is_static_quorum() {
+            return self.last_static_voters.contains(&node);
+        }
+
+        // A dynamic quorum does not take its voters from `controller.quorum.voters`, so that config may still list
+        // controllers that have been removed.
+        node == self.node || !self.quorum.is_sole_voter() || self.has_registration_of(node)
     }
 
     fn has_registration_of(&self, node: NodeId) -> bool {
-        let is_registration = |record: &MetadataRecord<'_>| match record {
-            MetadataRecord::RegisterController(one) => one.controller_id == node.0,
-            _ => false,
-        };
-        self.image.controller(node).is_some()
-            || self
-                .uncommitted_records
-                .iter()
-                .any(|(_, record)| is_registration(record))
+        if self.image.controller(node).is_some() {
+            return true;
+        }
+
+        self.uncommitted_records
+            .iter()
+            .any(|(_, record)| match record {
+                MetadataRecord::RegisterController(registration) => {
+                    registration.controller_id == node.0
+                }
+                _ => false,
+            })
     }
 }

@@ -114,10 +114,17 @@ impl ControllerClient {
     pub fn new_attempt(&self, broker_epoch: BrokerEpoch) -> Option<RequestAttempt> {
         let status = self.quorum.status.load();
         let is_only_controller = status.leader == self.quorum.node && status.voters.len() == 1;
-        (broker_epoch.0 >= 0 && !is_only_controller).then(|| {
-            let sequence = self.next_request.fetch_add(1, Ordering::Relaxed);
-            RequestAttempt::first(broker_epoch, sequence, status.high_watermark)
-        })
+        let is_registered = broker_epoch.0 >= 0;
+        if !is_registered || is_only_controller {
+            return None;
+        }
+
+        let sequence = self.next_request.fetch_add(1, Ordering::Relaxed);
+        Some(RequestAttempt::first(
+            broker_epoch,
+            sequence,
+            status.high_watermark,
+        ))
     }
 
     /// Sends a request to the active controller, local or remote, and returns the response once it is committed. If the
@@ -136,10 +143,11 @@ impl ControllerClient {
         R: ControllerRequest + Encode,
     {
         if self.is_local() {
-            let (reply, decided) = self.submit_local(version, request).await?;
-            self.wait_for_commit(decided).await?;
-            return Ok(reply);
+            let (response, pending) = self.submit_local(version, request).await?;
+            self.wait_for_commit(pending).await?;
+            return Ok(response);
         }
+
         self.send(&self.connections.internal, version, request, timeout)
             .await
     }
@@ -155,15 +163,10 @@ impl ControllerClient {
         timeout: Duration,
     ) -> Result<BrokerHeartbeatResponse, ApiError> {
         if !self.is_local() {
-            return self
-                .send(
-                    &self.connections.heartbeat_transport,
-                    version,
-                    request,
-                    timeout,
-                )
-                .await;
+            let transport = &self.connections.heartbeat_transport;
+            return self.send(transport, version, request, timeout).await;
         }
+
         match self.receive_heartbeat(request) {
             Some(response) => Ok(response),
             None => self.send_request(version, request, timeout).await,
@@ -180,15 +183,18 @@ impl ControllerClient {
     ) {
         let outbound = PeerRequest::new(request, version, timeout)
             .expect("a heartbeat should encode in its version");
+
         let status = self.quorum.status.load();
-        let others = status
-            .voters
-            .iter()
-            .filter(|voter| voter.node != self.quorum.node);
-        for address in others.filter_map(|voter| voter.address.as_ref()) {
-            self.connections
-                .heartbeat_transport
-                .send(address, outbound.clone(), Box::new(|_| {}));
+        for voter in &status.voters {
+            if voter.node != self.quorum.node
+                && let Some(address) = &voter.address
+            {
+                self.connections.heartbeat_transport.send(
+                    address,
+                    outbound.clone(),
+                    Box::new(|_| {}),
+                );
+            }
         }
     }
 
@@ -202,14 +208,21 @@ impl ControllerClient {
         request: &BrokerHeartbeatRequest,
     ) -> Option<BrokerHeartbeatResponse> {
         let image = self.quorum.publisher.latest_brokers();
-        image
-            .broker(NodeId(request.broker_id))
-            .filter(|broker| broker.epoch().0 == request.broker_epoch)?;
-        let response =
-            controller::no_op_heartbeat_response(&image, request).filter(|_| self.is_local());
+        let broker = image.broker(NodeId(request.broker_id))?;
+        if broker.epoch().0 != request.broker_epoch {
+            return None;
+        }
+
+        let response = if self.is_local() {
+            controller::no_op_heartbeat_response(&image, request)
+        } else {
+            None
+        };
+
         // Record the heartbeat's arrival now, unless the local controller can handle the request right away. In that
         // case the controller renews the session itself.
-        if response.is_some() || !self.is_local() || self.quorum.is_lock_held() {
+        let is_submitted_now = response.is_none() && self.is_local() && !self.quorum.is_lock_held();
+        if !is_submitted_now {
             self.quorum
                 .sessions
                 .record_heartbeat(self.clock.monotonic(), request);
@@ -272,15 +285,13 @@ impl ControllerClient {
     /// Returns the ID and address of the remote active controller.
     fn remote_controller(&self) -> Result<(NodeId, PeerAddress), ApiError> {
         let status = self.quorum.status();
-        status
-            .leader_address
-            .map(|address| (status.leader, address))
-            .ok_or_else(|| {
-                ApiError::new(
-                    ErrorCode::NotController,
-                    "there is no active controller: a majority of the voters is unreachable",
-                )
-            })
+        let Some(address) = status.leader_address else {
+            return Err(ApiError::new(
+                ErrorCode::NotController,
+                "there is no active controller: a majority of the voters is unreachable",
+            ));
+        };
+        Ok((status.leader, address))
     }
 
     /// Submits a request of the given `version` to the local controller. The response must not be sent until
@@ -299,18 +310,20 @@ impl ControllerClient {
         loop {
             let submitted = {
                 let inner = self.quorum.lock_active_controller().await?;
+                let accept_all = |_: &_, _: &mut _, _: &_| Ok(());
                 self.submit_part(
                     inner,
                     INTERNAL_CALLER,
                     version,
                     request,
                     earlier,
-                    |_, _, _| Ok(()),
+                    accept_all,
                 )?
             };
             if submitted.progress.is_complete {
                 return Ok((submitted.progress.response, submitted.pending));
             }
+
             earlier = Some(submitted);
             tokio::task::yield_now().await;
         }
@@ -334,61 +347,89 @@ impl ControllerClient {
         R: ControllerRequest,
         R::Response<'static>: Encode,
     {
-        let mut earlier: Option<SubmittedParts<R::Response<'static>>> = None;
+        let mut earlier = None;
         loop {
             let submitted = {
                 let inner = self.quorum.lock_active_controller().await?;
-                let repeated = match by.attempt.filter(|_| earlier.is_none()) {
-                    Some(attempt) => inner.executed_requests.find_response::<R>(
-                        attempt,
-                        version,
-                        &inner.pending,
-                    )?,
-                    None => None,
-                };
-                if let Some(response) = repeated {
-                    let ((), commit_position) = self
-                        .quorum
-                        .submit(inner, |_, _| Ok(ControllerResult::response_only(())))?;
-                    return Ok((
-                        response,
-                        PendingResponse {
-                            commit_position,
-                            records: 0,
-                        },
-                    ));
-                }
-                let has_earlier_records = earlier
-                    .as_ref()
-                    .is_some_and(|earlier| earlier.pending.records > 0);
-                self.submit_part(
-                    inner,
-                    by,
-                    version,
-                    request,
-                    earlier,
-                    |image, records, progress| {
-                        inspect(image, records)?;
-
-                        let is_executed =
-                            progress.is_complete && (has_earlier_records || !records.is_empty());
-                        if let Some(attempt) = by.attempt.filter(|_| is_executed) {
-                            records.push(attempt.executed_record(
-                                R::KEY,
-                                version,
-                                &progress.response,
-                            ));
-                        }
-                        Ok(())
-                    },
-                )?
+                self.submit_client_part(inner, by, version, request, earlier, &mut inspect)?
             };
             if submitted.progress.is_complete {
                 return Ok((submitted.progress.response, submitted.pending));
             }
+
             earlier = Some(submitted);
             tokio::task::yield_now().await;
         }
+    }
+
+    /// Submits the next part of a client's request, unless an earlier attempt has executed the request.
+    fn submit_client_part<R>(
+        &self,
+        inner: StateGuard<'_, LockedQuorumState>,
+        by: RequestCaller<'_>,
+        version: i16,
+        request: &R,
+        earlier: Option<SubmittedParts<R::Response<'static>>>,
+        inspect: impl FnOnce(&MetadataImage, &[VersionedRecord]) -> Result<(), ApiError>,
+    ) -> Result<SubmittedParts<R::Response<'static>>, ApiError>
+    where
+        R: ControllerRequest,
+        R::Response<'static>: Encode,
+    {
+        let is_first_part = earlier.is_none();
+        if is_first_part && let Some(attempt) = by.attempt {
+            let executed = &inner.executed_requests;
+            if let Some(response) = executed.find_response::<R>(attempt, version, &inner.pending)? {
+                return self.repeat_response(inner, response);
+            }
+        }
+
+        let has_earlier_records = earlier
+            .as_ref()
+            .is_some_and(|earlier| earlier.pending.records > 0);
+        self.submit_part(
+            inner,
+            by,
+            version,
+            request,
+            earlier,
+            |image, records, progress| {
+                inspect(image, records)?;
+
+                // The last part of a request that changed anything marks the request as executed, for later attempts.
+                let has_changes = has_earlier_records || !records.is_empty();
+                if progress.is_complete
+                    && has_changes
+                    && let Some(attempt) = by.attempt
+                {
+                    records.push(attempt.executed_record(R::KEY, version, &progress.response));
+                }
+                Ok(())
+            },
+        )
+    }
+
+    /// Completes a request with an earlier attempt's response. That attempt's records may still be uncommitted, so the
+    /// response waits for the current log end offset.
+    fn repeat_response<T>(
+        &self,
+        inner: StateGuard<'_, LockedQuorumState>,
+        response: T,
+    ) -> Result<SubmittedParts<T>, ApiError> {
+        let ((), commit_position) = self
+            .quorum
+            .submit(inner, |_, _| Ok(ControllerResult::response_only(())))?;
+
+        Ok(SubmittedParts {
+            progress: ResponseProgress {
+                response,
+                is_complete: true,
+            },
+            pending: PendingResponse {
+                commit_position,
+                records: 0,
+            },
+        })
     }
 
     /// Submits the next part of a request. `before_append` may add records, or reject them all.
@@ -405,35 +446,37 @@ impl ControllerClient {
             &ResponseProgress<R::Response<'static>>,
         ) -> Result<(), ApiError>,
     ) -> Result<SubmittedParts<R::Response<'static>>, ApiError> {
-        let (partial, pending) = earlier
-            .map(|earlier| (earlier.progress.response, earlier.pending))
-            .unzip();
-        // The records of the earlier parts may have been truncated.
-        if pending.is_some_and(|pending| pending.commit_position.epoch != inner.quorum.epoch()) {
-            return Err(ApiError::new(
-                ErrorCode::NotController,
-                "the active controller changed during the request",
-            ));
+        let mut partial_response = None;
+        let mut record_count = 0;
+        if let Some(earlier) = earlier {
+            // The records of the earlier parts may have been truncated.
+            if earlier.pending.commit_position.epoch != inner.quorum.epoch() {
+                return Err(ApiError::new(
+                    ErrorCode::NotController,
+                    "the active controller changed during the request",
+                ));
+            }
+            partial_response = Some(earlier.progress.response);
+            record_count = earlier.pending.records;
         }
-        let mut records = pending.map_or(0, |pending| pending.records);
+
         let (progress, commit_position) = self.quorum.submit(inner, |controller, log_end| {
             let mut decision =
-                self.handle_request(controller, log_end, version, by, request, partial)?;
+                self.handle_request(controller, log_end, version, by, request, partial_response)?;
+            record_count += decision.records.len();
+
+            let image = controller.image();
             self.dir_assigner
-                .assign_log_dirs(controller.image(), &mut decision.records);
-            records += decision.records.len();
-            before_append(
-                controller.image(),
-                &mut decision.records,
-                &decision.response,
-            )?;
+                .assign_log_dirs(image, &mut decision.records);
+            before_append(image, &mut decision.records, &decision.response)?;
             Ok(decision)
         })?;
+
         Ok(SubmittedParts {
             progress,
             pending: PendingResponse {
                 commit_position,
-                records,
+                records: record_count,
             },
         })
     }
@@ -465,19 +508,21 @@ impl ControllerClient {
     ) -> Result<R::Response<'static>, ApiError> {
         let mut partial = None;
         loop {
-            let progress = self.quorum.run_controller_operation(
-                &mut self.quorum.inner.lock(),
-                |controller, log_end| {
-                    self.handle_request(
-                        controller,
-                        log_end,
-                        version,
-                        INTERNAL_CALLER,
-                        request,
-                        partial,
-                    )
-                },
-            )?;
+            let mut inner = self.quorum.inner.lock();
+            let progress =
+                self.quorum
+                    .run_controller_operation(&mut inner, |controller, log_end| {
+                        self.handle_request(
+                            controller,
+                            log_end,
+                            version,
+                            INTERNAL_CALLER,
+                            request,
+                            partial,
+                        )
+                    })?;
+            drop(inner);
+
             if progress.is_complete {
                 return Ok(progress.response);
             }
@@ -485,6 +530,7 @@ impl ControllerClient {
         }
     }
 
+    /// Lets the controller handle the next part of a request. `partial` is the response to the earlier parts.
     fn handle_request<R: ControllerRequest>(
         &self,
         controller: &mut controller::Controller,
@@ -494,26 +540,26 @@ impl ControllerClient {
         request: &R,
         partial: Option<R::Response<'static>>,
     ) -> Result<ControllerResult<ResponseProgress<R::Response<'static>>>, ApiError> {
-        let kraft_version = self.quorum.kraft_version();
-        let ctx = ControllerRequestContext {
+        let context = ControllerRequestContext {
             version,
             now: self.clock.monotonic(),
             wall_time: self.clock.wall_time(),
             log_end,
-            kraft_version,
+            kraft_version: self.quorum.kraft_version(),
             principal: by.principal,
             host: by.host,
             charge_quota: by.charge_quota,
         };
-        request.handle(controller, &ctx, partial)
+
+        request.handle(controller, &context, partial)
     }
 
     /// Waits until the request's records are committed and published.
     ///
     /// # Errors
     /// Returns an error if the metadata log fails first or another controller takes over.
-    pub async fn wait_for_commit(&self, decided: PendingResponse) -> Result<(), ApiError> {
-        self.quorum.wait_for_commit(decided.commit_position).await
+    pub async fn wait_for_commit(&self, pending: PendingResponse) -> Result<(), ApiError> {
+        self.quorum.wait_for_commit(pending.commit_position).await
     }
 }
 

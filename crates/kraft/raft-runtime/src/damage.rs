@@ -38,9 +38,12 @@ impl LogDamage {
     }
 
     pub(crate) fn on_replaced_by(&self, snapshot: SnapshotId) {
-        self.offset
-            .lock()
-            .take_if(|offset| *offset < snapshot.end_offset);
+        let mut damaged_offset = self.offset.lock();
+        if let Some(offset) = *damaged_offset
+            && offset < snapshot.end_offset
+        {
+            *damaged_offset = None;
+        }
     }
 }
 
@@ -87,11 +90,11 @@ impl MetadataQuorum {
 
     /// Verifies the newest snapshot if a replica has requested one. A replica cannot report that it is corrupt.
     pub(crate) fn verify_served_snapshot(&self, operations: &OperationTracker) {
-        if !self
+        let is_check_due = self
             .damage
             .is_snapshot_check_due
-            .swap(false, Ordering::Relaxed)
-        {
+            .swap(false, Ordering::Relaxed);
+        if !is_check_due {
             return;
         }
         let Some(newest) = operations.track(|| self.inner.lock().quorum.newest_snapshot()) else {
@@ -132,12 +135,12 @@ impl MetadataQuorum {
     }
 
     fn report_damage(&self, offset: Offset, reason: &str) {
-        let mut known = self.damage.offset.lock();
-        if Some(offset) > *known {
-            *known = Some(offset);
+        let mut damaged_offset = self.damage.offset.lock();
+        if Some(offset) > *damaged_offset {
+            *damaged_offset = Some(offset);
             tracing::error!(dir = %self.dir.display(), %offset, reason, "the metadata log is damaged; replacing the damaged part with a snapshot");
         }
-        drop(known);
+        drop(damaged_offset);
 
         self.request_resignation();
     }

@@ -11,7 +11,7 @@ use crate::local_state::{QUORUM_STATE_FILE, mark_caught_up};
 use crate::publisher::CommittedEntries;
 use crate::recovery::recoveries_before;
 use crate::snapshot_file::{LoadedSnapshot, PartialSnapshotFile, SnapshotLoader};
-use crate::wire;
+use crate::wire::{self, DecodedResponse, LeaderAddress, ResponseKind};
 use log_dirs::DiskWriter;
 use metadata::{MetadataImage, MetadataProvenance};
 use network::{PeerAddress, PeerError, ProgressCallback};
@@ -20,13 +20,14 @@ use partition_log::checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE;
 use partition_log::{DiskError, LogError};
 use protocol::metadata_record::MetadataRecord;
 use raft::{
-    EpochEnd, QuorumStateVersion, RaftInput, RaftOutput, Request, RequestId, Response, SnapshotId,
+    ElectionState, EpochEnd, QuorumStateVersion, RaftInput, RaftOutput, Request, RequestId,
+    Response, SnapshotId,
 };
-use record::Batches;
+use record::{BatchView, Batches};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use telemetry::{HardLimit, Metrics};
-use types::{AwaitedOffset, LeaderEpoch, MonotonicTime, NodeId, Offset, TopicPartition};
+use types::{AwaitedOffset, MonotonicTime, NodeId, Offset, TopicPartition};
 
 /// Maximum number of queued events. Further events are dropped, and their senders retry.
 const MAX_QUEUED_EVENTS: usize = 10_000;
@@ -45,6 +46,19 @@ pub(crate) type ResponseCallback = Box<dyn FnOnce(Response, Option<SharedRecords
 pub(crate) struct SnapshotDownload {
     file: PartialSnapshotFile,
     loader: SnapshotLoader,
+}
+
+impl SnapshotDownload {
+    /// Returns whether `chunk` of `snapshot` starts where this download ends.
+    fn is_continued_by(&self, snapshot: SnapshotId, chunk: &wire::SnapshotChunk) -> bool {
+        self.file.id() == snapshot && self.file.written_bytes() == chunk.position as u64
+    }
+}
+
+/// The batches that were last read from the log for a fetch response.
+struct LastRead {
+    start_offset: Offset,
+    records: SharedRecords,
 }
 
 /// An event for the quorum thread.
@@ -102,10 +116,15 @@ impl EventQueue {
             state.events.push_back(event);
         }
         drop(state);
+
         self.metrics
             .limits
             .record(HardLimit::QuorumEvents, u64::from(is_full));
         self.wakeup.notify_one();
+    }
+
+    pub(crate) fn push_input(&self, input: RaftInput) {
+        self.push(QuorumEvent::Input(input));
     }
 
     fn take_all(&self) -> VecDeque<QuorumEvent> {
@@ -124,19 +143,23 @@ impl MetadataQuorum {
     /// Runs the quorum thread's loop until [`MetadataQuorum::stop_event_loop`] is called.
     pub fn run_event_loop(&self) {
         loop {
-            let next = self.process_events();
+            let next_deadline = self.process_events();
+
             let mut state = self.event_queue.state.lock();
             if state.is_closing {
                 return;
             }
-            if !std::mem::take(&mut state.has_deferred_writes) && state.events.is_empty() {
-                match next {
-                    Some(next) => {
-                        let left = next.since(self.deps.clock.monotonic());
-                        let _timed_out = self.event_queue.wakeup.wait_for(&mut state, left);
-                    }
-                    None => self.event_queue.wakeup.wait(&mut state),
+            let has_deferred_writes = std::mem::take(&mut state.has_deferred_writes);
+            if has_deferred_writes || !state.events.is_empty() {
+                continue;
+            }
+
+            match next_deadline {
+                Some(deadline) => {
+                    let timeout = deadline.since(self.deps.clock.monotonic());
+                    let _timed_out = self.event_queue.wakeup.wait_for(&mut state, timeout);
                 }
+                None => self.event_queue.wakeup.wait(&mut state),
             }
         }
     }
@@ -153,6 +176,7 @@ impl MetadataQuorum {
             drop(self.event_queue.take_all());
             return None;
         }
+
         self.try_process_events().unwrap_or_else(|error| {
             tracing::error!(%error, "the metadata log failed");
             self.mark_failed(&error);
@@ -161,34 +185,38 @@ impl MetadataQuorum {
     }
 
     fn try_process_events(&self) -> Result<Option<MonotonicTime>, DiskError> {
-        let handle_all = || {
-            self.event_queue
-                .take_all()
-                .into_iter()
-                .try_for_each(|event| self.handle_event(event))
-        };
-        let has_expired = |inner: &LockedQuorumState| {
-            inner
-                .quorum
-                .next_deadline()
-                .is_some_and(|at| at <= self.deps.clock.monotonic())
-        };
-        handle_all()?;
+        self.handle_queued_events()?;
+
         let mut inner = self.inner.lock();
-        if has_expired(&inner) {
+        if self.is_raft_timer_expired(&inner) {
             // The message that restarts the timer may have arrived while this thread was busy or waited for the lock.
             drop(inner);
-            handle_all()?;
+            self.handle_queued_events()?;
             inner = self.inner.lock();
         }
-        if has_expired(&inner) {
+        if self.is_raft_timer_expired(&inner) {
             self.step_raft(&mut inner, RaftInput::Tick)?;
         }
+
+        // Appending no records continues a partition sweep, if one is due.
         self.append(&mut inner, Vec::new(), Vec::new());
         self.execute_deferred_outputs(&mut inner)?;
-        let next = inner.quorum.next_deadline();
+
+        let next_deadline = inner.quorum.next_deadline();
         self.request_commit(inner);
-        Ok(next)
+        Ok(next_deadline)
+    }
+
+    fn handle_queued_events(&self) -> Result<(), DiskError> {
+        for event in self.event_queue.take_all() {
+            self.handle_event(event)?;
+        }
+        Ok(())
+    }
+
+    fn is_raft_timer_expired(&self, inner: &LockedQuorumState) -> bool {
+        let next_deadline = inner.quorum.next_deadline();
+        next_deadline.is_some_and(|deadline| deadline <= self.deps.clock.monotonic())
     }
 
     /// Resigns leadership if this node is the leader. This is the first step of shutdown.
@@ -202,21 +230,21 @@ impl MetadataQuorum {
     /// Makes the quorum thread resign leadership, without blocking. Returns false, and does nothing, if this node is
     /// not the leader or there is no other voter.
     pub fn request_resignation(&self) -> bool {
-        let can_resign = self.is_active()
-            && self
-                .status
-                .load()
-                .voters
-                .iter()
-                .any(|voter| voter.node != self.node);
+        let can_resign = self.is_active() && self.has_other_voters();
         if can_resign {
             self.event_queue.push(QuorumEvent::Resign);
         }
         can_resign
     }
 
+    fn has_other_voters(&self) -> bool {
+        let status = self.status.load();
+        status.voters.iter().any(|voter| voter.node != self.node)
+    }
+
     fn resign_locked(&self, inner: &mut LockedQuorumState) -> Result<(), DiskError> {
         self.execute_deferred_outputs(inner)?;
+
         let mut out = Vec::new();
         inner.quorum.resign(&mut out);
         self.execute_outputs(inner, out)
@@ -233,13 +261,7 @@ impl MetadataQuorum {
                 from,
                 request,
                 respond,
-            } => {
-                let mut inner = self.inner.lock();
-                inner.next_request += 1;
-                let id = RequestId(inner.next_request);
-                inner.pending_responses.insert(id, respond);
-                self.step_raft(&mut inner, RaftInput::Request { from, id, request })
-            }
+            } => self.handle_peer_request(from, request, respond),
             QuorumEvent::SnapshotChunk {
                 from,
                 snapshot,
@@ -253,6 +275,21 @@ impl MetadataQuorum {
         }
     }
 
+    /// Passes a request to the Raft state machine, and keeps `respond` until the state machine has a response.
+    fn handle_peer_request(
+        &self,
+        from: NodeId,
+        request: Request,
+        respond: ResponseCallback,
+    ) -> Result<(), DiskError> {
+        let mut inner = self.inner.lock();
+        inner.next_request += 1;
+        let id = RequestId(inner.next_request);
+        inner.pending_responses.insert(id, respond);
+
+        self.step_raft(&mut inner, RaftInput::Request { from, id, request })
+    }
+
     /// Passes `input` to the Raft state machine and executes the resulting actions. Activates the controller if this
     /// node has won an election.
     pub(crate) fn step_raft(
@@ -261,22 +298,30 @@ impl MetadataQuorum {
         input: RaftInput,
     ) -> Result<(), DiskError> {
         self.execute_deferred_outputs(inner)?;
-        let (now, wall) = (self.deps.clock.monotonic(), self.deps.clock.wall_time());
-        let (led, epoch) = (inner.quorum.is_leader(), inner.quorum.epoch());
+
+        let was_leader = inner.quorum.is_leader();
+        let previous_epoch = inner.quorum.epoch();
+
+        let now = self.deps.clock.monotonic();
+        let wall_time = self.deps.clock.wall_time();
         let mut out = Vec::new();
-        inner.quorum.step(now, wall, input, &mut out);
+        inner.quorum.step(now, wall_time, input, &mut out);
         self.execute_outputs(inner, out)?;
-        let leads = inner.quorum.is_leader();
-        if led && !leads {
-            tracing::info!(epoch = %inner.quorum.epoch(), "this node is no longer the active controller");
+
+        let is_leader = inner.quorum.is_leader();
+        let epoch = inner.quorum.epoch();
+        if was_leader && !is_leader {
+            tracing::info!(%epoch, "this node is no longer the active controller");
         }
-        if inner.quorum.epoch() > epoch {
-            self.publisher
-                .fail_waiters_before_epoch(inner.quorum.epoch());
+        if epoch > previous_epoch {
+            self.publisher.fail_waiters_before_epoch(epoch);
         }
-        if leads && !(led && inner.quorum.epoch() == epoch) {
+
+        let has_won_election = is_leader && (!was_leader || epoch != previous_epoch);
+        if has_won_election {
             self.activate_controller(inner)?;
         }
+
         if inner.quorum.is_caught_up() {
             self.publisher.enable_publishing();
         }
@@ -286,25 +331,29 @@ impl MetadataQuorum {
     /// Activates this node's controller. The controller starts from the entire log, including uncommitted records, and
     /// completes any work that the previous controller left unfinished.
     fn activate_controller(&self, inner: &mut LockedQuorumState) -> Result<(), DiskError> {
-        let epoch = inner.quorum.epoch();
         inner.controller.load(self.publisher.latest_image());
         for entry in &inner.pending {
             inner.controller.apply(&entry.record);
         }
+
         inner.controller.start_sessions(
             self.deps.clock.monotonic(),
             self.node,
             inner.quorum.last_leader(),
         );
+
         if !inner.quorum.is_sole_voter() {
+            let epoch = inner.quorum.epoch();
             tracing::info!(%epoch, "this node is now the active controller");
         }
+
         let records = inner.controller.activation_records(&inner.bootstrap);
         let frames = encode_records(&records).map_err(|reason| self.read_error(reason))?;
         self.append(inner, records, frames);
         self.execute_deferred_outputs(inner)
     }
 
+    /// Executes the Raft state machine's actions in order, and then publishes its new state.
     pub(crate) fn execute_outputs(
         &self,
         inner: &mut LockedQuorumState,
@@ -317,92 +366,139 @@ impl MetadataQuorum {
             inner.deferred_outputs.is_empty(),
             "deferred outputs must be executed before the Raft state changes"
         );
-        let mut out = out.into_iter().peekable();
-        let mut last_read: Option<(Offset, SharedRecords)> = None;
-        while let Some(output) = out.next() {
-            match output {
-                // If the next action also writes the election state, skip this write, because no message that depends
-                // on it is sent in between. This happens when the quorum's only voter goes directly from candidate to
-                // leader.
-                RaftOutput::PersistElectionState(_)
-                    if matches!(out.peek(), Some(RaftOutput::PersistElectionState(_))) => {}
-                RaftOutput::PersistElectionState(state) => {
-                    let path = self.dir.join(QUORUM_STATE_FILE);
-                    let is_dynamic = inner.quorum.voter_history().latest().kraft_version > 0;
-                    let layout = if is_dynamic {
-                        QuorumStateVersion::Dynamic
-                    } else {
-                        QuorumStateVersion::Static
-                    };
-                    let text = state.to_json(layout);
-                    self.disk
-                        .replace_atomically(&path, text.as_bytes())
-                        .map_err(DiskError::context("write", &path))?;
-                }
-                RaftOutput::Append(bytes) => self.append_batches(inner, &bytes)?,
-                RaftOutput::Truncate(end) => {
-                    tracing::info!(%end, "truncating uncommitted records from the metadata log");
-                    inner.pending.retain(|entry| entry.provenance.offset < end);
-                    inner
-                        .log
-                        .truncate_to(end)
-                        .map_err(|error| self.to_disk_error(error))?;
-                    inner.log.sync_after_truncation()?;
-                    self.event_queue
-                        .push(QuorumEvent::Input(RaftInput::LogDurableUpTo(
-                            inner.log.log_end(),
-                        )));
-                }
-                RaftOutput::HighWatermark(offset) => self.enqueue_committed(inner, offset),
-                RaftOutput::CaughtUp => mark_caught_up(self.disk.as_ref(), &self.dir)?,
-                RaftOutput::MetadataLost(position) => {
-                    return Err(self.metadata_loss_error(position));
-                }
-                RaftOutput::SendRequest { to, request } => self.send_request(inner, to, request),
-                RaftOutput::Respond { request, response } => {
-                    respond_to_request(inner, request, response, None)
-                }
-                RaftOutput::RespondWithRecords {
-                    to,
-                    request,
-                    start_offset,
-                    response,
-                } => {
-                    let records = match last_read
-                        .take()
-                        .filter(|(offset, _)| *offset == start_offset)
-                    {
-                        Some((_, records)) => records,
-                        None => match self.read_batches(inner, start_offset)? {
-                            Some(bytes) => Arc::new(bytes),
-                            None => {
-                                // The replica gets an error, and retries after a backoff.
-                                inner.pending_responses.remove(&request);
-                                continue;
-                            }
-                        },
-                    };
-                    last_read = Some((start_offset, Arc::clone(&records)));
-                    inner.quorum.on_records_sent(to, records.len());
-                    respond_to_request(inner, request, Response::Fetch(response), Some(records));
-                }
-                RaftOutput::Load {
-                    from: start_offset,
-                    snapshot,
-                } => {
-                    tracing::info!(snapshot = snapshot.file_name(), %start_offset, "loading metadata from the leader's snapshot");
-                    self.fetch_snapshot_chunk(inner, start_offset, snapshot, 0);
-                }
+
+        let mut outputs = out.into_iter().peekable();
+        let mut last_read = None;
+        while let Some(output) = outputs.next() {
+            // If the next action also writes the election state, skip this write, because no message that depends on it
+            // is sent in between. This happens when the quorum's only voter goes directly from candidate to leader.
+            let is_superseded = matches!(output, RaftOutput::PersistElectionState(_))
+                && matches!(outputs.peek(), Some(RaftOutput::PersistElectionState(_)));
+            if !is_superseded {
+                self.execute_output(inner, output, &mut last_read)?;
             }
         }
-        if inner.quorum.disable_auto_join() {
-            let path = self.dir.join(super::AUTO_JOINED_MARKER_FILE);
-            self.disk
-                .replace_atomically(&path, &[])
-                .map_err(DiskError::context("write", &path))?;
+
+        let has_joined = inner.quorum.disable_auto_join();
+        if has_joined {
+            self.replace_file(super::AUTO_JOINED_MARKER_FILE, &[])?;
         }
+
         self.update_status(inner);
         Ok(())
+    }
+
+    fn execute_output(
+        &self,
+        inner: &mut LockedQuorumState,
+        output: RaftOutput,
+        last_read: &mut Option<LastRead>,
+    ) -> Result<(), DiskError> {
+        match output {
+            RaftOutput::PersistElectionState(state) => self.write_election_state(inner, &state)?,
+            RaftOutput::Append(bytes) => self.append_batches(inner, &bytes)?,
+            RaftOutput::Truncate(end) => self.truncate_log(inner, end)?,
+            RaftOutput::HighWatermark(offset) => self.enqueue_committed(inner, offset),
+            RaftOutput::CaughtUp => mark_caught_up(self.disk.as_ref(), &self.dir)?,
+            RaftOutput::MetadataLost(position) => {
+                return Err(self.metadata_loss_error(position));
+            }
+            RaftOutput::SendRequest { to, request } => self.send_request(inner, to, request),
+            RaftOutput::Respond { request, response } => {
+                respond_to_request(inner, request, response, None)
+            }
+            RaftOutput::RespondWithRecords {
+                to,
+                request,
+                start_offset,
+                response,
+            } => {
+                let Some(records) = self.read_shared_records(inner, start_offset, last_read)?
+                else {
+                    // The replica gets an error, and retries after a backoff.
+                    inner.pending_responses.remove(&request);
+                    return Ok(());
+                };
+
+                inner.quorum.on_records_sent(to, records.len());
+                respond_to_request(inner, request, Response::Fetch(response), Some(records));
+            }
+            RaftOutput::Load { from, snapshot } => {
+                tracing::info!(
+                    snapshot = snapshot.file_name(),
+                    start_offset = %from,
+                    "loading metadata from the leader's snapshot"
+                );
+                self.fetch_snapshot_chunk(inner, from, snapshot, 0);
+            }
+        }
+        Ok(())
+    }
+
+    fn write_election_state(
+        &self,
+        inner: &LockedQuorumState,
+        state: &ElectionState,
+    ) -> Result<(), DiskError> {
+        let is_dynamic = inner.quorum.voter_history().latest().kraft_version > 0;
+        let version = if is_dynamic {
+            QuorumStateVersion::Dynamic
+        } else {
+            QuorumStateVersion::Static
+        };
+
+        self.replace_file(QUORUM_STATE_FILE, state.to_json(version).as_bytes())
+    }
+
+    /// Atomically and durably writes a file in the metadata log's directory.
+    fn replace_file(&self, name: &str, contents: &[u8]) -> Result<(), DiskError> {
+        let path = self.dir.join(name);
+        self.disk
+            .replace_atomically(&path, contents)
+            .map_err(DiskError::context("write", &path))
+    }
+
+    /// Truncates the log to `end` and syncs it.
+    fn truncate_log(&self, inner: &mut LockedQuorumState, end: Offset) -> Result<(), DiskError> {
+        tracing::info!(%end, "truncating uncommitted records from the metadata log");
+
+        inner.pending.retain(|entry| entry.provenance.offset < end);
+        inner
+            .log
+            .truncate_to(end)
+            .map_err(|error| self.to_disk_error(error))?;
+        inner.log.sync_after_truncation()?;
+
+        self.event_queue
+            .push_input(RaftInput::LogDurableUpTo(inner.log.log_end()));
+        Ok(())
+    }
+
+    /// Returns the batches from `start_offset` on, or `None` if the first is damaged. Consecutive fetches at the same
+    /// offset share one read.
+    fn read_shared_records(
+        &self,
+        inner: &mut LockedQuorumState,
+        start_offset: Offset,
+        last_read: &mut Option<LastRead>,
+    ) -> Result<Option<SharedRecords>, DiskError> {
+        if let Some(read) = last_read
+            && read.start_offset == start_offset
+        {
+            return Ok(Some(Arc::clone(&read.records)));
+        }
+        *last_read = None;
+
+        let Some(bytes) = self.read_batches(inner, start_offset)? else {
+            return Ok(None);
+        };
+
+        let records = Arc::new(bytes);
+        *last_read = Some(LastRead {
+            start_offset,
+            records: Arc::clone(&records),
+        });
+        Ok(Some(records))
     }
 
     fn update_status(&self, inner: &mut LockedQuorumState) {
@@ -414,10 +510,12 @@ impl MetadataQuorum {
         if previous_leader == leader {
             return;
         }
+
         self.leader_changed.notify_waiters();
         if leader != NodeId::NONE {
             self.peer_failures.clear();
         }
+
         // Release the controller's image while it still shares its memory with the published one. By the next election
         // it could be a full copy, and freeing that would delay the failover.
         if previous_leader == self.node {
@@ -428,19 +526,19 @@ impl MetadataQuorum {
     /// Appends batches to the log. A follower also decodes their metadata records. The leader does not need to, because
     /// it generated them.
     fn append_batches(&self, inner: &mut LockedQuorumState, bytes: &[u8]) -> Result<(), DiskError> {
-        let now = self.deps.clock.wall_time();
         inner.bytes_since_snapshot += bytes.len() as u64;
         inner.has_unsynced_records = true;
-        inner
-            .log
-            .append_as_follower(now, bytes)
-            .map_err(|error| match error {
-                partition_log::AppendError::Offline(error) => error,
-                other => panic!(
-                    "{}: failed to append a Raft batch: {other}",
-                    self.dir.display()
-                ),
-            })?;
+
+        let now = self.deps.clock.wall_time();
+        match inner.log.append_as_follower(now, bytes) {
+            Ok(_) => {}
+            Err(partition_log::AppendError::Offline(error)) => return Err(error),
+            Err(other) => panic!(
+                "{}: failed to append a Raft batch: {other}",
+                self.dir.display()
+            ),
+        }
+
         if !inner.quorum.is_leader() {
             let entries = decode_entries(bytes).map_err(|reason| self.read_error(reason))?;
             inner.pending.extend(entries);
@@ -468,47 +566,29 @@ impl MetadataQuorum {
         DiskError::context("cannot use", &self.dir)(std::io::Error::other(reason))
     }
 
+    /// Sends a request to another node. The outcome arrives as an event.
     fn send_request(&self, inner: &LockedQuorumState, to: NodeId, request: Request) {
-        let is_voter_change = matches!(request, Request::ChangeVoters(_));
         let Some(address) = inner.nodes.address(to) else {
-            return self
-                .event_queue
-                .push(QuorumEvent::Input(RaftInput::RequestFailed(to)));
+            return self.event_queue.push_input(RaftInput::RequestFailed(to));
         };
+
         let (mut outbound, kind) = wire::encode_request(&inner.nodes, to, &request);
-        outbound.on_progress =
-            matches!(request, Request::Fetch(_)).then(|| self.progress_callback(to));
-        let (me, target) = (self.weak_self.clone(), address.clone());
+        if matches!(request, Request::Fetch(_)) {
+            outbound.on_progress = Some(self.progress_callback(to));
+        }
+
+        let weak_self = self.weak_self.clone();
+        let peer_address = address.clone();
         let on_response = move |outcome: Result<network::ResponseBody, PeerError>| {
-            let Some(me) = me.upgrade() else { return };
-            match outcome.as_ref().map(|body| kind.top_level_error(body)) {
-                Ok(None) => me.peer_failures.record_success(to),
-                Ok(Some(code)) => {
-                    me.peer_failures
-                        .record_rejection(to, &target, code, &me.cluster_id)
+            if let Some(quorum) = weak_self.upgrade() {
+                match outcome {
+                    Ok(body) => quorum.on_peer_response(to, &peer_address, kind, &body),
+                    Err(error) => quorum.on_peer_error(to, &peer_address, kind, &error),
                 }
-                Err(error) => me.peer_failures.record_unreachable(to, &target, error),
             }
-            let input = match outcome.map(|body| kind.decode_response(&body)) {
-                Ok(Some((response, leader))) => {
-                    log_corrupt_records(to, &response);
-                    if let Some((node, address)) = leader {
-                        me.event_queue
-                            .push(QuorumEvent::LeaderDiscovered { node, address });
-                    }
-                    RaftInput::Response { from: to, response }
-                }
-                Err(PeerError::PeerExited) => RaftInput::PeerExited(to),
-                // Do not report a failed voter change request to the Raft state machine. The node retries the change in
-                // any case, and reporting the failure would affect the node's fetches.
-                Ok(None) | Err(_) if is_voter_change => return,
-                Ok(None) | Err(PeerError::Disconnected(_) | PeerError::TimedOut) => {
-                    RaftInput::RequestFailed(to)
-                }
-            };
-            me.event_queue.push(QuorumEvent::Input(input));
         };
-        let transport = if is_voter_change {
+
+        let transport = if kind.is_voter_change() {
             &self.deps.voter_change_transport
         } else {
             &self.deps.peer_transport
@@ -516,17 +596,74 @@ impl MetadataQuorum {
         transport.send(&address, outbound, Box::new(on_response));
     }
 
+    /// Decodes another node's response and queues it for the Raft state machine.
+    fn on_peer_response(
+        &self,
+        from: NodeId,
+        address: &PeerAddress,
+        kind: ResponseKind,
+        body: &[u8],
+    ) {
+        match kind.top_level_error(body) {
+            None => self.peer_failures.record_success(from),
+            Some(code) => {
+                self.peer_failures
+                    .record_rejection(from, address, code, &self.cluster_id)
+            }
+        }
+
+        let Some(DecodedResponse { response, leader }) = kind.decode_response(body) else {
+            return self.report_failed_request(from, kind);
+        };
+        log_corrupt_records(from, &response);
+
+        // The address goes first, because the response may make this node fetch from that leader.
+        if let Some(LeaderAddress { node, address }) = leader {
+            self.event_queue
+                .push(QuorumEvent::LeaderDiscovered { node, address });
+        }
+        self.event_queue
+            .push_input(RaftInput::Response { from, response });
+    }
+
+    fn on_peer_error(
+        &self,
+        peer: NodeId,
+        address: &PeerAddress,
+        kind: ResponseKind,
+        error: &PeerError,
+    ) {
+        self.peer_failures.record_unreachable(peer, address, error);
+
+        match error {
+            PeerError::PeerExited => self.event_queue.push_input(RaftInput::PeerExited(peer)),
+            PeerError::Disconnected(_) | PeerError::TimedOut => {
+                self.report_failed_request(peer, kind)
+            }
+        }
+    }
+
+    fn report_failed_request(&self, peer: NodeId, kind: ResponseKind) {
+        // Do not report a failed voter change request to the Raft state machine. The node retries the change in any
+        // case, and reporting the failure would affect the node's fetches.
+        if !kind.is_voter_change() {
+            self.event_queue.push_input(RaftInput::RequestFailed(peer));
+        }
+    }
+
     /// Returns a callback that notifies the Raft state machine that a response from `from` is still arriving.
     fn progress_callback(&self, from: NodeId) -> ProgressCallback {
-        let me = self.weak_self.clone();
+        let weak_self = self.weak_self.clone();
         ProgressCallback::new(move || {
-            if let Some(me) = me.upgrade() {
-                me.event_queue
-                    .push(QuorumEvent::Input(RaftInput::ResponseProgress(from)));
+            if let Some(quorum) = weak_self.upgrade() {
+                quorum
+                    .event_queue
+                    .push_input(RaftInput::ResponseProgress(from));
             }
         })
     }
 
+    /// Requests the bytes of `snapshot` that start at `position` from the leader. The outcome arrives as an event.
     fn fetch_snapshot_chunk(
         &self,
         inner: &LockedQuorumState,
@@ -534,35 +671,52 @@ impl MetadataQuorum {
         snapshot: SnapshotId,
         position: usize,
     ) {
-        let event = move |chunk: Result<wire::SnapshotChunk, String>| {
-            if let Err(error) = &chunk {
-                tracing::warn!(leader = %from, snapshot = snapshot.file_name(), %error, "failed to fetch the metadata snapshot; retrying");
-            }
-            QuorumEvent::SnapshotChunk {
-                from,
-                snapshot,
-                chunk: chunk.ok(),
-            }
-        };
         let Some(address) = inner.nodes.address(from) else {
-            return self
-                .event_queue
-                .push(event(Err("the leader's address is unknown".to_owned())));
+            let error = "the leader's address is unknown".to_owned();
+            return self.queue_snapshot_chunk(from, snapshot, Err(error));
         };
+
         let mut outbound =
             wire::fetch_snapshot_request(&inner.nodes, inner.quorum.epoch(), snapshot, position);
         outbound.on_progress = Some(self.progress_callback(from));
-        let me = self.weak_self.clone();
+
+        let weak_self = self.weak_self.clone();
         let on_response = move |outcome: Result<network::ResponseBody, PeerError>| {
-            let Some(me) = me.upgrade() else { return };
-            let body = outcome.map_err(|error| error.to_string());
-            me.event_queue.push(event(
-                body.and_then(|body| wire::SnapshotChunk::from_response_body(&body)),
-            ));
+            let Some(quorum) = weak_self.upgrade() else {
+                return;
+            };
+            let chunk = match outcome {
+                Ok(body) => wire::SnapshotChunk::from_response_body(&body),
+                Err(error) => Err(error.to_string()),
+            };
+            quorum.queue_snapshot_chunk(from, snapshot, chunk);
         };
         self.deps
             .peer_transport
             .send(&address, outbound, Box::new(on_response));
+    }
+
+    /// Queues the outcome of a FetchSnapshot request for the quorum thread, and logs a failure.
+    fn queue_snapshot_chunk(
+        &self,
+        from: NodeId,
+        snapshot: SnapshotId,
+        chunk: Result<wire::SnapshotChunk, String>,
+    ) {
+        if let Err(error) = &chunk {
+            tracing::warn!(
+                leader = %from,
+                snapshot = snapshot.file_name(),
+                %error,
+                "failed to fetch the metadata snapshot; retrying"
+            );
+        }
+
+        self.event_queue.push(QuorumEvent::SnapshotChunk {
+            from,
+            snapshot,
+            chunk: chunk.ok(),
+        });
     }
 
     /// Stores a chunk of the leader's snapshot and fetches the next one. After the last chunk, installs the snapshot.
@@ -573,42 +727,64 @@ impl MetadataQuorum {
         snapshot: SnapshotId,
         chunk: Option<wire::SnapshotChunk>,
     ) -> Result<(), DiskError> {
-        if !self.inner.lock().quorum.is_fetching_snapshot(snapshot) {
-            drop(
-                self.snapshot_download
-                    .lock()
-                    .take_if(|download| download.file.id() == snapshot),
-            );
+        let is_needed = self.inner.lock().quorum.is_fetching_snapshot(snapshot);
+        if !is_needed {
+            self.discard_snapshot_download(snapshot);
             return Ok(());
         }
-        // The Raft state machine starts a failed download over after a backoff.
-        let fail = || self.step_raft(&mut self.inner.lock(), RaftInput::SnapshotFailed);
+
         let earlier = self.snapshot_download.lock().take();
-        let Some(chunk) = chunk else { return fail() };
-        let Some(mut download) = self.store_snapshot_chunk(earlier, snapshot, &chunk)? else {
-            return fail();
+        let Some(chunk) = chunk else {
+            return self.fail_snapshot_download();
         };
-        let (applied, position) = (
-            download.loader.apply_chunk(&chunk.bytes),
-            chunk.position + chunk.bytes.len(),
-        );
-        if applied.is_ok() && position < chunk.size {
-            *self.snapshot_download.lock() = Some(download);
-            let mut inner = self.inner.lock();
-            self.fetch_snapshot_chunk(&inner, from, snapshot, position);
-            return self.step_raft(&mut inner, RaftInput::SnapshotChunkReceived);
+        let Some(mut download) = self.store_snapshot_chunk(earlier, snapshot, &chunk)? else {
+            return self.fail_snapshot_download();
+        };
+        if let Err(reason) = download.loader.apply_chunk(&chunk.bytes) {
+            return self.reject_snapshot(snapshot, &reason);
         }
+
+        let next_position = chunk.position + chunk.bytes.len();
+        if next_position >= chunk.size {
+            return self.finish_snapshot_download(download);
+        }
+
+        *self.snapshot_download.lock() = Some(download);
+        let mut inner = self.inner.lock();
+        self.fetch_snapshot_chunk(&inner, from, snapshot, next_position);
+        self.step_raft(&mut inner, RaftInput::SnapshotChunkReceived)
+    }
+
+    /// Syncs and installs a snapshot whose last chunk has arrived.
+    fn finish_snapshot_download(&self, download: SnapshotDownload) -> Result<(), DiskError> {
         let SnapshotDownload { mut file, loader } = download;
-        match applied.and_then(|()| loader.finish(snapshot)) {
-            Ok(loaded) => {
-                file.sync()?;
-                self.install_snapshot(&mut self.inner.lock(), file, loaded)
-            }
-            Err(error) => {
-                tracing::error!(snapshot = snapshot.file_name(), %error, "failed to read the leader's snapshot");
-                fail()
-            }
+        let loaded = match loader.finish(file.id()) {
+            Ok(loaded) => loaded,
+            Err(reason) => return self.reject_snapshot(file.id(), &reason),
+        };
+
+        file.sync()?;
+        self.install_snapshot(&mut self.inner.lock(), file, loaded)
+    }
+
+    /// Drops the download of `snapshot`, if there is one, which removes its file.
+    fn discard_snapshot_download(&self, snapshot: SnapshotId) {
+        let mut current = self.snapshot_download.lock();
+        if let Some(download) = &*current
+            && download.file.id() == snapshot
+        {
+            *current = None;
         }
+    }
+
+    fn reject_snapshot(&self, snapshot: SnapshotId, error: &str) -> Result<(), DiskError> {
+        tracing::error!(snapshot = snapshot.file_name(), %error, "failed to read the leader's snapshot");
+        self.fail_snapshot_download()
+    }
+
+    /// Reports a failed download to the Raft state machine, which starts it over after a backoff.
+    fn fail_snapshot_download(&self) -> Result<(), DiskError> {
+        self.step_raft(&mut self.inner.lock(), RaftInput::SnapshotFailed)
     }
 
     /// Writes a chunk to the snapshot's file. Returns `None` if the download cannot continue.
@@ -623,36 +799,29 @@ impl MetadataQuorum {
             .metrics
             .limits
             .record(HardLimit::MetadataSnapshot, u64::from(is_too_large));
-        let missing_bytes = chunk.size.saturating_sub(chunk.position) as u64;
-        if is_too_large
-            || chunk.bytes.is_empty()
-            || !self
-                .deps
-                .log_dir
-                .space_budget
-                .has_space(DiskWriter::MetadataSnapshot, missing_bytes)
-        {
+        if is_too_large || chunk.bytes.is_empty() {
             return Ok(None);
         }
-        let continued = earlier.filter(|earlier| {
-            earlier.file.id() == snapshot && earlier.file.written_bytes() == chunk.position as u64
-        });
+
+        let space_budget = &self.deps.log_dir.space_budget;
+        let missing_bytes = chunk.size.saturating_sub(chunk.position) as u64;
+        if !space_budget.has_space(DiskWriter::MetadataSnapshot, missing_bytes) {
+            return Ok(None);
+        }
+
+        // Dropping a download removes its file, so that must happen before a new one of the same name is created.
+        let continued = earlier.filter(|download| download.is_continued_by(snapshot, chunk));
         let mut download = match continued {
             Some(download) => download,
             None if chunk.position > 0 => return Ok(None),
-            None => {
-                let file = PartialSnapshotFile::create(&self.disk, &self.dir, snapshot)?;
-                SnapshotDownload {
-                    file,
-                    loader: SnapshotLoader::default(),
-                }
-            }
+            None => SnapshotDownload {
+                file: PartialSnapshotFile::create(&self.disk, &self.dir, snapshot)?,
+                loader: SnapshotLoader::default(),
+            },
         };
+
         download.file.append(&chunk.bytes)?;
-        self.deps
-            .log_dir
-            .space_budget
-            .record_write(chunk.bytes.len() as u64);
+        space_budget.record_write(chunk.bytes.len() as u64);
         Ok(Some(download))
     }
 
@@ -682,6 +851,7 @@ impl MetadataQuorum {
 
         inner.pending.clear();
         inner.executed_requests = ExecutedRequests::starting_at(snapshot.end_offset);
+
         let commit_position = AwaitedOffset {
             end: snapshot.end_offset,
             epoch: inner.quorum.epoch(),
@@ -692,6 +862,7 @@ impl MetadataQuorum {
             image: Some(image),
             is_snapshot: true,
         });
+
         self.step_raft(inner, RaftInput::SnapshotLoaded { snapshot, voters })
     }
 
@@ -735,36 +906,43 @@ fn respond_to_request(
 fn decode_entries(bytes: &[u8]) -> Result<Vec<MetadataLogEntry>, String> {
     let mut entries = Vec::new();
     let mut scratch = Vec::new();
+
     for batch in Batches::new(bytes) {
         let batch = batch.map_err(|error| error.to_string())?;
-        if batch.header.is_control() {
-            continue;
-        }
-        for record in batch
-            .records(&mut scratch, MAX_DECOMPRESSED_BYTES)
-            .map_err(|error| error.to_string())?
-        {
-            let record = record.map_err(|error| error.to_string())?;
-            let (decoded, _) = MetadataRecord::decode_frame(record.value.unwrap_or_default())
-                .map_err(|error| {
-                    format!(
-                        "failed to decode the record at offset {}: {error}",
-                        record.offset
-                    )
-                })?;
-            let epoch: LeaderEpoch = batch.header.leader_epoch;
-            let provenance = MetadataProvenance {
-                offset: record.offset,
-                epoch,
-                timestamp: record.timestamp,
-            };
-            entries.push(MetadataLogEntry {
-                provenance,
-                record: decoded.into_owned(),
-            });
+        if !batch.header.is_control() {
+            decode_batch_entries(&batch, &mut scratch, &mut entries)?;
         }
     }
     Ok(entries)
+}
+
+/// Decodes the metadata records in `batch` and appends them to `entries`.
+fn decode_batch_entries(
+    batch: &BatchView<'_>,
+    scratch: &mut Vec<u8>,
+    entries: &mut Vec<MetadataLogEntry>,
+) -> Result<(), String> {
+    let records = batch
+        .records(scratch, MAX_DECOMPRESSED_BYTES)
+        .map_err(|error| error.to_string())?;
+
+    for record in records {
+        let record = record.map_err(|error| error.to_string())?;
+        let offset = record.offset;
+        let (decoded, _) = MetadataRecord::decode_frame(record.value.unwrap_or_default())
+            .map_err(|error| format!("failed to decode the record at offset {offset}: {error}"))?;
+
+        let provenance = MetadataProvenance {
+            offset,
+            epoch: batch.header.leader_epoch,
+            timestamp: record.timestamp,
+        };
+        entries.push(MetadataLogEntry {
+            provenance,
+            record: decoded.into_owned(),
+        });
+    }
+    Ok(())
 }
 
 /// Logs a fetch response that the Raft state machine will discard because a batch in it is corrupt.
@@ -772,10 +950,12 @@ fn log_corrupt_records(from: NodeId, response: &raft::Response) {
     let raft::Response::Fetch(fetched) = response else {
         return;
     };
-    if let Some(error) = Batches::new(&fetched.records)
-        .find_map(|batch| batch.and_then(|one| one.verify_crc()).err())
-    {
-        tracing::error!(leader = %from, %error, "received a corrupt batch of the metadata log; fetching it again");
+
+    for batch in Batches::new(&fetched.records) {
+        if let Err(error) = batch.and_then(|batch| batch.verify_crc()) {
+            tracing::error!(leader = %from, %error, "received a corrupt batch of the metadata log; fetching it again");
+            return;
+        }
     }
 }
 

@@ -87,27 +87,35 @@ impl RequestAttempt {
         version: i16,
         response: &impl Encode,
     ) -> VersionedRecord {
+        let value = match self.encode_id_and_response(key, version, response) {
+            Some(id_and_response) => id_and_response,
+            None => self.id.to_vec(),
+        };
+
+        let record = NoOpRecord {
+            unknown_tags: UnknownTags::single(REQUEST_ID_TAG, value),
+        };
+        (record.into(), 0)
+    }
+
+    /// Returns the request's ID followed by its response, or `None` if the response must not be written to the log.
+    fn encode_id_and_response(
+        self,
+        key: ApiKey,
+        version: i16,
+        response: &impl Encode,
+    ) -> Option<Vec<u8>> {
+        let has_secret = key == ApiKey::CreateDelegationToken;
+        if has_secret || response.encoded_len(version).ok()? > RESPONSE_BYTES_MAX {
+            return None;
+        }
+
         let mut writer = Writer {
             buf: self.id.to_vec(),
             ..Writer::default()
         };
-        let is_stored = key != ApiKey::CreateDelegationToken
-            && response
-                .encoded_len(version)
-                .is_ok_and(|bytes| bytes <= RESPONSE_BYTES_MAX)
-            && response.encode(&mut writer, version).is_ok();
-        let value = if is_stored {
-            writer.buf
-        } else {
-            self.id.to_vec()
-        };
-        (
-            NoOpRecord {
-                unknown_tags: UnknownTags::single(REQUEST_ID_TAG, value),
-            }
-            .into(),
-            0,
-        )
+        response.encode(&mut writer, version).ok()?;
+        Some(writer.buf)
     }
 }
 
@@ -143,9 +151,11 @@ impl ExecutedRequests {
             let Some(value) = id_and_response(entry) else {
                 continue;
             };
+
             self.retained_bytes += value.len() + ENTRY_OVERHEAD_BYTES;
             self.requests
                 .push_back((entry.provenance.offset, value.to_vec()));
+
             while self.retained_bytes > RETAINED_BYTES_MAX
                 && let Some((offset, oldest)) = self.requests.pop_front()
             {
@@ -167,17 +177,21 @@ impl ExecutedRequests {
         uncommitted: &VecDeque<MetadataLogEntry>,
     ) -> Result<Option<R::Response<'static>>, ApiError> {
         let committed = self.requests.iter().map(|(_, value)| value.as_slice());
-        let mut all = committed.chain(uncommitted.iter().filter_map(id_and_response));
-        match all.find_map(|value| value.strip_prefix(attempt.id.as_slice())) {
-            Some(bytes) => match R::Response::decode(&mut Reader::new(bytes), version) {
-                Ok(response) => Ok(Some(R::owned(response))),
-                Err(_) => Err(unknown_outcome_error()),
-            },
-            None if attempt.is_retry && attempt.first_offset < self.complete_from => {
-                Err(unknown_outcome_error())
+        let mut markers = committed.chain(uncommitted.iter().filter_map(id_and_response));
+        let stored_response = markers.find_map(|value| value.strip_prefix(attempt.id.as_slice()));
+
+        let Some(bytes) = stored_response else {
+            let may_be_forgotten = attempt.is_retry && attempt.first_offset < self.complete_from;
+            if may_be_forgotten {
+                return Err(unknown_outcome_error());
             }
-            None => Ok(None),
-        }
+            return Ok(None);
+        };
+
+        // Decoding fails if the marker has only the request's ID.
+        let response = R::Response::decode(&mut Reader::new(bytes), version)
+            .map_err(|_| unknown_outcome_error())?;
+        Ok(Some(R::owned(response)))
     }
 }
 

@@ -177,14 +177,16 @@ impl MetadataQuorum {
         deps: QuorumDependencies,
         subscriber: Box<dyn MetadataListener>,
     ) -> Arc<Self> {
+        let status = QuorumStatus::from_quorum(&loaded.quorum, loaded.node, &loaded.nodes);
+        let cluster_id = loaded.nodes.cluster_id.clone();
+        let directory_id = loaded.nodes.directory_id;
+        let listener = loaded.nodes.listener.clone();
+
         let entries = loaded
             .uncommitted_records
             .into_iter()
             .map(|(provenance, record)| MetadataLogEntry { provenance, record });
-        let status = QuorumStatus::from_quorum(&loaded.quorum, loaded.node, &loaded.nodes);
-        let (cluster_id, directory_id) =
-            (loaded.nodes.cluster_id.clone(), loaded.nodes.directory_id);
-        let listener = loaded.nodes.listener.clone();
+        let snapshot_end = loaded.image.provenance().offset.plus(1);
         let inner = LockedQuorumState {
             quorum: loaded.quorum,
             log: loaded.log,
@@ -198,13 +200,12 @@ impl MetadataQuorum {
             pending_responses: BTreeMap::new(),
             next_request: 0,
             nodes: loaded.nodes,
-            executed_requests: ExecutedRequests::starting_at(
-                loaded.image.provenance().offset.plus(1),
-            ),
+            executed_requests: ExecutedRequests::starting_at(snapshot_end),
             bootstrap: loaded.bootstrap,
         };
-        Arc::new_cyclic(|me| Self {
-            weak_self: Weak::clone(me),
+
+        Arc::new_cyclic(|weak_self| Self {
+            weak_self: Weak::clone(weak_self),
             inner: StateLock::new(inner),
             sessions: SessionEvents::default(),
             event_queue: EventQueue::new(Arc::clone(&deps.metrics)),
@@ -235,9 +236,11 @@ impl MetadataQuorum {
     pub fn start(&self) -> Result<(), DiskError> {
         let mut inner = self.inner.lock();
         self.sync(&mut inner)?;
+
         let end = inner.quorum.log_end();
         self.step_raft(&mut inner, RaftInput::LogDurableUpTo(end))?;
         self.step_raft(&mut inner, RaftInput::Tick)?;
+
         self.request_commit(inner);
         Ok(())
     }
@@ -249,12 +252,15 @@ impl MetadataQuorum {
     /// Returns an error if a disk operation fails.
     pub fn start_as_sole_voter(&self) -> Result<(), DiskError> {
         self.start()?;
+
         let mut inner = self.inner.lock();
         self.finish_sweep(&mut inner);
+
         // The metadata loaded from the snapshot is already committed, but it is not published until the quorum commits
         // its first record after startup. Sync the log now, so that this happens immediately.
         self.sync(&mut inner)?;
         drop(inner);
+
         self.publisher.publish();
         Ok(())
     }
@@ -262,7 +268,10 @@ impl MetadataQuorum {
     /// Returns an error that explains why no quorum leader is known, based on the last response from each controller.
     /// The error code is INCONSISTENT_CLUSTER_ID or NOT_CONTROLLER. Returns `None` if a leader is known.
     pub fn no_leader_error(&self) -> Option<ApiError> {
-        (self.status.load().leader == NodeId::NONE).then(|| self.peer_failures.summary())
+        if self.status.load().leader != NodeId::NONE {
+            return None;
+        }
+        Some(self.peer_failures.summary())
     }
 
     /// Returns whether this node is the only voter, and so becomes leader as soon as it starts.
@@ -291,6 +300,7 @@ impl MetadataQuorum {
         decide: impl FnOnce(&mut Controller, Offset) -> Result<ControllerResult<R>, ApiError>,
     ) -> Result<(R, AwaitedOffset), ApiError> {
         let reply = self.run_controller_operation(&mut inner, decide)?;
+
         // Wait for the log end offset to be committed even if this request generated no records, because the response
         // can depend on earlier records that are still uncommitted.
         let awaited = AwaitedOffset {
@@ -304,18 +314,21 @@ impl MetadataQuorum {
     /// Releases the lock, wakes the quorum thread to write the appended records or to continue a partition sweep, and
     /// queues the log to be synced to disk in a commit of its own.
     fn request_commit(&self, mut inner: StateGuard<'_, LockedQuorumState>) {
-        let enqueue =
-            inner.has_unsynced_records && !std::mem::replace(&mut inner.is_commit_queued, true);
+        let needs_commit = inner.has_unsynced_records && !inner.is_commit_queued;
+        if needs_commit {
+            inner.is_commit_queued = true;
+        }
         let has_work = !inner.deferred_outputs.is_empty() || inner.is_sweep_due();
         drop(inner);
+
         if has_work {
             self.event_queue.wake();
         }
-        if enqueue && let Some(me) = self.weak_self.upgrade() {
+        if needs_commit && let Some(quorum) = self.weak_self.upgrade() {
             self.deps
                 .log_dir
                 .committer
-                .enqueue_priority(me as Arc<dyn GroupCommitMember>);
+                .enqueue_priority(quorum as Arc<dyn GroupCommitMember>);
         }
     }
 
@@ -336,14 +349,19 @@ impl MetadataQuorum {
         let Some(inner) = self.inner.try_lock() else {
             return Ok(false);
         };
-        match self.submit(inner, |controller, _| {
+
+        let submitted = self.submit(inner, |controller, _| {
             Ok(ControllerResult {
                 records: decide(controller),
                 response: (),
             })
-        }) {
-            Err(error) if error.code != ErrorCode::NotController => Err(error),
-            _ => Ok(true),
+        });
+
+        match submitted {
+            Ok(_) => Ok(true),
+            // This node lost leadership while it waited for the lock, so there is nothing to do.
+            Err(error) if error.code == ErrorCode::NotController => Ok(true),
+            Err(error) => Err(error),
         }
     }
 
@@ -365,6 +383,7 @@ impl MetadataQuorum {
         self.sync(&mut inner)
             .map_err(|error| self.mark_failed(&error))?;
         drop(inner);
+
         self.publisher.publish();
         Ok(())
     }
@@ -375,20 +394,21 @@ impl MetadataQuorum {
         decide: impl FnOnce(&mut Controller, Offset) -> Result<ControllerResult<R>, ApiError>,
     ) -> Result<R, ApiError> {
         self.check_active_controller(inner.quorum.is_leader())?;
-        let end = inner.quorum.log_end();
+
         self.sessions.apply_heartbeats(&mut inner.controller);
-        let decision = decide(&mut inner.controller, end)?;
+        let decision = decide(&mut inner.controller, inner.quorum.log_end())?;
+
         let frames = encode_records(&decision.records)?;
         self.append(inner, decision.records, frames);
         Ok(decision.response)
     }
 
     /// Fails if the metadata log has failed or this node is not the leader.
-    fn check_active_controller(&self, leads: bool) -> Result<(), ApiError> {
+    fn check_active_controller(&self, is_leader: bool) -> Result<(), ApiError> {
         if let Some(error) = self.failed.get() {
             return Err(storage_error(error));
         }
-        if !leads {
+        if !is_leader {
             let reason = format!("node {} is not the active controller", self.node);
             return Err(ApiError::new(ErrorCode::NotController, reason));
         }
@@ -476,26 +496,28 @@ impl MetadataQuorum {
     /// Synchronously makes all appended records durable.
     fn sync(&self, inner: &mut LockedQuorumState) -> Result<(), DiskError> {
         self.execute_deferred_outputs(inner)?;
-        if let Some(ticket) = inner.log.prepare_sync()? {
-            let wal = Some(self.deps.log_dir.wal.as_ref());
-            partition_log::commit_pending_syncs(
-                self.disk.as_ref(),
-                &self.dir,
-                wal,
-                std::slice::from_ref(&ticket),
-            )?;
-            inner.has_unsynced_records = false;
-            self.on_synced(inner, &ticket)?;
-        }
-        Ok(())
+        let Some(pending_sync) = inner.log.prepare_sync()? else {
+            return Ok(());
+        };
+
+        let wal = Some(self.deps.log_dir.wal.as_ref());
+        partition_log::commit_pending_syncs(
+            self.disk.as_ref(),
+            &self.dir,
+            wal,
+            std::slice::from_ref(&pending_sync),
+        )?;
+
+        inner.has_unsynced_records = false;
+        self.on_synced(inner, &pending_sync)
     }
 
     fn on_synced(
         &self,
         inner: &mut LockedQuorumState,
-        ticket: &PendingLogSync,
+        pending_sync: &PendingLogSync,
     ) -> Result<(), DiskError> {
-        match inner.log.durable_end_offset(ticket) {
+        match inner.log.durable_end_offset(pending_sync) {
             Some(up_to) => self.step_raft(inner, RaftInput::LogDurableUpTo(up_to)),
             None => Ok(()),
         }
@@ -503,19 +525,26 @@ impl MetadataQuorum {
 
     /// Passes all records below `high_watermark` to the publisher.
     fn enqueue_committed(&self, inner: &mut LockedQuorumState, high_watermark: Offset) {
-        let committed = inner
+        let committed_count = inner
             .pending
             .partition_point(|entry| entry.provenance.offset < high_watermark);
-        let is_all = committed == inner.pending.len();
+        let is_all_committed = committed_count == inner.pending.len();
+
         // If every pending entry is committed, move the whole buffer. At startup the buffer can hold megabytes of
         // records, and moving it avoids both copying them and keeping the allocation.
-        let entries: Vec<MetadataLogEntry> = if is_all {
+        let entries: Vec<MetadataLogEntry> = if is_all_committed {
             std::mem::take(&mut inner.pending).into()
         } else {
-            inner.pending.drain(..committed).collect()
+            inner.pending.drain(..committed_count).collect()
         };
         inner.executed_requests.on_committed(&entries);
-        let image = (is_all && inner.quorum.is_leader()).then(|| inner.controller.image().clone());
+
+        // The active controller's image includes the uncommitted records, so it can be published only if none remain.
+        let image = if is_all_committed && inner.quorum.is_leader() {
+            Some(inner.controller.image().clone())
+        } else {
+            None
+        };
         let commit_position = AwaitedOffset {
             end: high_watermark,
             epoch: inner.quorum.epoch(),
@@ -539,11 +568,12 @@ impl MetadataQuorum {
     /// metadata directory.
     pub fn is_voter(&self) -> bool {
         let status = self.status.load();
-        let is_own_directory = |id: Uuid| status.kraft_version == 0 || id == self.directory_id;
-        status
-            .voters
-            .iter()
-            .any(|voter| voter.node == self.node && is_own_directory(voter.directory_id))
+        let Some(voter) = status.voters.iter().find(|voter| voter.node == self.node) else {
+            return false;
+        };
+
+        let is_static = status.kraft_version == 0;
+        is_static || voter.directory_id == self.directory_id
     }
 
     /// Returns the kraft.version level, which is 1 for a dynamic quorum.
@@ -585,17 +615,21 @@ impl MetadataQuorum {
     /// # Errors
     /// Returns the first disk error. A failed sync must never be retried.
     pub fn flush(&self) -> Result<(), DiskError> {
-        let Some(ticket) = self.inner.lock().log.start_flush()? else {
+        let Some(flush) = self.inner.lock().log.start_flush()? else {
             return Ok(());
         };
-        let (disk, tickets) = (self.disk.as_ref(), std::slice::from_ref(&ticket));
-        partition_log::flush_files(disk, partition_log::BulkSync::Sequential, tickets)?;
-        self.inner.lock().log.rename_flushed_files(&ticket)?;
-        partition_log::flush_names(disk, partition_log::BulkSync::Sequential, tickets)?;
+
+        let disk = self.disk.as_ref();
+        let flushes = std::slice::from_ref(&flush);
+        partition_log::flush_files(disk, partition_log::BulkSync::Sequential, flushes)?;
+        self.inner.lock().log.rename_flushed_files(&flush)?;
+        partition_log::flush_names(disk, partition_log::BulkSync::Sequential, flushes)?;
+
         // The OS may report an I/O error to only one of several concurrent syncs. The log directory's group commit (one
         // shared fsync) could have received the error instead of the syncs above, so wait for it and check its result.
         self.deps.log_dir.wal.await_commit_and_check_failure()?;
-        self.inner.lock().log.on_flushed(&ticket)
+
+        self.inner.lock().log.on_flushed(&flush)
     }
 
     /// Closes the log.
@@ -610,13 +644,15 @@ impl GroupCommitMember for MetadataQuorum {
     fn take_pending_sync(&self, _: &Committer) -> Result<Option<PendingLogSync>, DiskError> {
         let mut inner = self.inner.lock();
         self.execute_deferred_outputs(&mut inner)?;
-        (inner.is_commit_queued, inner.has_unsynced_records) = (false, false);
+
+        inner.is_commit_queued = false;
+        inner.has_unsynced_records = false;
         inner.log.prepare_sync()
     }
 
-    fn on_sync_complete(self: Arc<Self>, ticket: &PendingLogSync) {
+    fn on_sync_complete(self: Arc<Self>, pending_sync: &PendingLogSync) {
         let mut inner = self.inner.lock();
-        if let Err(error) = self.on_synced(&mut inner, ticket) {
+        if let Err(error) = self.on_synced(&mut inner, pending_sync) {
             self.mark_failed(&error);
         }
         self.request_commit(inner);

@@ -79,13 +79,13 @@ struct StoredLog {
 fn read_stored_log(
     disk: &Arc<dyn Disk>,
     config: &NodeConfig,
-    found: &MetadataDirState,
+    dir_state: &MetadataDirState,
     progress: &RecoveryProgress,
 ) -> Result<StoredLog, LoadError> {
     let root = &config.metadata_log_dir;
     let dir = root.join(METADATA_DIR);
     let bootstrap = read_bootstrap_records(disk.as_ref(), root, &dir)?;
-    let settings = raft_settings(config, found.directory_id, bootstrap.voters);
+    let settings = raft_settings(config, dir_state.directory_id, bootstrap.voters);
 
     remove_partial_snapshots(disk.as_ref(), &dir)?;
     let newest = super::snapshot::list_snapshot_ids(disk.as_ref(), &dir)?.pop();
@@ -102,7 +102,7 @@ fn read_stored_log(
         return Err(LoadError::Other(LogError::malformed(dir, message)));
     }
 
-    let mut log = open_log(disk, config, &dir, found, progress)?;
+    let mut log = open_log(disk, config, &dir, dir_state, progress)?;
     align_log_with_snapshot(&mut log, newest, disk.as_ref(), root)?;
     skip_records_without_epochs(&mut log, disk.as_ref(), &dir)?;
 
@@ -128,13 +128,13 @@ fn read_stored_log(
 fn read_or_replace_log(
     disk: &Arc<dyn Disk>,
     config: &NodeConfig,
-    found: &MetadataDirState,
+    dir_state: &MetadataDirState,
     progress: &RecoveryProgress,
 ) -> Result<StoredLog, LogError> {
-    let mut read = read_stored_log(disk, config, found, progress);
+    let mut read = read_stored_log(disk, config, dir_state, progress);
     if let Err(LoadError::Damaged(LogError::Disk(error))) = &read {
         tracing::warn!(%error, "failed to read the metadata log; reading it once more");
-        read = read_stored_log(disk, config, found, progress);
+        read = read_stored_log(disk, config, dir_state, progress);
     }
     let damage = match read {
         Ok(stored) => return Ok(stored),
@@ -152,8 +152,8 @@ fn read_or_replace_log(
         return Err(LogError::malformed(dir, reason));
     }
 
-    let voters = readable_voters(disk.as_ref(), config, found.directory_id)?;
-    if is_needed_for_elections(&voters, NodeId(config.node_id), found.directory_id) {
+    let voters = readable_voters(disk.as_ref(), config, dir_state.directory_id)?;
+    if is_needed_for_elections(&voters, NodeId(config.node_id), dir_state.directory_id) {
         let reason = format!(
             "{damage}. The readable metadata shows a dynamic quorum of at most two voters, which cannot elect a \
              leader without this log. If the other controllers do have a leader, move this directory out of the log \
@@ -169,7 +169,7 @@ fn read_or_replace_log(
 
     let emptied = MetadataDirState {
         recovery_point: Offset::ZERO,
-        ..found.clone()
+        ..dir_state.clone()
     };
     read_stored_log(disk, config, &emptied, progress).map_err(|error| match error {
         LoadError::Damaged(error) | LoadError::Other(error) => error,
@@ -178,8 +178,13 @@ fn read_or_replace_log(
 
 /// Returns whether the configuration names a controller besides this node. A damaged log cannot be asked.
 fn has_other_controllers(config: &NodeConfig) -> bool {
+    if !config.roles.controller {
+        return true;
+    }
+
+    // One of the addresses is this controller's own.
     let servers = bootstrap_servers(config);
-    !config.roles.controller || servers.iter().any(|server| *server != servers[0])
+    servers.iter().any(|server| *server != servers[0])
 }
 
 /// Returns whether a dynamic quorum has no majority without this node. The voters of such a quorum are stored in the
@@ -222,7 +227,7 @@ fn restrict_votes(
 pub fn load(
     disk: &Arc<dyn Disk>,
     config: &NodeConfig,
-    found: &MetadataDirState,
+    dir_state: &MetadataDirState,
     controller: Controller,
     progress: &RecoveryProgress,
     skip_voter_catch_up: NegativeControl,
@@ -237,20 +242,21 @@ pub fn load(
         image,
         log,
         replay,
-    } = read_or_replace_log(disk, config, found, progress)?;
+    } = read_or_replace_log(disk, config, dir_state, progress)?;
 
     if settings.auto_join {
         let joined = dir.join(super::AUTO_JOINED_MARKER_FILE);
         settings.auto_join = read_file(disk.as_ref(), &joined)?.is_none();
     }
 
-    let floor = epoch_before_log_start(disk.as_ref(), &dir, &log, newest)?;
-    let epochs = log_epochs(&log, floor);
-    let committed = load_position(disk.as_ref(), config, &found.cluster_id);
-    let is_voter = replay
-        .voters
-        .latest()
-        .contains_replica(NodeId(config.node_id), found.directory_id);
+    let log_start = epoch_before_log_start(disk.as_ref(), &dir, &log, newest)?;
+    let epochs = log_epochs(&log, log_start);
+    let committed = load_position(disk.as_ref(), config, &dir_state.cluster_id);
+
+    let node = NodeId(config.node_id);
+    let voters = replay.voters.latest();
+    let is_voter = voters.contains_replica(node, dir_state.directory_id);
+    let nodes = address_book(config, dir_state, voters);
 
     let stored_state = read_election_state(disk.as_ref(), &dir)?;
     let has_empty_log = log.log_end() == Offset::ZERO;
@@ -258,29 +264,8 @@ pub fn load(
         is_voter && has_empty_log && !matches!(stored_state, StoredElectionState::Intact(_));
     let mut state = election_state(stored_state, epochs.last_epoch_end().epoch, is_voter, &dir);
 
-    let last_static_voters = std::mem::replace(
-        &mut state.static_voters,
-        settings.voters.voters.keys().copied().collect(),
-    );
-    let listeners = config
-        .value("controller.listener.names")
-        .unwrap_or_default();
-    let node = NodeId(config.node_id);
-    let nodes = NodeAddressBook {
-        cluster_id: found.cluster_id.clone(),
-        node,
-        directory_id: found.directory_id,
-        listener: config::list_items(listeners)
-            .next()
-            .unwrap_or_default()
-            .to_uppercase(),
-        timeout: duration_config(config, "controller.quorum.request.timeout.ms"),
-        fetch_bytes_max: int_config(config, "controller.quorum.fetch.max.bytes"),
-        snapshot_chunk_bytes_max: int_config(config, "controller.quorum.fetch.snapshot.max.bytes"),
-        voters: replay.voters.latest().clone(),
-        bootstrap_servers: bootstrap_servers(config),
-        discovered_leaders: BTreeMap::new(),
-    };
+    let configured_voters = settings.voters.voters.keys().copied().collect();
+    let last_static_voters = std::mem::replace(&mut state.static_voters, configured_voters);
 
     let mut quorum = Quorum::new(settings, state, epochs, replay.voters);
     if let Some(newest) = newest {
@@ -307,6 +292,30 @@ pub fn load(
     })
 }
 
+fn address_book(
+    config: &NodeConfig,
+    dir_state: &MetadataDirState,
+    voters: &VoterSet,
+) -> NodeAddressBook {
+    let listeners = config
+        .value("controller.listener.names")
+        .unwrap_or_default();
+    let first_listener = config::list_items(listeners).next().unwrap_or_default();
+
+    NodeAddressBook {
+        cluster_id: dir_state.cluster_id.clone(),
+        node: NodeId(config.node_id),
+        directory_id: dir_state.directory_id,
+        listener: first_listener.to_uppercase(),
+        timeout: duration_config(config, "controller.quorum.request.timeout.ms"),
+        fetch_bytes_max: int_config(config, "controller.quorum.fetch.max.bytes"),
+        snapshot_chunk_bytes_max: int_config(config, "controller.quorum.fetch.snapshot.max.bytes"),
+        voters: voters.clone(),
+        bootstrap_servers: bootstrap_servers(config),
+        discovered_leaders: BTreeMap::new(),
+    }
+}
+
 /// Ensures that the metadata log in the log directory `root` continues from the end of the `newest` snapshot.
 fn align_log_with_snapshot(
     log: &mut Log,
@@ -314,15 +323,19 @@ fn align_log_with_snapshot(
     disk: &dyn Disk,
     root: &Path,
 ) -> Result<(), LogError> {
-    let start = newest.map_or(Offset::ZERO, |id| id.end_offset);
-    if newest.is_some_and(|id| is_superseded_by_snapshot(log, id)) {
+    let snapshot_end = newest.map_or(Offset::ZERO, |id| id.end_offset);
+
+    if let Some(snapshot) = newest
+        && is_superseded_by_snapshot(log, snapshot)
+    {
         remove_recovery_point(disk, root)?;
-        log.truncate_fully(start)?;
+        log.truncate_fully(snapshot_end)?;
     }
-    if log.log_start() > start {
+
+    if log.log_start() > snapshot_end {
         let message = format!(
-            "the log starts at offset {}, but the newest snapshot ends at {start}, so earlier records are missing; \
-             restore the .checkpoint files from a backup",
+            "the log starts at offset {}, but the newest snapshot ends at {snapshot_end}, so earlier records are \
+             missing; restore the .checkpoint files from a backup",
             log.log_start()
         );
         return Err(LogError::malformed(root.join(METADATA_DIR), message));
@@ -365,19 +378,14 @@ fn is_superseded_by_snapshot(log: &Log, snapshot: SnapshotId) -> bool {
     log.log_end() < snapshot.end_offset || is_older
 }
 
-/// Opens the metadata log, using the recovery point and clean shutdown flag in `found`.
+/// Opens the metadata log, using the recovery point and clean shutdown flag in `dir_state`.
 fn open_log(
     disk: &Arc<dyn Disk>,
     config: &NodeConfig,
     dir: &Path,
-    found: &MetadataDirState,
+    dir_state: &MetadataDirState,
     progress: &RecoveryProgress,
 ) -> Result<Log, LogError> {
-    let MetadataDirState {
-        recovery_point,
-        was_clean_shutdown: had_clean_shutdown,
-        ..
-    } = *found;
     let log_config = LogConfig {
         segment_bytes: u64::try_from(config.get_i64("metadata.log.segment.bytes"))
             .unwrap_or(1 << 30),
@@ -388,24 +396,15 @@ fn open_log(
     let options = LogOptions {
         partition_dir: dir.into(),
         config: log_config.into(),
-        recovery_point,
+        recovery_point: dir_state.recovery_point,
         synced_offset: Offset::ZERO,
         log_start: Offset::ZERO,
         first_dirty_offset: Offset::ZERO,
-        had_clean_shutdown,
+        had_clean_shutdown: dir_state.was_clean_shutdown,
     };
+
     // A newly formatted directory has no clean shutdown marker, but no segment to recover either.
-    let has_segments = || {
-        let names = disk
-            .list_names(dir)
-            .map_err(DiskError::context("list", dir))?;
-        Ok::<_, DiskError>(
-            names
-                .iter()
-                .any(|(name, _)| Path::new(name).extension().is_some_and(|end| end == "log")),
-        )
-    };
-    let needs_recovery = !had_clean_shutdown && has_segments()?;
+    let needs_recovery = !dir_state.was_clean_shutdown && has_segments(disk.as_ref(), dir)?;
     if needs_recovery {
         progress.add_logs(1);
     }
@@ -413,6 +412,7 @@ fn open_log(
     if needs_recovery {
         progress.record_log_done(&recovery);
     }
+
     if recovery.truncated_bytes > 0 {
         tracing::warn!(
             bytes = recovery.truncated_bytes,
@@ -422,15 +422,22 @@ fn open_log(
     Ok(log)
 }
 
-fn log_epochs(log: &Log, floor: EpochEnd) -> LogEpochs {
-    LogEpochs::new(
-        floor,
-        log.epochs()
-            .entries()
-            .iter()
-            .map(|entry| (entry.epoch, entry.start)),
-        log.log_end(),
-    )
+fn has_segments(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {
+    let names = disk
+        .list_names(dir)
+        .map_err(DiskError::context("list", dir))?;
+    Ok(names
+        .iter()
+        .any(|(name, _)| Path::new(name).extension() == Some("log".as_ref())))
+}
+
+fn log_epochs(log: &Log, epoch_before_start: EpochEnd) -> LogEpochs {
+    let epoch_starts = log
+        .epochs()
+        .entries()
+        .iter()
+        .map(|entry| (entry.epoch, entry.start));
+    LogEpochs::new(epoch_before_start, epoch_starts, log.log_end())
 }
 
 /// Returns the log start offset, paired with the epoch of the record just before it. That record is no longer in the
@@ -445,18 +452,19 @@ fn epoch_before_log_start(
     if start == Offset::ZERO {
         return Ok(EpochEnd::EMPTY);
     }
-    let older = super::snapshot::list_snapshot_ids(disk, dir)?
-        .into_iter()
-        .rev()
-        .find(|id| id.end_offset <= start);
-    // If no snapshot precedes the log, use the log's first epoch, which began at or before the log start offset. Do not
-    // use the epoch of a later snapshot, because the epochs of the log records before that snapshot would be lost.
-    let first = log.epochs().entries().first().map(|entry| entry.epoch);
-    let epoch = older
-        .map(|id| id.epoch)
-        .or(first)
-        .or(newest.map(|id| id.epoch))
-        .unwrap_or(LeaderEpoch::NONE);
+
+    let snapshots = super::snapshot::list_snapshot_ids(disk, dir)?;
+    let preceding_snapshot = snapshots.iter().rfind(|id| id.end_offset <= start);
+
+    let epoch = if let Some(snapshot) = preceding_snapshot {
+        snapshot.epoch
+    } else if let Some(first_entry) = log.epochs().entries().first() {
+        // The log's first epoch began at or before the log start offset. Do not use the epoch of a later snapshot,
+        // because the epochs of the log records before that snapshot would be lost.
+        first_entry.epoch
+    } else {
+        newest.map_or(LeaderEpoch::NONE, |snapshot| snapshot.epoch)
+    };
     Ok(EpochEnd { epoch, end: start })
 }
 

@@ -55,13 +55,11 @@ pub(crate) fn unused_epoch_after(epoch: LeaderEpoch) -> LeaderEpoch {
 /// truncated, and only while the node is not running, because it takes no lock.
 pub(crate) fn remove_recovery_point(disk: &dyn Disk, root: &Path) -> Result<(), LogError> {
     let path = root.join(checkpoint_name::RECOVERY_POINT_CHECKPOINT_FILE);
-    let mut points = OffsetCheckpoint::load(disk, &path)?;
-    if points
-        .0
-        .remove(&TopicPartition::new(METADATA_TOPIC, 0))
-        .is_some()
-    {
-        points.store(disk, &path)?;
+    let mut checkpoint = OffsetCheckpoint::load(disk, &path)?;
+
+    let removed = checkpoint.0.remove(&TopicPartition::new(METADATA_TOPIC, 0));
+    if removed.is_some() {
+        checkpoint.store(disk, &path)?;
     }
     Ok(())
 }
@@ -121,15 +119,7 @@ pub(crate) fn set_log_aside(
     // In descending order, the epoch checkpoint is moved first, and an interruption leaves a prefix of the log.
     names.sort_unstable_by(|a, b| b.cmp(a));
     for name in names {
-        let is_moved = match SnapshotId::parse(&name) {
-            Some(snapshot) => Some(snapshot) != keep,
-            None => {
-                parse_file_name(&name).is_some()
-                    || name == "leader-epoch-checkpoint"
-                    || name == "partition.metadata"
-            }
-        };
-        if is_moved {
+        if is_set_aside(&name, keep) {
             let path = dir.join(&name);
             disk.rename(&path, &target.join(&name))
                 .map_err(DiskError::context("rename", &path))?;
@@ -141,4 +131,14 @@ pub(crate) fn set_log_aside(
             .map_err(DiskError::context("sync", changed))?;
     }
     Ok(target)
+}
+
+/// Returns whether the file `name` belongs to the log, and is not the snapshot `keep`.
+fn is_set_aside(name: &str, keep: Option<SnapshotId>) -> bool {
+    if let Some(snapshot) = SnapshotId::parse(name) {
+        return Some(snapshot) != keep;
+    }
+
+    let is_segment_file = parse_file_name(name).is_some();
+    is_segment_file || name == "leader-epoch-checkpoint" || name == "partition.metadata"
 }

@@ -8,6 +8,8 @@ use types::{NodeId, Uuid};
 
 /// Maximum number of cached leader addresses.
 const MAX_DISCOVERED_LEADERS: usize = 64;
+/// The placeholder node ID of the first bootstrap server. The others count down from it; -1 means no node.
+const FIRST_BOOTSTRAP_ID: i32 = -2;
 
 /// The cluster ID, directory IDs and addresses needed to turn the Raft state machine's messages into Kafka requests and
 /// send them.
@@ -36,29 +38,32 @@ pub struct NodeAddressBook {
 }
 
 impl NodeAddressBook {
-    /// Returns the negative placeholder node ID by which the Raft state machine refers to the bootstrap server at index
-    /// `at`.
-    pub(crate) fn bootstrap_server_id(at: usize) -> NodeId {
-        NodeId(-2 - i32::try_from(at).unwrap_or(i32::MAX - 2))
+    /// Returns the negative placeholder node ID by which the Raft state machine refers to the bootstrap server at
+    /// `index`.
+    pub(crate) fn bootstrap_server_id(index: usize) -> NodeId {
+        let index = i32::try_from(index).unwrap_or(i32::MAX + FIRST_BOOTSTRAP_ID);
+        NodeId(FIRST_BOOTSTRAP_ID - index)
     }
 
     /// Returns the address of a node or bootstrap server, if known.
     pub(crate) fn address(&self, node: NodeId) -> Option<PeerAddress> {
-        if let Ok(at) = usize::try_from(-2 - i64::from(node.0)) {
-            return self.bootstrap_servers.get(at).cloned();
+        if node.0 <= FIRST_BOOTSTRAP_ID {
+            let index = node.0.abs_diff(FIRST_BOOTSTRAP_ID) as usize;
+            return self.bootstrap_servers.get(index).cloned();
         }
-        let named = || {
-            let endpoints = &self.voters.voters.get(&node)?.endpoints;
-            let endpoint = endpoints
-                .iter()
-                .find(|one| one.name == self.listener)
-                .or(endpoints.first())?;
-            Some(PeerAddress {
-                host: endpoint.host.clone(),
-                port: endpoint.port,
-            })
-        };
-        self.discovered_leaders.get(&node).cloned().or_else(named)
+        if let Some(address) = self.discovered_leaders.get(&node) {
+            return Some(address.clone());
+        }
+
+        let endpoints = &self.voters.voters.get(&node)?.endpoints;
+        let same_listener = endpoints
+            .iter()
+            .find(|endpoint| endpoint.name == self.listener);
+        let endpoint = same_listener.or(endpoints.first())?;
+        Some(PeerAddress {
+            host: endpoint.host.clone(),
+            port: endpoint.port,
+        })
     }
 
     /// Returns the ID of a voter's metadata directory.
@@ -84,14 +89,20 @@ impl NodeAddressBook {
         if self.voters == *voters {
             return;
         }
-        let is_removed = |node: &&NodeId| !voters.voters.contains_key(*node);
-        let removed = self.voters.voters.keys().filter(is_removed);
-        let removed: Vec<(NodeId, PeerAddress)> = removed
-            .filter_map(|node| Some((*node, self.address(*node)?)))
-            .collect();
+
+        let mut removed_addresses = Vec::new();
+        for &node in self.voters.voters.keys() {
+            if !voters.voters.contains_key(&node)
+                && let Some(address) = self.address(node)
+            {
+                removed_addresses.push((node, address));
+            }
+        }
+
+        // A changed entry in the voters record is newer than the address that was discovered.
         self.discovered_leaders
             .retain(|node, _| self.voters.voters.get(node) == voters.voters.get(node));
-        self.discovered_leaders.extend(removed);
+        self.discovered_leaders.extend(removed_addresses);
         self.voters.clone_from(voters);
     }
 }

@@ -55,22 +55,33 @@ impl PeerFailures {
     /// NOT_CONTROLLER otherwise.
     pub(crate) fn summary(&self) -> ApiError {
         let failures = self.0.lock();
-        let is_foreign = |failure: &ApiError| failure.code == ErrorCode::InconsistentClusterId;
-        let (code, remedy) = match !failures.is_empty() && failures.values().all(is_foreign) {
-            true => (
+        let is_foreign_cluster = !failures.is_empty()
+            && failures
+                .values()
+                .all(|failure| failure.code == ErrorCode::InconsistentClusterId);
+        let (code, remedy) = if is_foreign_cluster {
+            (
                 ErrorCode::InconsistentClusterId,
                 "format all nodes of a cluster with the same --cluster-id",
-            ),
-            false => (
+            )
+        } else {
+            (
                 ErrorCode::NotController,
                 "a majority of the controllers must be running and reachable",
-            ),
+            )
         };
+
         // Remove duplicate messages. In a static quorum each voter is also a bootstrap server, so the same failure can
         // be recorded twice.
-        let whys: BTreeSet<&str> = failures.values().map(|failure| &*failure.message).collect();
-        let whys: String = whys.into_iter().flat_map(|reason| [reason, "; "]).collect();
-        ApiError::new(code, format!("no active controller found: {whys}{remedy}"))
+        let messages: BTreeSet<&str> = failures.values().map(|failure| &*failure.message).collect();
+        let reasons: String = messages
+            .into_iter()
+            .flat_map(|message| [message, "; "])
+            .collect();
+        ApiError::new(
+            code,
+            format!("no active controller found: {reasons}{remedy}"),
+        )
     }
 
     fn record_failure(&self, node: NodeId, failure: ApiError) {

@@ -57,6 +57,32 @@ struct UnpublishedImage {
     commit_position: Option<AwaitedOffset>,
 }
 
+impl UnpublishedImage {
+    fn apply(&mut self, committed: CommittedEntries) {
+        for MetadataLogEntry { provenance, record } in committed.entries {
+            self.image.apply(&record, &mut self.changes);
+            self.image.set_provenance(provenance);
+        }
+
+        match committed.image {
+            Some(snapshot) if committed.is_snapshot => {
+                self.changes
+                    .extend(MetadataChanges::between(&self.image, &snapshot));
+                self.image = snapshot;
+            }
+            // The controller's image has the same content. Switching to it lets both share their memory.
+            Some(controller_image) => {
+                let provenance = self.image.provenance();
+                self.image = controller_image;
+                self.image.set_provenance(provenance);
+            }
+            None => {}
+        }
+
+        self.commit_position = Some(committed.commit_position);
+    }
+}
+
 #[derive(Default)]
 struct PublishQueue {
     /// Committed records that have not been published yet. The queue cannot grow without bound, because each entry
@@ -119,10 +145,11 @@ impl MetadataPublisher {
     /// Creates a publisher that starts from a snapshot's image. `subscriber` is not notified of that image until the
     /// first change is published.
     pub(crate) fn new(image: MetadataImage, subscriber: Box<dyn MetadataListener>) -> Self {
-        let none = AwaitedOffset {
+        let nothing_published = AwaitedOffset {
             end: Offset::ZERO,
             epoch: LeaderEpoch::NONE,
         };
+
         Self {
             queue: Mutex::default(),
             wakeup: Condvar::new(),
@@ -135,7 +162,7 @@ impl MetadataPublisher {
             image: ArcSwap::from_pointee(image),
             listener: Mutex::new(subscriber),
             has_deferred_work: watch::Sender::new(false),
-            published_position: Watched::new(PublishedPosition::UpTo(none)),
+            published_position: Watched::new(PublishedPosition::UpTo(nothing_published)),
         }
     }
 
@@ -150,26 +177,29 @@ impl MetadataPublisher {
     /// Queues committed records from the quorum.
     pub(crate) fn enqueue(&self, committed: CommittedEntries) {
         self.update_brokers(&committed);
-        let mut inbox = self.queue.lock();
-        inbox.committed.push(committed);
-        inbox.is_new = true;
-        inbox.has_received_records = true;
-        drop(inbox);
+
+        let mut queue = self.queue.lock();
+        queue.committed.push(committed);
+        queue.is_new = true;
+        queue.has_received_records = true;
+        drop(queue);
+
         self.wakeup.notify_one();
     }
 
     fn update_brokers(&self, committed: &CommittedEntries) {
-        if let Some(snapshot) = committed.image.as_ref().filter(|_| committed.is_snapshot) {
+        if committed.is_snapshot
+            && let Some(snapshot) = &committed.image
+        {
             *self.brokers.lock() = snapshot.brokers_and_features();
         }
-        for entry in committed
-            .entries
-            .iter()
-            .filter(|entry| affects_brokers_or_features(&entry.record))
-        {
-            self.brokers
-                .lock()
-                .apply(&entry.record, &mut MetadataChanges::default());
+
+        for entry in &committed.entries {
+            if affects_brokers_or_features(&entry.record) {
+                self.brokers
+                    .lock()
+                    .apply(&entry.record, &mut MetadataChanges::default());
+            }
         }
     }
 
@@ -180,9 +210,10 @@ impl MetadataPublisher {
 
     /// Includes `topics` in the next published changes, even if no new record is committed.
     pub(crate) fn republish_topics(&self, topics: impl IntoIterator<Item = types::Uuid>) {
-        topics
-            .into_iter()
-            .for_each(|id| self.unpublished.lock().changes.mark_topic(id));
+        for id in topics {
+            self.unpublished.lock().changes.mark_topic(id);
+        }
+
         self.queue.lock().is_new = true;
         self.wakeup.notify_one();
     }
@@ -195,7 +226,8 @@ impl MetadataPublisher {
 
     /// Enables publication of committed records.
     pub(crate) fn enable_publishing(&self) {
-        if !std::mem::replace(&mut self.queue.lock().is_open, true) {
+        let was_open = std::mem::replace(&mut self.queue.lock().is_open, true);
+        if !was_open {
             self.wakeup.notify_one();
         }
     }
@@ -207,35 +239,13 @@ impl MetadataPublisher {
 
     /// Applies the queued records to the image.
     fn apply_queued(&self) -> MutexGuard<'_, UnpublishedImage> {
-        let mut folded = self.unpublished.lock();
-        let committed = std::mem::take(&mut self.queue.lock().committed);
-        for CommittedEntries {
-            entries,
-            commit_position,
-            image: same,
-            is_snapshot,
-        } in committed
-        {
-            let UnpublishedImage { image, changes, .. } = &mut *folded;
-            for MetadataLogEntry { provenance, record } in entries {
-                image.apply(&record, changes);
-                image.set_provenance(provenance);
-            }
-            match same {
-                Some(snapshot) if is_snapshot => {
-                    changes.extend(MetadataChanges::between(image, &snapshot));
-                    *image = snapshot;
-                }
-                Some(same) => {
-                    let provenance = image.provenance();
-                    *image = same;
-                    image.set_provenance(provenance);
-                }
-                None => {}
-            }
-            folded.commit_position = Some(commit_position);
+        let mut unpublished = self.unpublished.lock();
+        let queued = std::mem::take(&mut self.queue.lock().committed);
+
+        for committed in queued {
+            unpublished.apply(committed);
         }
-        folded
+        unpublished
     }
 
     /// Publishes the queued records and completes the deferred work. Returns false if there was nothing to do.
@@ -255,6 +265,7 @@ impl MetadataPublisher {
         if !listener.has_deferred_work() {
             return has_published;
         }
+
         listener.run_deferred_step(&self.image());
         self.has_deferred_work
             .send_replace(listener.has_deferred_work());
@@ -270,31 +281,31 @@ impl MetadataPublisher {
 
     /// Publishes the queued records. Returns false if there was nothing to publish.
     fn publish_queued(&self, listener: &mut dyn MetadataListener) -> bool {
-        {
-            let mut inbox = self.queue.lock();
-            if !inbox.is_open || !std::mem::take(&mut inbox.is_new) {
-                return false;
-            }
+        let mut queue = self.queue.lock();
+        if !queue.is_open || !queue.is_new {
+            return false;
         }
-        let (image, changes, up_to) = {
-            let mut folded = self.apply_queued();
-            let up_to = folded.commit_position.take();
-            if up_to.is_none() && folded.changes.topics.is_empty() {
-                return false;
-            }
-            (
-                folded.image.clone(),
-                std::mem::take(&mut folded.changes),
-                up_to,
-            )
-        };
+        queue.is_new = false;
+        drop(queue);
+
+        let mut unpublished = self.apply_queued();
+        let commit_position = unpublished.commit_position.take();
+        if commit_position.is_none() && unpublished.changes.topics.is_empty() {
+            return false;
+        }
+        let image = unpublished.image.clone();
+        let changes = std::mem::take(&mut unpublished.changes);
+        drop(unpublished);
+
         listener.on_update(&image, &changes);
         self.has_deferred_work
             .send_replace(listener.has_deferred_work());
         self.image.store(Arc::new(image));
-        if let Some(up_to) = up_to {
+
+        // The waiting responses are released last, so that a client's next request sees the change.
+        if let Some(commit_position) = commit_position {
             self.published_position
-                .update(|position| *position = PublishedPosition::UpTo(up_to));
+                .update(|position| *position = PublishedPosition::UpTo(commit_position));
         }
         true
     }
@@ -302,14 +313,15 @@ impl MetadataPublisher {
     /// Runs the publisher thread's loop until [`MetadataPublisher::close`] is called.
     pub(crate) fn run(&self) {
         loop {
-            let mut inbox = self.queue.lock();
-            while !inbox.is_new || !inbox.is_open {
-                if inbox.is_closing {
+            let mut queue = self.queue.lock();
+            while !queue.is_new || !queue.is_open {
+                if queue.is_closing {
                     return;
                 }
-                self.wakeup.wait(&mut inbox);
+                self.wakeup.wait(&mut queue);
             }
-            drop(inbox);
+            drop(queue);
+
             self.publish();
         }
     }

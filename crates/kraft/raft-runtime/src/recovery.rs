@@ -226,8 +226,9 @@ impl MetadataCopy {
     /// voters becomes dynamic, because only then can it shrink and grow again safely.
     fn new_voters(&self) -> Result<Option<Voters>, LogError> {
         let mut voter = self.local_voter.clone();
-        let known = self.voters.voters.get(&voter.node);
-        if self.voters.kraft_version == 0 && known.is_some() && self.other_voters().is_empty() {
+        let listed_entry = self.voters.voters.get(&voter.node);
+        let is_sole_voter = listed_entry.is_some() && self.other_voters().is_empty();
+        if is_sole_voter && self.voters.kraft_version == 0 {
             return Ok(None);
         }
 
@@ -244,12 +245,12 @@ impl MetadataCopy {
         }
 
         if voter.endpoints.is_empty() {
-            let Some(known) = known else {
+            let Some(listed_entry) = listed_entry else {
                 return refuse(
                     "this node has no address; add its controller listener to advertised.listeners",
                 );
             };
-            voter.endpoints.clone_from(&known.endpoints);
+            voter.endpoints.clone_from(&listed_entry.endpoints);
         }
         Ok(Some(Voters {
             voters: vec![voter],
@@ -258,11 +259,12 @@ impl MetadataCopy {
 }
 
 fn list_damaged_logs(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, DiskError> {
-    let mut paths = Vec::new();
-    for (name, is_dir) in disk
+    let names = disk
         .list_names(dir)
-        .map_err(DiskError::context("list", dir))?
-    {
+        .map_err(DiskError::context("list", dir))?;
+
+    let mut paths = Vec::new();
+    for (name, is_dir) in names {
         if is_dir && name.starts_with(DAMAGED_PREFIX) {
             paths.push(dir.join(&name));
         }

@@ -60,11 +60,11 @@ pub(crate) fn replay_segments(
     replay: &mut LogReplay,
     position: &mut EpochEnd,
 ) -> Result<(), LoadError> {
-    let mut segments = Vec::new();
-    for (name, _) in disk
+    let names = disk
         .list_names(dir)
-        .map_err(DiskError::context("list", dir))?
-    {
+        .map_err(DiskError::context("list", dir))?;
+    let mut segments = Vec::new();
+    for (name, _) in names {
         if let Some((base_offset, "log")) = parse_file_name(&name) {
             segments.push((base_offset, dir.join(&name)));
         }

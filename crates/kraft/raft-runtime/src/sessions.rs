@@ -5,7 +5,7 @@
 //! controller only later.
 
 use crate::MetadataQuorum;
-use controller::Controller;
+use controller::{Controller, VersionedRecord};
 use parking_lot::Mutex;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::metadata_record::MetadataRecord;
@@ -31,9 +31,9 @@ impl SessionEvents {
     /// Extends the sessions of the brokers whose heartbeats were recorded.
     pub(crate) fn apply_heartbeats(&self, controller: &mut Controller) {
         let heartbeats = std::mem::take(&mut *self.heartbeats.lock());
-        heartbeats
-            .values()
-            .for_each(|(received, request)| controller.extend_session(*received, request));
+        for (received_at, request) in heartbeats.values() {
+            controller.extend_session(*received_at, request);
+        }
     }
 }
 
@@ -57,43 +57,53 @@ impl MetadataQuorum {
             self.sessions.exited_brokers.lock().clear();
             return Ok(());
         }
+
         // Read the clock before applying the recorded heartbeats. In the opposite order, a heartbeat that arrived
         // between the two steps would be missed and its broker's session could appear expired.
         let now = self.deps.clock.monotonic();
         let mut fenced = Vec::new();
-        let fence = |controller: &mut Controller| {
-            let exited = std::mem::take(&mut *self.sessions.exited_brokers.lock());
-            let records = controller.fence_expired_brokers(now, self.node, &exited);
-            for (record, _) in &records {
-                if let MetadataRecord::BrokerRegistrationChange(change) = record {
-                    let broker = NodeId(change.broker_id);
-                    let has_exited = exited.get(&broker) == Some(&BrokerEpoch(change.broker_epoch));
-                    fenced.push((
-                        broker,
-                        fencing_reason(has_exited, now, controller.last_heartbeat(broker)),
-                    ));
-                }
-            }
-            records
-        };
-        self.try_append(fence)?;
+        self.try_append(|controller| self.fencing_records(controller, now, &mut fenced))?;
+
         for (broker, reason) in fenced {
             tracing::warn!(%broker, "fencing a broker: {reason}");
         }
         Ok(())
     }
+
+    /// Returns the records that fence brokers. Adds each broker and the reason to `fenced`, so that the caller can log
+    /// them after it has released the quorum lock.
+    fn fencing_records(
+        &self,
+        controller: &mut Controller,
+        now: MonotonicTime,
+        fenced: &mut Vec<(NodeId, String)>,
+    ) -> Vec<VersionedRecord> {
+        let exited = std::mem::take(&mut *self.sessions.exited_brokers.lock());
+        let records = controller.fence_expired_brokers(now, self.node, &exited);
+
+        for (record, _) in &records {
+            let MetadataRecord::BrokerRegistrationChange(change) = record else {
+                continue;
+            };
+
+            let broker = NodeId(change.broker_id);
+            let has_exited = exited.get(&broker) == Some(&BrokerEpoch(change.broker_epoch));
+            let reason = if has_exited {
+                "it refuses connections, so its process has exited".to_owned()
+            } else {
+                session_expiry_reason(now, controller.last_heartbeat(broker))
+            };
+            fenced.push((broker, reason));
+        }
+        records
+    }
 }
 
-fn fencing_reason(
-    has_exited: bool,
-    now: MonotonicTime,
-    last_heartbeat: Option<MonotonicTime>,
-) -> String {
+fn session_expiry_reason(now: MonotonicTime, last_heartbeat: Option<MonotonicTime>) -> String {
     match last_heartbeat {
-        _ if has_exited => "it refuses connections, so its process has exited".to_owned(),
-        Some(at) => format!(
+        Some(received_at) => format!(
             "no heartbeat for {} ms (broker.session.timeout.ms)",
-            now.since(at).as_millis()
+            now.since(received_at).as_millis()
         ),
         None => "no heartbeat since this controller became active (broker.session.timeout.ms)"
             .to_owned(),

@@ -5,34 +5,39 @@ use config::NodeConfig;
 use network::PeerAddress;
 use raft::{QuorumTimeouts, Settings, VoterSet};
 use record::control::{Voter, VoterEndpoint, Voters};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use types::{NodeId, Uuid};
 
 /// Returns the bootstrap addresses used to discover the quorum's leader.
 pub(crate) fn bootstrap_servers(config: &NodeConfig) -> Vec<PeerAddress> {
-    let configured = config::list_items(
-        config
-            .value("controller.quorum.bootstrap.servers")
-            .unwrap_or_default(),
-    );
-    let configured = configured.filter_map(|server| {
-        let (host, port) = server.rsplit_once(':')?;
-        let host = host
-            .trim_start_matches('[')
-            .trim_end_matches(']')
-            .to_owned();
-        Some(PeerAddress {
-            host,
-            port: port.parse().ok()?,
-        })
-    });
-    let voters = config.quorum_voters.iter().map(|voter| &voter.endpoint);
-    configured
-        .chain(voters.map(|endpoint| PeerAddress {
-            host: endpoint.host.clone(),
-            port: endpoint.port,
-        }))
-        .collect()
+    let configured = config
+        .value("controller.quorum.bootstrap.servers")
+        .unwrap_or_default();
+    let mut servers: Vec<PeerAddress> = config::list_items(configured)
+        .filter_map(parse_address)
+        .collect();
+
+    for voter in &config.quorum_voters {
+        servers.push(PeerAddress {
+            host: voter.endpoint.host.clone(),
+            port: voter.endpoint.port,
+        });
+    }
+    servers
+}
+
+/// Parses `host:port`, where an IPv6 host is in brackets.
+fn parse_address(server: &str) -> Option<PeerAddress> {
+    let (host, port) = server.rsplit_once(':')?;
+    let host = host
+        .trim_start_matches('[')
+        .trim_end_matches(']')
+        .to_owned();
+    Some(PeerAddress {
+        host,
+        port: port.parse().ok()?,
+    })
 }
 
 /// Builds the Raft settings. The initial voters are those chosen when the log directory was formatted, or else those in
@@ -43,42 +48,48 @@ pub(crate) fn raft_settings(
     formatted: Option<Voters>,
 ) -> Settings {
     let local_replica = local_voter(config, directory_id);
-    let named = config.quorum_voters.iter().map(|voter| {
-        let (host, port) = (voter.endpoint.host.clone(), voter.endpoint.port);
-        let endpoints = vec![VoterEndpoint {
-            name: String::new(),
-            host,
-            port,
-        }];
-        let node = NodeId(voter.node_id);
-        (
-            node,
-            Voter {
-                node,
-                directory_id: Uuid::ZERO,
-                endpoints,
-                ..local_replica.clone()
-            },
-        )
-    });
     let voters = match formatted {
         Some(formatted) => VoterSet::from_voters_record(formatted),
-        None => VoterSet {
-            kraft_version: 0,
-            voters: named.collect(),
-        },
+        None => static_voters(config, &local_replica),
     };
-    let servers = bootstrap_servers(config).len();
+
+    let server_count = bootstrap_servers(config).len();
     let auto_join = config.value("controller.quorum.auto.join.enable") == Some("true");
+
     Settings {
         seed: u64::from(local_replica.node.0.unsigned_abs()),
         local_replica,
         voters,
-        bootstrap: (0..servers)
+        bootstrap: (0..server_count)
             .map(NodeAddressBook::bootstrap_server_id)
             .collect(),
         auto_join: config.roles.controller && auto_join,
         timeouts: raft_timeouts(config),
+    }
+}
+
+/// Returns the voters in `controller.quorum.voters`. They are assumed to support the same kraft.version range as
+/// `local_replica`.
+fn static_voters(config: &NodeConfig, local_replica: &Voter) -> VoterSet {
+    let mut voters = BTreeMap::new();
+    for configured in &config.quorum_voters {
+        let endpoint = VoterEndpoint {
+            name: String::new(),
+            host: configured.endpoint.host.clone(),
+            port: configured.endpoint.port,
+        };
+        let voter = Voter {
+            node: NodeId(configured.node_id),
+            directory_id: Uuid::ZERO,
+            endpoints: vec![endpoint],
+            ..local_replica.clone()
+        };
+        voters.insert(voter.node, voter);
+    }
+
+    VoterSet {
+        kraft_version: 0,
+        voters,
     }
 }
 
@@ -96,30 +107,32 @@ fn local_voter(config: &NodeConfig, directory_id: Uuid) -> Voter {
             port: listener.advertised_endpoint.port,
         })
         .collect();
-    let is_reached = |endpoint: &VoterEndpoint| {
-        endpoint.port != 0 && !["", "0.0.0.0", "::"].contains(&endpoint.host.as_str())
-    };
-    if !endpoints.iter().all(is_reached) {
+    if !endpoints.iter().all(is_reachable) {
         endpoints.clear();
     }
+
     let levels = metadata::supported_feature(metadata::KRAFT_VERSION)
         .expect("kraft.version should be a supported feature");
-    let (min_kraft_version, max_kraft_version) = (levels.min, levels.max);
     Voter {
         node: NodeId(config.node_id),
         directory_id,
         endpoints,
-        min_kraft_version,
-        max_kraft_version,
+        min_kraft_version: levels.min,
+        max_kraft_version: levels.max,
     }
+}
+
+/// Returns whether other nodes can connect to `endpoint`, which rules out a wildcard host and an unassigned port.
+fn is_reachable(endpoint: &VoterEndpoint) -> bool {
+    let is_wildcard = ["", "0.0.0.0", "::"].contains(&endpoint.host.as_str());
+    !is_wildcard && endpoint.port != 0
 }
 
 /// Returns the Raft timeouts from the node configuration. Timeouts that have no Kafka config keep their defaults.
 pub(crate) fn raft_timeouts(config: &NodeConfig) -> QuorumTimeouts {
-    let (defaults, fetch_timeout) = (
-        QuorumTimeouts::default(),
-        duration_config(config, "controller.quorum.fetch.timeout.ms"),
-    );
+    let defaults = QuorumTimeouts::default();
+    let fetch_timeout = duration_config(config, "controller.quorum.fetch.timeout.ms");
+
     QuorumTimeouts {
         election_timeout: duration_config(config, "controller.quorum.election.timeout.ms"),
         fetch_timeout,

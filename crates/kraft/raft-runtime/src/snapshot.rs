@@ -8,6 +8,7 @@ use log_dirs::{DiskWriter, OperationTracker};
 use metadata::{MetadataImage, MetadataProvenance};
 use partition_log::{Disk, DiskError, LogError, OpenMode};
 use raft::{SnapshotId, SnapshotReader, SnapshotWriter};
+use record::control::Voters;
 use std::path::Path;
 use types::{Offset, Timestamp};
 
@@ -36,6 +37,10 @@ impl SnapshotConfig {
         }
     }
 
+    fn exceeds_retention_bytes(&self, total_bytes: u64) -> bool {
+        u64::try_from(self.retention_bytes).is_ok_and(|limit| total_bytes > limit)
+    }
+
     fn is_due(&self, inner: &LockedQuorumState, now: Timestamp) -> bool {
         let is_old =
             self.interval_ms > 0 && now.millis_since(inner.last_snapshot_at) >= self.interval_ms;
@@ -62,8 +67,11 @@ pub(super) fn list_snapshot_ids(disk: &dyn Disk, dir: &Path) -> Result<Vec<Snaps
 /// would lack the transaction's earlier records, and a reader would treat the later ones as standalone changes.
 fn snapshot_id_for(image: &MetadataImage) -> Option<SnapshotId> {
     let MetadataProvenance { offset, epoch, .. } = image.provenance();
-    let is_complete = offset != Offset::NONE && !image.in_transaction();
-    is_complete.then(|| SnapshotId {
+    if offset == Offset::NONE || image.in_transaction() {
+        return None;
+    }
+
+    Some(SnapshotId {
         end_offset: offset.plus(1),
         epoch,
     })
@@ -95,44 +103,22 @@ impl MetadataQuorum {
             return Ok(());
         };
         let repairs_damage = self.damage.is_covered_by(id);
-        let (covered_bytes, voters) = {
-            let inner = operations.track(|| self.inner.lock());
-            if !repairs_damage && !policy.is_due(&inner, now) {
-                return Ok(());
-            }
-            (
-                inner.bytes_since_snapshot,
-                inner
-                    .quorum
-                    .voter_history()
-                    .voters_at(id.end_offset)
-                    .to_voters_record(),
-            )
-        };
-        // Without disk space, the snapshot stays due. The log directory logs the pause.
-        if !self
-            .deps
-            .log_dir
-            .space_budget
-            .has_space(DiskWriter::MetadataSnapshot, 0)
-        {
+
+        let inner = operations.track(|| self.inner.lock());
+        if !repairs_damage && !policy.is_due(&inner, now) {
             return Ok(());
         }
-        let mut file =
-            operations.track(|| PartialSnapshotFile::create(&self.disk, &self.dir, id))?;
-        let writer = SnapshotWriter::new(id, image.provenance().timestamp, now, voters.as_ref());
-        for chunk in snapshot_chunks(&image, writer) {
-            if !self
-                .deps
-                .log_dir
-                .space_budget
-                .try_claim(DiskWriter::MetadataSnapshot, chunk.len() as u64)
-            {
-                return Ok(());
-            }
-            operations.track(|| file.append(&chunk))?;
+        let covered_bytes = inner.bytes_since_snapshot;
+        let voter_history = inner.quorum.voter_history();
+        let voters = voter_history.voters_at(id.end_offset).to_voters_record();
+        drop(inner);
+
+        let is_written = self.write_snapshot(&image, id, voters.as_ref(), now, operations)?;
+        if !is_written {
+            // Without disk space, the snapshot stays due. The log directory logs the pause.
+            return Ok(());
         }
-        operations.track(|| file.commit())?;
+
         let mut inner = operations.track(|| self.inner.lock());
         // Subtract rather than reset, so that records appended while the snapshot was being written count toward the
         // next one.
@@ -142,55 +128,92 @@ impl MetadataQuorum {
         drop(inner);
 
         if repairs_damage {
-            let deleted = operations.track(|| self.delete_log_before_snapshot(now, id));
-            self.damage.on_replaced_by(id);
-            tracing::info!(
-                snapshot = id.file_name(),
-                "replaced the damaged part of the metadata log with a snapshot"
-            );
-            deleted?;
+            operations.track(|| self.delete_damaged_log(now, id))?;
         }
 
         operations.track(|| self.apply_retention(now, policy))
+    }
+
+    /// Writes a snapshot of `image`. Returns false, and leaves no file, if there is not enough disk space.
+    fn write_snapshot(
+        &self,
+        image: &MetadataImage,
+        id: SnapshotId,
+        voters: Option<&Voters>,
+        now: Timestamp,
+        operations: &OperationTracker,
+    ) -> Result<bool, DiskError> {
+        let space_budget = &self.deps.log_dir.space_budget;
+        if !space_budget.has_space(DiskWriter::MetadataSnapshot, 0) {
+            return Ok(false);
+        }
+
+        let mut file =
+            operations.track(|| PartialSnapshotFile::create(&self.disk, &self.dir, id))?;
+        let writer = SnapshotWriter::new(id, image.provenance().timestamp, now, voters);
+        for chunk in snapshot_chunks(image, writer) {
+            let has_space =
+                space_budget.try_claim(DiskWriter::MetadataSnapshot, chunk.len() as u64);
+            if !has_space {
+                return Ok(false);
+            }
+            operations.track(|| file.append(&chunk))?;
+        }
+
+        operations.track(|| file.commit())?;
+        Ok(true)
+    }
+
+    /// Deletes the damaged part of the log, which the snapshot `id` now covers. The damage counts as repaired even if
+    /// the deletion fails.
+    fn delete_damaged_log(&self, now: Timestamp, id: SnapshotId) -> Result<(), LogError> {
+        let deleted = self.delete_log_before_snapshot(now, id);
+
+        self.damage.on_replaced_by(id);
+        tracing::info!(
+            snapshot = id.file_name(),
+            "replaced the damaged part of the metadata log with a snapshot"
+        );
+        deleted
     }
 
     /// Applies retention. As long as the size or time limit is exceeded, deletes the oldest snapshot, along with the
     /// log segments that lie entirely before the next snapshot. The latest snapshot and the log after it are always
     /// kept, so the node can restart after a crash at any point.
     fn apply_retention(&self, now: Timestamp, policy: &SnapshotConfig) -> Result<(), LogError> {
-        let mut retained = self.snapshots()?;
-        retained.reverse();
-        while let [.., next, oldest] = &retained[..] {
-            let bytes = self.inner.lock().log.size_bytes()
-                + retained.iter().map(|retained| retained.bytes).sum::<u64>();
-            let is_too_much = u64::try_from(policy.retention_bytes).is_ok_and(|most| bytes > most);
-            if !is_too_much && !self.is_snapshot_expired(oldest.id, now, policy)? {
+        let snapshots = self.snapshots()?;
+        let mut retained = snapshots.as_slice();
+
+        while let [oldest, next, ..] = retained {
+            let snapshot_bytes: u64 = retained.iter().map(|snapshot| snapshot.bytes).sum();
+            let log_bytes = self.inner.lock().log.size_bytes();
+            let is_too_large = policy.exceeds_retention_bytes(log_bytes + snapshot_bytes);
+            if !is_too_large && !self.is_snapshot_expired(oldest.id, now, policy)? {
                 break;
             }
+
             self.delete_log_before_snapshot(now, next.id)?;
             let path = self.dir.join(oldest.id.file_name());
             self.disk
                 .remove_file(&path)
                 .map_err(DiskError::context("remove", &path))?;
-            retained.pop();
+            retained = &retained[1..];
         }
         Ok(())
     }
 
+    /// Lists the snapshots and their sizes, oldest first.
     fn snapshots(&self) -> Result<Vec<RetainedSnapshot>, DiskError> {
-        let retained = list_snapshot_ids(self.disk.as_ref(), &self.dir)?
-            .into_iter()
-            .map(|id| {
-                let path = self.dir.join(id.file_name());
-                Ok(RetainedSnapshot {
-                    id,
-                    bytes: self
-                        .disk
-                        .file_len(&path)
-                        .map_err(DiskError::context("measure", &path))?,
-                })
-            });
-        retained.collect()
+        let mut snapshots = Vec::new();
+        for id in list_snapshot_ids(self.disk.as_ref(), &self.dir)? {
+            let path = self.dir.join(id.file_name());
+            let bytes = self
+                .disk
+                .file_len(&path)
+                .map_err(DiskError::context("measure", &path))?;
+            snapshots.push(RetainedSnapshot { id, bytes });
+        }
+        Ok(snapshots)
     }
 
     /// Returns whether a snapshot's last record is past the retention time, which the snapshot's header shows. An
@@ -204,13 +227,16 @@ impl MetadataQuorum {
         if policy.retention_ms < 0 {
             return Ok(false);
         }
+
         let path = self.dir.join(id.file_name());
         let file = self
             .disk
             .open(&path, OpenMode::Read)
             .map_err(DiskError::context("read", &path))?;
+        let first_chunk = read_chunk(file.as_ref(), &path, 0)?;
+
         let mut reader = SnapshotReader::default();
-        match reader.read_chunk(&read_chunk(file.as_ref(), &path, 0)?) {
+        match reader.read_chunk(&first_chunk) {
             Ok(()) => Ok(now.millis_since(reader.last_contained_timestamp) > policy.retention_ms),
             Err(error) => {
                 tracing::warn!(path = %path.display(), %error, "failed to read an old metadata snapshot; deleting it");
@@ -228,17 +254,22 @@ impl MetadataQuorum {
     ) -> Result<(), LogError> {
         let mut inner = self.inner.lock();
         let high_watermark = inner.quorum.high_watermark();
-        let moved = inner
+
+        inner
             .log
-            .delete_records(snapshot.end_offset, high_watermark);
-        moved.expect("a snapshot should cover only committed records");
+            .delete_records(snapshot.end_offset, high_watermark)
+            .expect("a snapshot should cover only committed records");
         inner.quorum.on_snapshot_created(snapshot, Some(snapshot));
-        let dropped = inner
+        let deletion = inner
             .log
             .apply_retention(now, high_watermark)
             .map_err(|error| LogError::malformed(&self.dir, error))?;
         drop(inner);
-        dropped.map_or(Ok(()), |deletion| Ok(deletion.remove(self.disk.as_ref())?))
+
+        if let Some(deletion) = deletion {
+            deletion.remove(self.disk.as_ref())?;
+        }
+        Ok(())
     }
 }
 

@@ -38,10 +38,10 @@ impl PartialSnapshotFile {
         let file = disk
             .open(&path, OpenMode::Truncate)
             .map_err(DiskError::context("create", &path))?;
-        let (disk, dir) = (Arc::clone(disk), dir.to_owned());
+
         Ok(Self {
-            disk,
-            dir,
+            disk: Arc::clone(disk),
+            dir: dir.to_owned(),
             id,
             path,
             file,
@@ -64,6 +64,7 @@ impl PartialSnapshotFile {
             .write_all_at(&[bytes], self.written_bytes)
             .map_err(DiskError::context("write", &self.path))?;
         self.written_bytes += bytes.len() as u64;
+
         if self.written_bytes - self.synced_bytes >= SYNC_INTERVAL_BYTES {
             self.sync()
         } else {
@@ -84,11 +85,13 @@ impl PartialSnapshotFile {
     /// Makes the snapshot durable under its final name.
     pub(crate) fn commit(mut self) -> Result<(), DiskError> {
         self.sync()?;
+
         let path = self.dir.join(self.id.file_name());
         self.disk
             .rename(&self.path, &path)
             .map_err(DiskError::context("rename", &self.path))?;
         self.is_renamed = true;
+
         self.disk
             .sync_dir(&self.dir)
             .map_err(DiskError::context("sync", &self.dir))
@@ -107,15 +110,15 @@ impl Drop for PartialSnapshotFile {
 
 /// Removes the incomplete snapshots that a crash has left in `dir`.
 pub(crate) fn remove_partial_snapshots(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
-    for (name, _) in disk
+    let names = disk
         .list_names(dir)
-        .map_err(DiskError::context("list", dir))?
-    {
-        if name
+        .map_err(DiskError::context("list", dir))?;
+
+    for (name, _) in names {
+        let partial_snapshot = name
             .strip_suffix(PARTIAL_SUFFIX)
-            .and_then(SnapshotId::parse)
-            .is_some()
-        {
+            .and_then(SnapshotId::parse);
+        if partial_snapshot.is_some() {
             let path = dir.join(name);
             disk.remove_file(&path)
                 .map_err(DiskError::context("remove", &path))?;
@@ -129,20 +132,24 @@ pub(crate) fn snapshot_chunks(
     image: &MetadataImage,
     writer: SnapshotWriter,
 ) -> impl Iterator<Item = Vec<u8>> {
-    let (mut records, mut unfinished) = (image.to_records().fuse(), Some(writer));
+    let mut records = image.to_records().fuse();
+    // `None` once the footer has been returned.
+    let mut unfinished = Some(writer);
+
     std::iter::from_fn(move || {
         let writer = unfinished.as_mut()?;
         for (record, version) in records.by_ref() {
-            writer.append(
-                &record
-                    .encode_frame(version)
-                    .expect("an image's records should encode in their versions"),
-            );
+            let frame = record
+                .encode_frame(version)
+                .expect("an image's records should encode in their versions");
+            writer.append(&frame);
+
             let bytes = writer.take_bytes();
             if !bytes.is_empty() {
                 return Some(bytes);
             }
         }
+
         unfinished.take().map(SnapshotWriter::finish)
     })
 }
@@ -178,24 +185,21 @@ impl SnapshotLoader {
     pub(crate) fn finish(self, id: SnapshotId) -> Result<LoadedSnapshot, String> {
         let Self { reader, mut image } = self;
         reader.check_complete().map_err(|error| error.to_string())?;
-        let (offset, timestamp) = (Offset(id.end_offset.0 - 1), reader.last_contained_timestamp);
+
         image.set_provenance(MetadataProvenance {
-            offset,
+            offset: Offset(id.end_offset.0 - 1),
             epoch: id.epoch,
-            timestamp,
+            timestamp: reader.last_contained_timestamp,
         });
-        let kraft_version = reader.kraft_version;
-        let voters = reader
-            .voters
-            .filter(|_| kraft_version > 0)
-            .map(VoterSet::from_voters_record);
-        Ok(LoadedSnapshot {
-            image,
-            voters: voters.map(|voters| VoterSet {
-                kraft_version,
-                ..voters
+
+        let voters = match reader.voters {
+            Some(record) if reader.kraft_version > 0 => Some(VoterSet {
+                kraft_version: reader.kraft_version,
+                ..VoterSet::from_voters_record(record)
             }),
-        })
+            _ => None,
+        };
+        Ok(LoadedSnapshot { image, voters })
     }
 }
 
@@ -205,17 +209,17 @@ pub(crate) fn read_chunk(
     path: &Path,
     position: u64,
 ) -> Result<Vec<u8>, DiskError> {
-    let left = file
-        .len()
-        .map_err(DiskError::context("measure", path))?
-        .saturating_sub(position);
-    let mut bytes = vec![0; left.min(READ_BYTES) as usize];
-    if left > 0 {
-        let read = file
-            .read_at(&mut bytes, position)
-            .map_err(DiskError::context("read", path))?;
-        bytes.truncate(read);
+    let file_len = file.len().map_err(DiskError::context("measure", path))?;
+    let remaining_bytes = file_len.saturating_sub(position);
+    if remaining_bytes == 0 {
+        return Ok(Vec::new());
     }
+
+    let mut bytes = vec![0; remaining_bytes.min(READ_BYTES) as usize];
+    let read = file
+        .read_at(&mut bytes, position)
+        .map_err(DiskError::context("read", path))?;
+    bytes.truncate(read);
     Ok(bytes)
 }
 
@@ -229,7 +233,9 @@ pub(crate) fn load_snapshot(
     let file = disk
         .open(&path, OpenMode::Read)
         .map_err(DiskError::context("read", &path))?;
-    let (mut loader, mut position) = (SnapshotLoader::default(), 0);
+
+    let mut loader = SnapshotLoader::default();
+    let mut position = 0;
     loop {
         let chunk = read_chunk(file.as_ref(), &path, position)?;
         if chunk.is_empty() {
@@ -237,6 +243,7 @@ pub(crate) fn load_snapshot(
                 .finish(id)
                 .map_err(|reason| LogError::malformed(&path, reason));
         }
+
         loader
             .apply_chunk(&chunk)
             .map_err(|reason| LogError::malformed(&path, reason))?;

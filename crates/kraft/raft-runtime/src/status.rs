@@ -2,7 +2,7 @@
 
 use crate::nodes::NodeAddressBook;
 use network::PeerAddress;
-use raft::{Quorum, ReplicaState};
+use raft::{Quorum, ReplicaState, VoterState};
 use std::collections::BTreeMap;
 use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
@@ -46,50 +46,73 @@ pub struct ReplicaStatus {
     pub address: Option<PeerAddress>,
 }
 
+impl ReplicaStatus {
+    /// Returns the status of a replica that has fetched from this leader.
+    fn from_last_fetch(node: NodeId, state: &ReplicaState, nodes: &NodeAddressBook) -> Self {
+        Self {
+            node,
+            directory_id: state.directory_id,
+            log_end_offset: state.log_end,
+            last_fetch_at: state.last_fetch_wall_time,
+            last_caught_up_at: state.last_caught_up_wall_time,
+            address: nodes.address(node),
+        }
+    }
+
+    /// Returns the status of a voter. `last_fetch` is the last fetch with the voter's node ID, from any directory.
+    fn of_voter(
+        node: NodeId,
+        voter: VoterState,
+        last_fetch: Option<&ReplicaState>,
+        nodes: &NodeAddressBook,
+    ) -> Self {
+        // A static quorum learns its voters' directory IDs only from their requests.
+        let accepts_any_directory = voter.directory_id == Uuid::ZERO;
+        if let Some(state) = last_fetch
+            && (accepts_any_directory || state.directory_id == voter.directory_id)
+        {
+            return Self::from_last_fetch(node, state, nodes);
+        }
+
+        Self {
+            node,
+            directory_id: voter.directory_id,
+            log_end_offset: voter.durable_end_offset,
+            last_fetch_at: Timestamp::NONE,
+            last_caught_up_at: Timestamp::NONE,
+            address: nodes.address(node),
+        }
+    }
+}
+
 impl QuorumStatus {
     pub(crate) fn from_quorum(
         quorum: &Quorum,
-        node: NodeId,
+        local_node: NodeId,
         nodes: &NodeAddressBook,
     ) -> QuorumStatus {
-        let known: BTreeMap<NodeId, ReplicaState> = quorum.replicas().collect();
-        let seen = |replica: NodeId, directory_id: Uuid, log_end_offset: Offset| {
-            let state = known
-                .get(&replica)
-                .filter(|state| state.directory_id == directory_id);
-            ReplicaStatus {
-                node: replica,
-                directory_id,
-                log_end_offset: state.map_or(log_end_offset, |state| state.log_end),
-                last_fetch_at: state.map_or(Timestamp::NONE, |state| state.last_fetch_wall_time),
-                last_caught_up_at: state
-                    .map_or(Timestamp::NONE, |state| state.last_caught_up_wall_time),
-                address: nodes.address(replica),
+        let replicas: BTreeMap<NodeId, ReplicaState> = quorum.replicas().collect();
+
+        let mut voters = Vec::new();
+        for (node, mut state) in quorum.voters() {
+            // This node reports its whole log, including the records that are not on disk yet.
+            if node == local_node {
+                state.durable_end_offset = quorum.log_end();
             }
-        };
-        let voters = quorum.voters().map(|(voter, state)| {
-            let end = if voter == node {
-                quorum.log_end()
-            } else {
-                state.durable_end_offset
-            };
-            // A static quorum learns its voters' directory IDs only from their requests.
-            let reported_dir = known
-                .get(&voter)
-                .map_or(state.directory_id, |reported_dir| reported_dir.directory_id);
-            seen(
-                voter,
-                if state.directory_id == Uuid::ZERO {
-                    reported_dir
-                } else {
-                    state.directory_id
-                },
-                end,
-            )
-        });
-        let observers = known
+            voters.push(ReplicaStatus::of_voter(
+                node,
+                state,
+                replicas.get(&node),
+                nodes,
+            ));
+        }
+
+        let observers = replicas
             .iter()
-            .filter(|(node, state)| !quorum.has_voter(**node, state.directory_id));
+            .filter(|(node, state)| !quorum.has_voter(**node, state.directory_id))
+            .map(|(node, state)| ReplicaStatus::from_last_fetch(*node, state, nodes))
+            .collect();
+
         let leader = quorum.leader();
         QuorumStatus {
             leader: leader.unwrap_or(NodeId::NONE),
@@ -99,10 +122,8 @@ impl QuorumStatus {
             high_watermark: quorum.high_watermark(),
             log_start: quorum.log_epochs().epoch_before_start().end,
             log_end: quorum.log_end(),
-            voters: voters.collect(),
-            observers: observers
-                .map(|(node, state)| seen(*node, state.directory_id, state.log_end))
-                .collect(),
+            voters,
+            observers,
         }
     }
 
@@ -112,7 +133,8 @@ impl QuorumStatus {
         let mut status = self.clone();
         if status.leader == node {
             for voter in status.voters.iter_mut().filter(|voter| voter.node == node) {
-                (voter.last_fetch_at, voter.last_caught_up_at) = (now, now);
+                voter.last_fetch_at = now;
+                voter.last_caught_up_at = now;
             }
         }
         status

@@ -10,6 +10,7 @@ use network::PeerAddress;
 use protocol::ApiKey;
 use protocol::messages::add_raft_voter_request::AddRaftVoterRequest;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
+use protocol::messages::api_versions_response::ApiVersionsResponse;
 use protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
 use protocol::messages::update_raft_voter_request::UpdateRaftVoterRequest;
 use raft::{Request, Response, VoterChange, VoterChangeOutcome};
@@ -27,6 +28,31 @@ const CHANGE_MAX: Duration = Duration::from_secs(30);
 /// Backoff between retries of a blocked voter change.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
+/// What a new voter's ApiVersions response shows.
+struct VoterSupport {
+    has_vote_api: bool,
+    /// The minimum and maximum kraft.version, if the node knows that feature.
+    kraft_versions: Option<(i16, i16)>,
+}
+
+impl VoterSupport {
+    fn from_response(response: &ApiVersionsResponse<'_>) -> Self {
+        let has_vote_api = response
+            .api_keys
+            .iter()
+            .any(|api| ApiKey::from_code(api.api_key) == Some(ApiKey::Vote));
+        let kraft_feature = response
+            .supported_features
+            .iter()
+            .find(|feature| feature.name == KRAFT_VERSION);
+
+        Self {
+            has_vote_api,
+            kraft_versions: kraft_feature.map(|feature| (feature.min_version, feature.max_version)),
+        }
+    }
+}
+
 impl MetadataQuorum {
     /// Handles an AddRaftVoter request.
     ///
@@ -34,52 +60,51 @@ impl MetadataQuorum {
     /// Returns an error if the node is unreachable or already a voter, or the change is not committed in time.
     pub async fn add_voter(&self, request: &AddRaftVoterRequest<'_>) -> Result<(), ApiError> {
         self.check_cluster(request.cluster_id.as_deref())?;
-        let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-        let listeners = request.listeners.iter();
-        let endpoint = |(name, host, port): (&str, &str, u16)| VoterEndpoint {
-            name: name.to_owned(),
-            host: host.to_owned(),
-            port,
-        };
-        let endpoints: Vec<VoterEndpoint> = listeners
-            .map(|listener| endpoint((&listener.name, &listener.host, listener.port)))
-            .collect();
-        let status = self.status();
-        let is_known = status
-            .voters
-            .iter()
-            .any(|voter| voter.node.0 == request.voter_id);
-        if status.kraft_version == 0 || is_known {
-            let outcome = if is_known {
-                VoterChangeOutcome::DuplicateVoter
-            } else {
-                VoterChangeOutcome::StaticQuorum
-            };
-            return Err(voter_change_error(
-                NodeId(request.voter_id),
-                request.voter_directory_id,
-                outcome,
-            ));
+
+        let node = NodeId(request.voter_id);
+        let directory_id = request.voter_directory_id;
+        if let Some(rejection) = self.precheck_new_voter(node) {
+            return Err(voter_change_error(node, directory_id, rejection));
         }
+
+        let endpoints: Vec<VoterEndpoint> = request
+            .listeners
+            .iter()
+            .map(|listener| VoterEndpoint {
+                name: listener.name.to_string(),
+                host: listener.host.to_string(),
+                port: listener.port,
+            })
+            .collect();
+        let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
         let (min_kraft_version, max_kraft_version) = self
             .query_kraft_versions(request.voter_id, &endpoints, timeout)
             .await?;
+
         let voter = Voter {
-            node: NodeId(request.voter_id),
-            directory_id: request.voter_directory_id,
+            node,
+            directory_id,
             endpoints,
             min_kraft_version,
             max_kraft_version,
         };
-        let ack_when_committed = request.ack_when_committed;
-        self.change_voters(
-            &VoterChange::Add {
-                voter,
-                ack_when_committed,
-            },
-            timeout,
-        )
-        .await
+        let change = VoterChange::Add {
+            voter,
+            ack_when_committed: request.ack_when_committed,
+        };
+        self.change_voters(&change, timeout).await
+    }
+
+    /// Returns the reason why `node` cannot be added, if that is clear without contacting it.
+    fn precheck_new_voter(&self, node: NodeId) -> Option<VoterChangeOutcome> {
+        let status = self.status();
+        if status.voters.iter().any(|voter| voter.node == node) {
+            Some(VoterChangeOutcome::DuplicateVoter)
+        } else if status.kraft_version == 0 {
+            Some(VoterChangeOutcome::StaticQuorum)
+        } else {
+            None
+        }
     }
 
     /// Handles a RemoveRaftVoter request.
@@ -89,9 +114,12 @@ impl MetadataQuorum {
     /// in time.
     pub async fn remove_voter(&self, request: &RemoveRaftVoterRequest<'_>) -> Result<(), ApiError> {
         self.check_cluster(request.cluster_id.as_deref())?;
-        let (node, directory_id) = (NodeId(request.voter_id), request.voter_directory_id);
-        self.change_voters(&VoterChange::Remove { node, directory_id }, CHANGE_MAX)
-            .await
+
+        let change = VoterChange::Remove {
+            node: NodeId(request.voter_id),
+            directory_id: request.voter_directory_id,
+        };
+        self.change_voters(&change, CHANGE_MAX).await
     }
 
     /// Handles an UpdateRaftVoter request.
@@ -100,6 +128,7 @@ impl MetadataQuorum {
     /// Returns an error if there is no such voter, its leader epoch is stale, or the change is not committed in time.
     pub async fn update_voter(&self, request: &UpdateRaftVoterRequest<'_>) -> Result<(), ApiError> {
         self.check_cluster(request.cluster_id.as_deref())?;
+
         let listeners = request.listeners.iter().map(|listener| VoterEndpoint {
             name: listener.name.to_string(),
             host: listener.host.to_string(),
@@ -112,6 +141,7 @@ impl MetadataQuorum {
             min_kraft_version: request.k_raft_version_feature.min_supported_version,
             max_kraft_version: request.k_raft_version_feature.max_supported_version,
         };
+
         let epoch = types::LeaderEpoch(request.current_leader_epoch);
         self.change_voters(&VoterChange::Update { epoch, voter }, CHANGE_MAX)
             .await
@@ -141,6 +171,50 @@ impl MetadataQuorum {
         endpoints: &[VoterEndpoint],
         timeout: Duration,
     ) -> Result<(i16, i16), ApiError> {
+        let address = self.controller_address(voter, endpoints)?;
+
+        let request = ApiVersionsRequest {
+            client_software_name: Cow::Borrowed("thalweg"),
+            client_software_version: Cow::Borrowed(env!("CARGO_PKG_VERSION")),
+            ..ApiVersionsRequest::default()
+        };
+        let transport = &self.deps.voter_change_transport;
+        let response =
+            transport.send_request(&address, &request, API_VERSIONS, timeout, |response| {
+                VoterSupport::from_response(&response)
+            });
+        let support = response.await.map_err(|error| {
+            let reason = format!(
+                "voter {voter} is unreachable at {address} (every controller must be able to reach this address): \
+                 {error}"
+            );
+            ApiError::new(ErrorCode::RequestTimedOut, reason)
+        })?;
+
+        if !support.has_vote_api {
+            let reason = format!(
+                "{address} is not a controller listener: a voter needs `controller` in process.roles"
+            );
+            return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
+        }
+
+        match support.kraft_versions {
+            Some((min_version, max_version)) if max_version > 0 => Ok((min_version, max_version)),
+            _ => {
+                let reason = format!(
+                    "the node at {address} cannot become a voter because it does not support {KRAFT_VERSION} 1"
+                );
+                Err(ApiError::new(ErrorCode::InvalidRequest, reason))
+            }
+        }
+    }
+
+    /// Returns the address of a new voter's endpoint for this node's controller listener.
+    fn controller_address(
+        &self,
+        voter: i32,
+        endpoints: &[VoterEndpoint],
+    ) -> Result<PeerAddress, ApiError> {
         let Some(endpoint) = endpoints
             .iter()
             .find(|endpoint| endpoint.name == self.listener)
@@ -151,57 +225,17 @@ impl MetadataQuorum {
             );
             return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
         };
-        let address = PeerAddress {
+
+        Ok(PeerAddress {
             host: endpoint.host.clone(),
             port: endpoint.port,
-        };
-        let request = ApiVersionsRequest {
-            client_software_name: Cow::Borrowed("thalweg"),
-            client_software_version: Cow::Borrowed(env!("CARGO_PKG_VERSION")),
-            ..ApiVersionsRequest::default()
-        };
-        let resp = self.deps.voter_change_transport.send_request(
-            &address,
-            &request,
-            API_VERSIONS,
-            timeout,
-            |response| {
-                let found = response
-                    .supported_features
-                    .iter()
-                    .find(|feature| feature.name == KRAFT_VERSION);
-                let votes = response
-                    .api_keys
-                    .iter()
-                    .any(|api| ApiKey::from_code(api.api_key) == Some(ApiKey::Vote));
-                (
-                    votes,
-                    found.map(|feature| (feature.min_version, feature.max_version)),
-                )
-            },
-        );
-        let (votes, levels) = resp.await.map_err(|error| {
-            let reason = format!(
-                "voter {voter} is unreachable at {address} (every controller must be able to reach this address): {error}"
-            );
-            ApiError::new(ErrorCode::RequestTimedOut, reason)
-        })?;
-        if !votes {
-            let reason = format!(
-                "{address} is not a controller listener: a voter needs `controller` in process.roles"
-            );
-            return Err(ApiError::new(ErrorCode::InvalidRequest, reason));
-        }
-        levels.filter(|(_, max)| *max > 0).ok_or_else(|| {
-            let reason =
-                format!("the node at {address} cannot become a voter because it does not support {KRAFT_VERSION} 1");
-            ApiError::new(ErrorCode::InvalidRequest, reason)
         })
     }
 
     /// Submits a voter change to the Raft core, retrying until it succeeds, fails permanently or times out.
     async fn change_voters(&self, change: &VoterChange, timeout: Duration) -> Result<(), ApiError> {
         let deadline = Instant::now() + timeout;
+
         loop {
             let response =
                 self.enqueue_request(NodeId::NONE, Request::ChangeVoters(change.clone()));
@@ -214,17 +248,19 @@ impl MetadataQuorum {
                     return Err(ApiError::new(ErrorCode::RequestTimedOut, reason));
                 }
             };
-            let may_wait = matches!(
-                outcome,
-                VoterChangeOutcome::ChangePending | VoterChangeOutcome::NotCaughtUp
-            );
             if outcome == VoterChangeOutcome::Done {
                 return Ok(());
             }
-            if !may_wait || Instant::now() + RETRY_BACKOFF >= deadline {
+
+            let is_temporary = matches!(
+                outcome,
+                VoterChangeOutcome::ChangePending | VoterChangeOutcome::NotCaughtUp
+            );
+            if !is_temporary || Instant::now() + RETRY_BACKOFF >= deadline {
                 let (node, directory) = affected_voter(change);
                 return Err(voter_change_error(node, directory, outcome));
             }
+
             tokio::time::sleep(RETRY_BACKOFF).await;
         }
     }
@@ -284,5 +320,6 @@ fn voter_change_error(node: NodeId, directory: Uuid, outcome: VoterChangeOutcome
             (ErrorCode::InvalidUpdateVersion, reason.to_owned())
         }
     };
+
     ApiError::new(code, reason)
 }

@@ -36,6 +36,8 @@ const EPOCH_VERSION: i16 = 1;
 const FETCH_VERSION: i16 = 18;
 const SNAPSHOT_VERSION: i16 = 1;
 const ADD_VERSION: i16 = 1;
+const REMOVE_VERSION: i16 = 0;
+const UPDATE_VERSION: i16 = 0;
 
 /// The timeout that this node sets in its voter change requests to the leader. The node retries such a request before
 /// the timeout expires.
@@ -66,43 +68,35 @@ pub(crate) fn encode_request(
     request: &Request,
 ) -> (PeerRequest, ResponseKind) {
     match request {
-        Request::Vote(vote) => (
-            to_peer_request(&vote_request(nodes, to, vote), VOTE_VERSION, nodes.timeout),
-            ResponseKind::Vote {
+        Request::Vote(vote) => {
+            let message = vote_request(nodes, to, vote);
+            let kind = ResponseKind::Vote {
                 pre_vote: vote.pre_vote,
-            },
-        ),
-        Request::BeginQuorumEpoch { epoch } => (
-            to_peer_request(
-                &begin_epoch_request(nodes, to, *epoch),
-                EPOCH_VERSION,
-                nodes.timeout,
-            ),
-            ResponseKind::BeginQuorumEpoch,
-        ),
-        Request::EndQuorumEpoch { epoch, successors } => (
-            to_peer_request(
-                &end_request(nodes, *epoch, successors),
-                EPOCH_VERSION,
-                nodes.timeout,
-            ),
-            ResponseKind::EndQuorumEpoch,
-        ),
-        Request::Fetch(fetch) => {
-            let waits = Duration::from_millis(u64::from(FETCH_WAIT_MS.unsigned_abs()));
-            let encoded = to_peer_request(
-                &fetch_request(nodes, fetch),
-                FETCH_VERSION,
-                nodes.timeout + waits,
-            );
-            (
-                encoded,
-                ResponseKind::Fetch {
-                    correlation: fetch.correlation,
-                },
-            )
+            };
+            (to_peer_request(&message, VOTE_VERSION, nodes.timeout), kind)
         }
-        Request::ChangeVoters(change) => voter_change(nodes, change),
+        Request::BeginQuorumEpoch { epoch } => {
+            let message = begin_epoch_request(nodes, to, *epoch);
+            let encoded = to_peer_request(&message, EPOCH_VERSION, nodes.timeout);
+            (encoded, ResponseKind::BeginQuorumEpoch)
+        }
+        Request::EndQuorumEpoch { epoch, successors } => {
+            let message = end_epoch_request(nodes, *epoch, successors);
+            let encoded = to_peer_request(&message, EPOCH_VERSION, nodes.timeout);
+            (encoded, ResponseKind::EndQuorumEpoch)
+        }
+        Request::Fetch(fetch) => {
+            // The leader may delay its response, so the timeout must allow for that.
+            let max_wait = Duration::from_millis(u64::from(FETCH_WAIT_MS.unsigned_abs()));
+            let timeout = nodes.timeout + max_wait;
+
+            let message = fetch_request(nodes, fetch);
+            let kind = ResponseKind::Fetch {
+                correlation: fetch.correlation,
+            };
+            (to_peer_request(&message, FETCH_VERSION, timeout), kind)
+        }
+        Request::ChangeVoters(change) => encode_voter_change(nodes, change),
     }
 }
 
@@ -111,31 +105,21 @@ fn cluster_id(nodes: &NodeAddressBook) -> Option<Cow<'_, str>> {
 }
 
 /// Encodes the voter change request that this node sends about itself, for example to be added as a voter.
-fn voter_change(nodes: &NodeAddressBook, change: &VoterChange) -> (PeerRequest, ResponseKind) {
+fn encode_voter_change(
+    nodes: &NodeAddressBook,
+    change: &VoterChange,
+) -> (PeerRequest, ResponseKind) {
     match change {
         VoterChange::Add {
             voter,
             ack_when_committed,
         } => {
-            let listener = |endpoint: &VoterEndpoint| add::Listener {
-                name: Cow::Owned(endpoint.name.clone()),
-                host: Cow::Owned(endpoint.host.clone()),
-                port: endpoint.port,
-                ..add::Listener::default()
-            };
             let request = AddRaftVoterRequest {
-                cluster_id: cluster_id(nodes),
-                timeout_ms: i32::try_from(CHANGE_TIMEOUT.as_millis()).unwrap_or(i32::MAX),
-                voter_id: voter.node.0,
-                voter_directory_id: voter.directory_id,
-                listeners: voter.endpoints.iter().map(listener).collect(),
                 ack_when_committed: *ack_when_committed,
-                ..AddRaftVoterRequest::default()
+                ..add_request(nodes, voter)
             };
-            (
-                to_peer_request(&request, ADD_VERSION, CHANGE_TIMEOUT),
-                ResponseKind::AddVoter,
-            )
+            let encoded = to_peer_request(&request, ADD_VERSION, CHANGE_TIMEOUT);
+            (encoded, ResponseKind::AddVoter)
         }
         VoterChange::Remove { node, directory_id } => {
             let request = RemoveRaftVoterRequest {
@@ -144,18 +128,35 @@ fn voter_change(nodes: &NodeAddressBook, change: &VoterChange) -> (PeerRequest, 
                 voter_directory_id: *directory_id,
                 ..RemoveRaftVoterRequest::default()
             };
-            (
-                to_peer_request(&request, 0, CHANGE_TIMEOUT),
-                ResponseKind::RemoveVoter,
-            )
+            let encoded = to_peer_request(&request, REMOVE_VERSION, CHANGE_TIMEOUT);
+            (encoded, ResponseKind::RemoveVoter)
         }
-        VoterChange::Update { epoch, voter } => (
-            to_peer_request(&update_request(nodes, *epoch, voter), 0, CHANGE_TIMEOUT),
-            ResponseKind::UpdateVoter,
-        ),
+        VoterChange::Update { epoch, voter } => {
+            let request = update_request(nodes, *epoch, voter);
+            let encoded = to_peer_request(&request, UPDATE_VERSION, CHANGE_TIMEOUT);
+            (encoded, ResponseKind::UpdateVoter)
+        }
         VoterChange::Upgrade => {
             unreachable!("a node never sends a quorum upgrade request to another node")
         }
+    }
+}
+
+fn add_request<'a>(nodes: &'a NodeAddressBook, voter: &Voter) -> AddRaftVoterRequest<'a> {
+    let listener = |endpoint: &VoterEndpoint| add::Listener {
+        name: Cow::Owned(endpoint.name.clone()),
+        host: Cow::Owned(endpoint.host.clone()),
+        port: endpoint.port,
+        ..add::Listener::default()
+    };
+
+    AddRaftVoterRequest {
+        cluster_id: cluster_id(nodes),
+        timeout_ms: i32::try_from(CHANGE_TIMEOUT.as_millis()).unwrap_or(i32::MAX),
+        voter_id: voter.node.0,
+        voter_directory_id: voter.directory_id,
+        listeners: voter.endpoints.iter().map(listener).collect(),
+        ..AddRaftVoterRequest::default()
     }
 }
 
@@ -170,6 +171,7 @@ fn update_request<'a>(
         port: endpoint.port,
         ..update::Listener::default()
     };
+
     UpdateRaftVoterRequest {
         cluster_id: cluster_id(nodes),
         current_leader_epoch: epoch.0,
@@ -205,6 +207,7 @@ fn vote_request<'a>(
         partitions: vec![partition],
         ..Default::default()
     };
+
     VoteRequest {
         cluster_id: cluster_id(nodes),
         voter_id: to.0,
@@ -229,6 +232,7 @@ fn begin_epoch_request(
         partitions: vec![partition],
         ..Default::default()
     };
+
     let local_endpoint = nodes
         .address(nodes.node)
         .map(|address| begin::LeaderEndpoint {
@@ -237,6 +241,7 @@ fn begin_epoch_request(
             port: address.port,
             ..begin::LeaderEndpoint::default()
         });
+
     BeginQuorumEpochRequest {
         cluster_id: cluster_id(nodes),
         voter_id: to.0,
@@ -246,7 +251,7 @@ fn begin_epoch_request(
     }
 }
 
-fn end_request<'a>(
+fn end_epoch_request<'a>(
     nodes: &'a NodeAddressBook,
     epoch: LeaderEpoch,
     successors: &[NodeId],
@@ -267,6 +272,7 @@ fn end_request<'a>(
         partitions: vec![partition],
         ..Default::default()
     };
+
     EndQuorumEpochRequest {
         cluster_id: cluster_id(nodes),
         topics: vec![topic],
@@ -288,6 +294,7 @@ fn fetch_request<'a>(nodes: &'a NodeAddressBook, fetch: &raft::FetchRequest) -> 
         partitions: vec![partition],
         ..Default::default()
     };
+
     FetchRequest {
         cluster_id: cluster_id(nodes),
         replica_state: fetch::ReplicaState {
@@ -317,30 +324,49 @@ fn node_id_from_wire(id: i32) -> Option<NodeId> {
 }
 
 /// A leader and the address of its controller listener.
-type LeaderAddress = (NodeId, PeerAddress);
+pub(crate) struct LeaderAddress {
+    pub(crate) node: NodeId,
+    pub(crate) address: PeerAddress,
+}
 
-/// Pairs a response with the leader's address, if the response includes it.
-fn with_leader_address(
-    response: Response,
-    leader: i32,
-    endpoint: Option<(i32, &str, i64)>,
-) -> Option<(Response, Option<LeaderAddress>)> {
-    let leader_address =
-        endpoint
-            .filter(|(node, ..)| *node == leader)
-            .and_then(|(node, host, port)| {
-                Some((
-                    NodeId(node),
-                    PeerAddress {
-                        host: host.to_owned(),
-                        port: u16::try_from(port).ok()?,
-                    },
-                ))
-            });
-    Some((response, leader_address))
+impl LeaderAddress {
+    /// Converts an endpoint from a response. Returns `None` if it is not that of `leader_id`, or its port is invalid.
+    fn from_endpoint(
+        leader_id: i32,
+        node_id: i32,
+        host: &str,
+        port: impl TryInto<u16>,
+    ) -> Option<Self> {
+        if node_id != leader_id {
+            return None;
+        }
+
+        let address = PeerAddress {
+            host: host.to_owned(),
+            port: port.try_into().ok()?,
+        };
+        Some(Self {
+            node: NodeId(node_id),
+            address,
+        })
+    }
+}
+
+/// A response for the Raft state machine.
+pub(crate) struct DecodedResponse {
+    pub(crate) response: Response,
+    /// The leader's address, if the response includes it.
+    pub(crate) leader: Option<LeaderAddress>,
 }
 
 impl ResponseKind {
+    pub(crate) fn is_voter_change(self) -> bool {
+        matches!(
+            self,
+            ResponseKind::AddVoter | ResponseKind::RemoveVoter | ResponseKind::UpdateVoter
+        )
+    }
+
     /// Returns the top-level error code of a Vote or Fetch response. Only these two APIs are checked, because they are
     /// the ones used to discover the leader.
     pub(crate) fn top_level_error(self, body: &[u8]) -> Option<ErrorCode> {
@@ -360,6 +386,7 @@ impl ResponseKind {
                 return None;
             }
         };
+
         match code {
             Ok(NO_ERROR) => None,
             Ok(code) => Some(ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)),
@@ -368,133 +395,129 @@ impl ResponseKind {
     }
 
     /// Decodes a response body. Returns `None` if it is malformed or has no data for the metadata partition.
-    pub(crate) fn decode_response(self, body: &[u8]) -> Option<(Response, Option<LeaderAddress>)> {
-        let mut reader = Reader::new(body);
+    pub(crate) fn decode_response(self, body: &[u8]) -> Option<DecodedResponse> {
+        let reader = &mut Reader::new(body);
+
         match self {
-            ResponseKind::Vote { pre_vote } => {
-                let response = VoteResponse::decode(&mut reader, VOTE_VERSION).ok()?;
-                let one = response.topics.first()?.partitions.first()?;
-                let granted = one.vote_granted && one.error_code == NO_ERROR;
-                let (epoch, leader) = (
-                    LeaderEpoch(one.leader_epoch),
-                    node_id_from_wire(one.leader_id),
-                );
-                let vote = Response::Vote(raft::VoteResponse {
-                    epoch,
-                    leader,
-                    granted,
-                    pre_vote,
-                });
-                let endpoint = response
-                    .node_endpoints
-                    .first()
-                    .map(|at| (at.node_id, &*at.host, i64::from(at.port)));
-                with_leader_address(vote, one.leader_id, endpoint)
+            ResponseKind::Vote { pre_vote } => decode_vote_response(reader, pre_vote),
+            ResponseKind::BeginQuorumEpoch => decode_begin_epoch_response(reader),
+            ResponseKind::EndQuorumEpoch => decode_end_epoch_response(reader),
+            ResponseKind::Fetch { correlation } => decode_fetch_response(reader, correlation),
+            ResponseKind::AddVoter => {
+                let message = AddRaftVoterResponse::decode(reader, ADD_VERSION).ok()?;
+                Some(voter_change_response(message.error_code))
             }
-            ResponseKind::BeginQuorumEpoch => {
-                let response = BeginQuorumEpochResponse::decode(&mut reader, EPOCH_VERSION).ok()?;
-                let one = response.topics.first()?.partitions.first()?;
-                let (epoch, leader) = (
-                    LeaderEpoch(one.leader_epoch),
-                    node_id_from_wire(one.leader_id),
-                );
-                let endpoint = response
-                    .node_endpoints
-                    .first()
-                    .map(|at| (at.node_id, &*at.host, i64::from(at.port)));
-                with_leader_address(
-                    Response::Epoch(EpochResponse { epoch, leader }),
-                    one.leader_id,
-                    endpoint,
-                )
+            ResponseKind::RemoveVoter => {
+                let message = RemoveRaftVoterResponse::decode(reader, REMOVE_VERSION).ok()?;
+                Some(voter_change_response(message.error_code))
             }
-            ResponseKind::EndQuorumEpoch => {
-                let response = EndQuorumEpochResponse::decode(&mut reader, EPOCH_VERSION).ok()?;
-                let one = response.topics.first()?.partitions.first()?;
-                let (epoch, leader) = (
-                    LeaderEpoch(one.leader_epoch),
-                    node_id_from_wire(one.leader_id),
-                );
-                let endpoint = response
-                    .node_endpoints
-                    .first()
-                    .map(|at| (at.node_id, &*at.host, i64::from(at.port)));
-                with_leader_address(
-                    Response::Epoch(EpochResponse { epoch, leader }),
-                    one.leader_id,
-                    endpoint,
-                )
+            ResponseKind::UpdateVoter => {
+                let message = UpdateRaftVoterResponse::decode(reader, UPDATE_VERSION).ok()?;
+                Some(voter_change_response(message.error_code))
             }
-            ResponseKind::Fetch { correlation } => {
-                let response = FetchResponse::decode(&mut reader, FETCH_VERSION).ok()?;
-                let endpoints = response.node_endpoints;
-                let one = response
-                    .responses
-                    .into_iter()
-                    .next()?
-                    .partitions
-                    .into_iter()
-                    .next()?;
-                let leader = one.current_leader.leader_id;
-                let endpoint = endpoints
-                    .first()
-                    .map(|at| (at.node_id, &*at.host, i64::from(at.port)));
-                with_leader_address(
-                    Response::Fetch(to_raft_fetch_response(correlation, one)),
-                    leader,
-                    endpoint,
-                )
-            }
-            ResponseKind::AddVoter => voter_change_response(
-                AddRaftVoterResponse::decode(&mut reader, ADD_VERSION)
-                    .ok()?
-                    .error_code,
-            ),
-            ResponseKind::RemoveVoter => voter_change_response(
-                RemoveRaftVoterResponse::decode(&mut reader, 0)
-                    .ok()?
-                    .error_code,
-            ),
-            ResponseKind::UpdateVoter => voter_change_response(
-                UpdateRaftVoterResponse::decode(&mut reader, 0)
-                    .ok()?
-                    .error_code,
-            ),
         }
     }
 }
 
-fn to_raft_fetch_response(correlation: u64, one: PartitionData<'_>) -> raft::FetchResponse {
-    let (diverging, snapshot) = (&one.diverging_epoch, &one.snapshot_id);
+/// Decodes a Vote response. `pre_vote` comes from the request, because the response does not repeat it.
+fn decode_vote_response(reader: &mut Reader<'_>, pre_vote: bool) -> Option<DecodedResponse> {
+    let message = VoteResponse::decode(reader, VOTE_VERSION).ok()?;
+    let partition = message.topics.first()?.partitions.first()?;
+
+    let response = Response::Vote(raft::VoteResponse {
+        epoch: LeaderEpoch(partition.leader_epoch),
+        leader: node_id_from_wire(partition.leader_id),
+        granted: partition.vote_granted && partition.error_code == NO_ERROR,
+        pre_vote,
+    });
+    let leader = message.node_endpoints.first().and_then(|node| {
+        LeaderAddress::from_endpoint(partition.leader_id, node.node_id, &node.host, node.port)
+    });
+    Some(DecodedResponse { response, leader })
+}
+
+fn decode_begin_epoch_response(reader: &mut Reader<'_>) -> Option<DecodedResponse> {
+    let message = BeginQuorumEpochResponse::decode(reader, EPOCH_VERSION).ok()?;
+    let partition = message.topics.first()?.partitions.first()?;
+
+    let response = Response::Epoch(EpochResponse {
+        epoch: LeaderEpoch(partition.leader_epoch),
+        leader: node_id_from_wire(partition.leader_id),
+    });
+    let leader = message.node_endpoints.first().and_then(|node| {
+        LeaderAddress::from_endpoint(partition.leader_id, node.node_id, &node.host, node.port)
+    });
+    Some(DecodedResponse { response, leader })
+}
+
+fn decode_end_epoch_response(reader: &mut Reader<'_>) -> Option<DecodedResponse> {
+    let message = EndQuorumEpochResponse::decode(reader, EPOCH_VERSION).ok()?;
+    let partition = message.topics.first()?.partitions.first()?;
+
+    let response = Response::Epoch(EpochResponse {
+        epoch: LeaderEpoch(partition.leader_epoch),
+        leader: node_id_from_wire(partition.leader_id),
+    });
+    let leader = message.node_endpoints.first().and_then(|node| {
+        LeaderAddress::from_endpoint(partition.leader_id, node.node_id, &node.host, node.port)
+    });
+    Some(DecodedResponse { response, leader })
+}
+
+fn decode_fetch_response(reader: &mut Reader<'_>, correlation: u64) -> Option<DecodedResponse> {
+    let message = FetchResponse::decode(reader, FETCH_VERSION).ok()?;
+    let topic = message.responses.into_iter().next()?;
+    let partition = topic.partitions.into_iter().next()?;
+
+    let leader_id = partition.current_leader.leader_id;
+    let leader = message.node_endpoints.first().and_then(|node| {
+        LeaderAddress::from_endpoint(leader_id, node.node_id, &node.host, node.port)
+    });
+    let response = Response::Fetch(to_raft_fetch_response(correlation, partition));
+    Some(DecodedResponse { response, leader })
+}
+
+fn to_raft_fetch_response(correlation: u64, partition: PartitionData<'_>) -> raft::FetchResponse {
+    let diverging = EpochEnd {
+        epoch: LeaderEpoch(partition.diverging_epoch.epoch),
+        end: Offset(partition.diverging_epoch.end_offset),
+    };
+    let snapshot = SnapshotId {
+        end_offset: Offset(partition.snapshot_id.end_offset),
+        epoch: LeaderEpoch(partition.snapshot_id.epoch),
+    };
+
+    // On the wire, a negative offset means that the field is absent.
     raft::FetchResponse {
         correlation,
-        epoch: LeaderEpoch(one.current_leader.leader_epoch),
-        leader: node_id_from_wire(one.current_leader.leader_id),
-        high_watermark: Offset(one.high_watermark.max(0)),
-        diverging: (diverging.end_offset >= 0).then_some(EpochEnd {
-            epoch: LeaderEpoch(diverging.epoch),
-            end: Offset(diverging.end_offset),
-        }),
-        snapshot: (snapshot.end_offset >= 0).then_some(SnapshotId {
-            end_offset: Offset(snapshot.end_offset),
-            epoch: LeaderEpoch(snapshot.epoch),
-        }),
-        records: match one.records {
-            Records::Bytes(bytes) => bytes.into_owned(),
-            Records::Null | Records::FileRegionLen(_) => Vec::new(),
-        },
+        epoch: LeaderEpoch(partition.current_leader.leader_epoch),
+        leader: node_id_from_wire(partition.current_leader.leader_id),
+        high_watermark: Offset(partition.high_watermark.max(0)),
+        diverging: (diverging.end >= Offset::ZERO).then_some(diverging),
+        snapshot: (snapshot.end_offset >= Offset::ZERO).then_some(snapshot),
+        records: into_bytes(partition.records),
+    }
+}
+
+fn into_bytes(records: Records<'_>) -> Vec<u8> {
+    match records {
+        Records::Bytes(bytes) => bytes.into_owned(),
+        Records::Null | Records::FileRegionLen(_) => Vec::new(),
     }
 }
 
 /// Converts the error code of a voter change response to a `Response` for the Raft state machine. Every error becomes
 /// `ChangePending`, so that the node keeps retrying until the voter set contains the requested change.
-fn voter_change_response(code: i16) -> Option<(Response, Option<LeaderAddress>)> {
+fn voter_change_response(code: i16) -> DecodedResponse {
     let outcome = if code == NO_ERROR {
         VoterChangeOutcome::Done
     } else {
         VoterChangeOutcome::ChangePending
     };
-    Some((Response::ChangeVoters(outcome), None))
+    DecodedResponse {
+        response: Response::ChangeVoters(outcome),
+        leader: None,
+    }
 }
 
 /// Builds a FetchSnapshot request for the bytes starting at `position`.
@@ -520,6 +543,7 @@ pub(crate) fn fetch_snapshot_request(
         partitions: vec![partition],
         ..snapshot::TopicSnapshot::default()
     };
+
     let request = FetchSnapshotRequest {
         cluster_id: cluster_id(nodes),
         replica_id: nodes.node.0,
@@ -543,34 +567,30 @@ impl SnapshotChunk {
     /// Decodes a FetchSnapshot response body. If it has no chunk, returns the reason.
     pub(crate) fn from_response_body(body: &[u8]) -> Result<SnapshotChunk, String> {
         let malformed = || "the response is malformed".to_owned();
-        let check = |code| match ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)
-        {
-            ErrorCode::None => Ok(()),
-            code => Err(format!("the leader returned {}", code.name())),
-        };
+
         let response = FetchSnapshotResponse::decode(&mut Reader::new(body), SNAPSHOT_VERSION)
             .map_err(|_| malformed())?;
-        check(response.error_code)?;
-        let one = response
+        check_error_code(response.error_code)?;
+
+        let mut partitions = response
             .topics
             .into_iter()
-            .flat_map(|topic| topic.partitions)
-            .next()
-            .ok_or_else(malformed)?;
-        check(one.error_code)?;
-        let bytes = match one.unaligned_records {
-            Records::Bytes(bytes) => bytes.into_owned(),
-            Records::Null | Records::FileRegionLen(_) => Vec::new(),
-        };
-        let (size, position) = usize::try_from(one.size)
-            .ok()
-            .zip(usize::try_from(one.position).ok())
-            .ok_or_else(malformed)?;
+            .flat_map(|topic| topic.partitions);
+        let partition = partitions.next().ok_or_else(malformed)?;
+        check_error_code(partition.error_code)?;
+
         Ok(SnapshotChunk {
-            size,
-            position,
-            bytes,
+            size: usize::try_from(partition.size).map_err(|_| malformed())?,
+            position: usize::try_from(partition.position).map_err(|_| malformed())?,
+            bytes: into_bytes(partition.unaligned_records),
         })
+    }
+}
+
+fn check_error_code(code: i16) -> Result<(), String> {
+    match ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError) {
+        ErrorCode::None => Ok(()),
+        error => Err(format!("the leader returned {}", error.name())),
     }
 }
 
