@@ -11,6 +11,7 @@ use node_context::NodeContext;
 use protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
+use protocol::messages::list_offsets_response::ListOffsetsResponse;
 use protocol::wire::{Encode, Request};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +22,15 @@ use types::{ApiError, ErrorCode, Uuid};
 pub(crate) const MAX_RESPONSE_BYTES: usize = 256 << 20;
 /// How long an admin request is retried. It is short, because the next cycle tries again.
 const API_TIMEOUT: Duration = Duration::from_secs(1);
+/// The replica ID in a request from a client.
+pub(crate) const CONSUMER_REPLICA_ID: i32 = -1;
+/// The special timestamps of a ListOffsets request.
+pub(crate) const LATEST_TIMESTAMP: i64 = -1;
+const EARLIEST_TIMESTAMP: i64 = -2;
+const EARLIEST_LOCAL_TIMESTAMP: i64 = -4;
+/// The isolation levels of a ListOffsets request.
+const READ_UNCOMMITTED: i8 = 0;
+const READ_COMMITTED: i8 = 1;
 
 types::message_error! {
     /// A failure that is retried, and shown to users meanwhile.
@@ -49,7 +59,7 @@ impl From<ApiError> for MirrorError {
 pub(crate) fn check_code(api: &str, code: i16) -> Result<(), MirrorError> {
     match ErrorCode::from_code(code) {
         Some(ErrorCode::None) => Ok(()),
-        Some(known) => Err(format!("{api} failed with {}", known.name()).into()),
+        Some(error) => Err(format!("{api} failed with {}", error.name()).into()),
         None => Err(format!("{api} failed with error code {code}").into()),
     }
 }
@@ -59,9 +69,8 @@ pub(crate) async fn send<R: Request + Encode>(
     channel: &Channel,
     request: &R,
 ) -> Result<ResponseFrame<R>, ChannelError> {
-    channel
-        .send(request, channel.negotiate_version::<R>(0..=i16::MAX)?)
-        .await
+    let version = channel.negotiate_version::<R>(0..=i16::MAX)?;
+    channel.send(request, version).await
 }
 
 /// The offset that a ListOffsets request asks for.
@@ -81,11 +90,13 @@ pub(crate) fn list_offsets_request<'a>(
     topics: &PartitionsByTopic<'a>,
     kind: OffsetKind,
 ) -> ListOffsetsRequest<'a> {
-    let timestamp = match kind {
-        OffsetKind::LogStart => -2,
-        OffsetKind::LocalStart => -4,
-        OffsetKind::HighWatermark | OffsetKind::LastStable => -1,
+    let (timestamp, isolation_level) = match kind {
+        OffsetKind::LogStart => (EARLIEST_TIMESTAMP, READ_UNCOMMITTED),
+        OffsetKind::LocalStart => (EARLIEST_LOCAL_TIMESTAMP, READ_UNCOMMITTED),
+        OffsetKind::HighWatermark => (LATEST_TIMESTAMP, READ_UNCOMMITTED),
+        OffsetKind::LastStable => (LATEST_TIMESTAMP, READ_COMMITTED),
     };
+
     let partition = |&(partition_index, current_leader_epoch): &(i32, i32)| ListOffsetsPartition {
         partition_index,
         current_leader_epoch,
@@ -97,9 +108,9 @@ pub(crate) fn list_offsets_request<'a>(
         partitions: partitions.iter().map(partition).collect(),
         ..ListOffsetsTopic::default()
     });
-    let isolation_level = i8::from(kind == OffsetKind::LastStable);
+
     ListOffsetsRequest {
-        replica_id: -1,
+        replica_id: CONSUMER_REPLICA_ID,
         isolation_level,
         topics: topics.collect(),
         timeout_ms: 10_000,
@@ -178,24 +189,23 @@ impl Cluster {
         channel: ChannelOptions,
         expected_id: Option<&str>,
     ) -> Result<Cluster, MirrorError> {
-        let client = Client::connect(
-            bootstrap,
-            ClientOptions {
-                channel,
-                api_timeout: API_TIMEOUT,
-            },
-        )
-        .await?;
-        let id = expected_id
-            .map(str::to_owned)
-            .or_else(|| client.metadata().cluster_id.clone())
-            .unwrap_or_default();
+        let options = ClientOptions {
+            channel,
+            api_timeout: API_TIMEOUT,
+        };
+        let client = Client::connect(bootstrap, options).await?;
+
+        let id = match expected_id {
+            Some(id) => id.to_owned(),
+            None => client.metadata().cluster_id.clone().unwrap_or_default(),
+        };
         let cluster = Cluster {
             client,
             id,
             local: None,
             refreshed_from: Cell::new(-1),
         };
+
         cluster.check_id()?;
         Ok(cluster)
     }
@@ -216,10 +226,10 @@ impl Cluster {
     pub(crate) fn check_id(&self) -> Result<(), MirrorError> {
         let metadata = self.client.metadata();
 
-        let found = metadata.cluster_id.as_deref().unwrap_or_default();
-        if found != self.id {
+        let actual_id = metadata.cluster_id.as_deref().unwrap_or_default();
+        if actual_id != self.id {
             return Err(format!(
-                "{} belongs to cluster {found}, but the mirror was created for cluster {}",
+                "{} belongs to cluster {actual_id}, but the mirror was created for cluster {}",
                 metadata.source_address, self.id
             )
             .into());
@@ -237,14 +247,16 @@ impl Cluster {
         &self,
         topics: Option<&[&str]>,
     ) -> Result<Vec<(String, ErrorCode)>, MirrorError> {
-        let (brokers, mut result) = (self.brokers(), Err("the cluster lists no brokers".into()));
-        for _ in &brokers {
-            let node = brokers
-                .iter()
-                .copied()
-                .find(|node| *node > self.refreshed_from.get())
-                .unwrap_or(brokers[0]);
+        let brokers = self.brokers();
+
+        // Try each broker at most once, in round-robin order of their IDs.
+        let mut result = Err("the cluster lists no brokers".into());
+        for _ in 0..brokers.len() {
+            let previous = self.refreshed_from.get();
+            let next = brokers.iter().copied().find(|node| *node > previous);
+            let node = next.unwrap_or(brokers[0]);
             self.refreshed_from.set(node);
+
             result = self
                 .client
                 .refresh_from_broker(node, topics)
@@ -254,7 +266,9 @@ impl Cluster {
                 break;
             }
         }
-        self.check_id().and(result)
+
+        self.check_id()?;
+        result
     }
 
     /// Returns a connection to the broker that returned the current metadata, and so knows all its topics.
@@ -283,21 +297,18 @@ impl Cluster {
         &self,
         partitions: impl IntoIterator<Item = &'a PartitionName>,
     ) -> BTreeMap<i32, PartitionsByTopic<'a>> {
-        let (metadata, mut by_leader) = (
-            self.client.metadata(),
-            BTreeMap::<i32, PartitionsByTopic<'a>>::new(),
-        );
+        let metadata = self.client.metadata();
+        let mut by_leader = BTreeMap::<i32, PartitionsByTopic<'a>>::new();
+
         for (topic, index) in partitions {
-            if let Some(known) = metadata
-                .partition(topic, *index)
-                .filter(|known| known.leader >= 0)
+            if let Some(partition) = metadata.partition(topic, *index)
+                && partition.leader >= 0
             {
-                by_leader
-                    .entry(known.leader)
-                    .or_default()
+                let topics = by_leader.entry(partition.leader).or_default();
+                topics
                     .entry(topic)
                     .or_default()
-                    .push((*index, known.leader_epoch));
+                    .push((*index, partition.leader_epoch));
             }
         }
         by_leader
@@ -310,31 +321,47 @@ impl Cluster {
         by_leader: &mut BTreeMap<i32, PartitionsByTopic<'_>>,
         kind: OffsetKind,
     ) -> BTreeMap<PartitionName, i64> {
-        let send = async |(node, topics): (&i32, &PartitionsByTopic<'_>)| {
-            let frame = self
-                .send(*node, &list_offsets_request(topics, kind))
-                .await?;
-            Ok::<_, MirrorError>(frame.decode()?.into_owned())
-        };
-        let (mut responses, mut offsets) = (
-            join_all(by_leader.iter().map(send)).await.into_iter(),
-            BTreeMap::new(),
-        );
-        by_leader.retain(|node, _| {
-            let response = responses.next().expect("each leader has a response");
-            for topic in response.iter().flat_map(|response| &response.topics) {
-                let found = topic
-                    .partitions
-                    .iter()
-                    .filter(|one| one.error_code == 0 && one.offset >= 0);
-                offsets.extend(
-                    found.map(|one| ((topic.name.to_string(), one.partition_index), one.offset)),
-                );
+        let requests = by_leader
+            .iter()
+            .map(|(node, topics)| self.request_offsets(*node, topics, kind));
+        let responses = join_all(requests).await;
+
+        let nodes: Vec<i32> = by_leader.keys().copied().collect();
+        let mut offsets = BTreeMap::new();
+        for (node, response) in nodes.into_iter().zip(responses) {
+            match response {
+                Ok(response) => add_listed_offsets(&response, &mut offsets),
+                Err(error) => {
+                    tracing::debug!(node, %error, "failed to list offsets");
+                    by_leader.remove(&node);
+                }
             }
-            response
-                .inspect_err(|error| tracing::debug!(node, %error, "failed to list offsets"))
-                .is_ok()
-        });
+        }
         offsets
+    }
+
+    async fn request_offsets(
+        &self,
+        node: i32,
+        topics: &PartitionsByTopic<'_>,
+        kind: OffsetKind,
+    ) -> Result<ListOffsetsResponse<'static>, MirrorError> {
+        let frame = self.send(node, &list_offsets_request(topics, kind)).await?;
+        Ok(frame.decode()?.into_owned())
+    }
+}
+
+/// Adds the offsets of the partitions that `response` lists without an error.
+fn add_listed_offsets(
+    response: &ListOffsetsResponse<'_>,
+    offsets: &mut BTreeMap<PartitionName, i64>,
+) {
+    for topic in &response.topics {
+        for partition in &topic.partitions {
+            if partition.error_code == ErrorCode::None.code() && partition.offset >= 0 {
+                let name = (topic.name.to_string(), partition.partition_index);
+                offsets.insert(name, partition.offset);
+            }
+        }
     }
 }

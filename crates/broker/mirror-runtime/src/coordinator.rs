@@ -22,20 +22,24 @@ use crate::verification::LocalAccess;
 use crate::{LOCAL_TIMEOUT, MirrorManager, TICK, TaskGuard, parse_settings};
 use config::MirrorConfig;
 use futures_util::future::join_all;
-use metadata::{MetadataImage, Mirror};
+use metadata::{MetadataImage, Mirror, PartitionRegistration};
 use mirror_coordinator::{MirrorCoordinator, SourceSample, StoredMirror};
 use protocol::messages::alter_mirror_topics_request::{
     AlterMirrorTopicsRequest, MirrorTopicChange,
 };
 use protocol::messages::describe_mirrors_response::MirrorProgress;
 use protocol::messages::sync_mirror_replicas_request::SyncMirrorReplicasRequest;
+use protocol::messages::sync_mirror_replicas_response::MirrorLeaderStatus;
 use protocol::mirror::MirrorState;
 use state_topic::StateTopic;
 use std::borrow::Cow;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
 use tokio::time::{Duration, Instant};
+use types::{Offset, Uuid};
 
 /// How long a failover waits for one last sample of a source that may still be running.
 const LAST_SAMPLE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -62,18 +66,23 @@ pub(crate) struct PublishedProgress {
 }
 
 impl PublishedProgress {
+    /// Returns the progress as of `now`. Once the next cycle is overdue, the time lags include the progress's age.
     pub(crate) fn at(&self, now: i64) -> MirrorProgress<'static> {
         let mut progress = MirrorProgress {
             time: now,
             ..self.progress.clone()
         };
-        let partitions = progress
-            .topics
-            .iter_mut()
-            .flat_map(|topic| &mut topic.partitions);
-        partitions
-            .filter(|_| now > self.valid_until)
-            .for_each(|one| one.time_lag_ms += now - self.progress.time);
+
+        if now > self.valid_until {
+            let age_ms = now - self.progress.time;
+            for partition in progress
+                .topics
+                .iter_mut()
+                .flat_map(|topic| &mut topic.partitions)
+            {
+                partition.time_lag_ms += age_ms;
+            }
+        }
         progress
     }
 }
@@ -82,63 +91,64 @@ pub(crate) async fn run(manager: Arc<MirrorManager>, access: &LocalAccess) {
     loop {
         let result = coordinate(&manager, access).await;
         manager.progress.lock().clear();
-        let backoff = result.inspect_err(
-            |error| tracing::warn!(%error, "the mirror coordinator is unavailable; retrying"),
-        );
-        tokio::time::sleep(backoff.map_or(RETRY_BACKOFF, |()| TICK)).await;
+
+        let pause = match result {
+            Ok(()) => TICK,
+            Err(error) => {
+                tracing::warn!(%error, "the mirror coordinator is unavailable; retrying");
+                RETRY_BACKOFF
+            }
+        };
+        tokio::time::sleep(pause).await;
     }
 }
 
 /// Runs a task for each mirror, for as long as this node is the coordinator in one epoch.
 async fn coordinate(manager: &Arc<MirrorManager>, access: &LocalAccess) -> Result<(), MirrorError> {
-    let Some(state_topic) = StateTopic::open(manager).await?.map(Rc::new) else {
+    let Some(state_topic) = StateTopic::open(manager).await? else {
         return Ok(());
     };
+    let state_topic = Rc::new(state_topic);
     let local = Rc::new(Cluster::connect(&access.bootstrap, access.options.clone(), None).await?);
-    let (mut stored, mut tasks) = (state_topic.load().await?, BTreeMap::new());
+
+    // The stored progress of each mirror stays here until the mirror's task takes it.
+    let mut stored = state_topic.load().await?;
+    let mut tasks = BTreeMap::new();
     let mut prune_at = Instant::now();
+
     while state_topic.is_leader() {
-        let mirrors: BTreeMap<_, _> = manager
-            .replicas
-            .context
-            .image()
-            .mirrors()
-            .map(|mirror| (mirror.id, mirror))
-            .collect();
-        let deleted: Vec<_> = stored
-            .keys()
-            .chain(tasks.keys())
-            .filter(|id| !mirrors.contains_key(*id))
-            .copied()
-            .collect();
+        let mirrors = mirrors_by_id(&manager.replicas.context.image());
+
+        let tracked = stored.keys().chain(tasks.keys()).copied();
+        let deleted: Vec<Uuid> = tracked.filter(|id| !mirrors.contains_key(id)).collect();
         for id in deleted {
-            drop((
-                stored.remove(&id),
-                tasks.remove(&id),
-                manager.progress.lock().remove(&id),
-            ));
+            stored.remove(&id);
+            tasks.remove(&id);
+            manager.progress.lock().remove(&id);
             prune_at = Instant::now();
         }
+
         if Instant::now() >= prune_at {
             state_topic.prune_deleted_mirrors().await?;
             prune_at = Instant::now() + PRUNE_INTERVAL;
         }
+
         for (id, mirror) in mirrors {
-            if let std::collections::btree_map::Entry::Vacant(entry) = tasks.entry(id) {
-                let task = MirrorTask::new(
-                    manager,
-                    &state_topic,
-                    &local,
-                    access,
-                    mirror,
-                    stored.remove(&id).unwrap_or_default(),
-                )?;
+            if let Entry::Vacant(entry) = tasks.entry(id) {
+                let progress = stored.remove(&id).unwrap_or_default();
+                let task =
+                    MirrorTask::new(manager, &state_topic, &local, access, mirror, progress)?;
                 entry.insert(TaskGuard(manager.spawn(task.run())));
             }
         }
+
         tokio::time::sleep(TICK).await;
     }
     Ok(())
+}
+
+fn mirrors_by_id(image: &MetadataImage) -> BTreeMap<Uuid, Mirror> {
+    image.mirrors().map(|mirror| (mirror.id, mirror)).collect()
 }
 
 /// The messages of one cycle. See `MirrorProgress`.
@@ -224,11 +234,13 @@ impl MirrorTask {
             }
         }
         self.publish(Duration::ZERO);
+
         while !self.mirror.state.is_finished() {
             let started_at = Instant::now();
             if let Err(error) = self.cycle().await {
                 self.messages.problems.push(error.to_string());
             }
+
             let pause = self.pause_after(started_at.elapsed());
             tracing::debug!(
                 mirror = self.mirror.name,
@@ -238,27 +250,38 @@ impl MirrorTask {
                 "finished a cycle"
             );
             self.publish(pause + started_at.elapsed());
+
             let _timed_out =
                 tokio::time::timeout(pause, changed(&self.manager, &self.mirror)).await;
         }
     }
 
     /// Returns the time until the next cycle. A large mirror spends at most half its time in cycles.
-    fn pause_after(&self, cycle: Duration) -> Duration {
-        let interval = self.config.sync_interval;
-        match self.mirror.state {
-            MirrorState::FailingOver | MirrorState::Stopping => TICK,
-            _ if self.topics.has_changed => TICK * 2,
-            MirrorState::Promoting => interval.min(RETRY_BACKOFF) / 4,
-            _ if self.core.has_departing_topics() => interval.min(RETRY_BACKOFF) / 4,
-            // A failover loses the transactions since the last cycle.
-            MirrorState::Mirroring if self.core.has_transactions() => {
-                let waited = self.sampler.distant_duration.unwrap_or_default();
-                let pause = (interval / 4).max(cycle.min(LOCAL_TIMEOUT));
-                pause.saturating_sub(waited).max(TICK.min(interval / 4))
-            }
-            _ => interval.max(cycle.min(LOCAL_TIMEOUT)),
+    fn pause_after(&self, cycle_duration: Duration) -> Duration {
+        let state = self.mirror.state;
+        if matches!(state, MirrorState::FailingOver | MirrorState::Stopping) {
+            return TICK;
         }
+        if self.topics.has_changed {
+            return TICK * 2;
+        }
+
+        let interval = self.config.sync_interval;
+        if state == MirrorState::Promoting || self.core.has_departing_topics() {
+            return interval.min(RETRY_BACKOFF) / 4;
+        }
+
+        let load_limit = cycle_duration.min(LOCAL_TIMEOUT);
+        if state == MirrorState::Mirroring && self.core.has_transactions() {
+            // A failover loses the transactions since the last cycle, so cycles are more frequent. The time spent
+            // waiting for a distant source counts toward the pause.
+            let short_interval = interval / 4;
+            let waited = self.sampler.distant_duration.unwrap_or_default();
+            let pause = short_interval.max(load_limit).saturating_sub(waited);
+            return pause.max(TICK.min(short_interval));
+        }
+
+        interval.max(load_limit)
     }
 
     fn should_read_source(&self) -> bool {
@@ -290,95 +313,110 @@ impl MirrorTask {
         self.mirror.state == MirrorState::Stopping || self.core.has_departing_topics()
     }
 
+    /// Runs one cycle: reads the source, directs the replicas, commits group offsets and advances a cutover.
     async fn cycle(&mut self) -> Result<(), MirrorError> {
         let image = self.manager.replicas.context.image();
-        let mirror = image
-            .mirror(&self.mirror.name)
-            .filter(|now| now.id == self.mirror.id)
-            .ok_or("the mirror was deleted")?;
-        if mirror.version != self.mirror.version {
-            tracing::info!(
-                mirror = mirror.name,
-                state = mirror.state.name(),
-                "mirror changed"
-            );
-            self.last_stored = None;
-            self.changed_at = Instant::now();
-            self.source
-                .take_if(|_| mirror.settings != self.mirror.settings);
-            (self.config, self.mirror, self.configs_due_at) =
-                (parse_settings(&mirror)?, mirror, Instant::now());
-        }
-        let state = self.mirror.state;
+        self.reload_mirror(&image)?;
         self.cycles = self.cycles.wrapping_add(1);
-        if state.is_finished() {
+        if self.mirror.state.is_finished() {
             return Ok(());
         }
+
         // Directives must depend only on stored progress, and the last cycle may have failed to store it.
         self.store().await?;
         self.set_topics(&image);
-        if self.should_read_source() {
-            if let Err(error) = self.revoke_acls_of_local_topics(&image).await {
-                self.messages
-                    .problems
-                    .push(format!("cannot revoke copied ACLs: {error}"));
-            }
 
-            let (manager, mirror) = (Arc::clone(&self.manager), self.mirror.clone());
-            let sample = tokio::select! {
-                biased;
-                sample = self.sync_with_source(&image) => sample,
-                () = changed(&manager, &mirror) => return Ok(()),
-                () = tokio::time::sleep(LAST_SAMPLE_TIMEOUT), if state == MirrorState::FailingOver => Err("it did not respond in time".into()),
-            };
-            if let Err(error) = &sample {
-                self.source = None;
-                self.messages
-                    .problems
-                    .insert(0, format!("cannot read the source: {error}"));
-            } else {
-                self.core.stored.last_problems = self
-                    .messages
-                    .problems
-                    .iter()
-                    .take(MAX_MESSAGES)
-                    .cloned()
-                    .collect();
+        if self.should_read_source() {
+            let flow = self.read_source(&image).await;
+            if flow.is_break() {
+                return Ok(());
             }
-            self.core.on_sample(state, sample.ok());
         }
+
         self.sync_replicas(&image).await;
         let has_synced_groups = self.sync_groups().await?;
         self.store().await?;
+
         self.advance_cutover(&image, has_synced_groups).await
     }
 
+    /// Adopts the mirror's definition in `image`, if it has changed.
+    fn reload_mirror(&mut self, image: &MetadataImage) -> Result<(), MirrorError> {
+        let mirror = match image.mirror(&self.mirror.name) {
+            Some(mirror) if mirror.id == self.mirror.id => mirror,
+            _ => return Err("the mirror was deleted".into()),
+        };
+        if mirror.version == self.mirror.version {
+            return Ok(());
+        }
+
+        tracing::info!(
+            mirror = mirror.name,
+            state = mirror.state.name(),
+            "mirror changed"
+        );
+        self.last_stored = None;
+        self.changed_at = Instant::now();
+        if mirror.settings != self.mirror.settings {
+            self.source = None;
+        }
+
+        self.config = parse_settings(&mirror)?;
+        self.mirror = mirror;
+        self.configs_due_at = Instant::now();
+        Ok(())
+    }
+
+    /// Samples the source and copies its metadata. Returns `Break` if a change to the mirror has interrupted that.
+    async fn read_source(&mut self, image: &MetadataImage) -> ControlFlow<()> {
+        if let Err(error) = self.revoke_acls_of_local_topics(image).await {
+            self.messages
+                .problems
+                .push(format!("cannot revoke copied ACLs: {error}"));
+        }
+
+        let manager = Arc::clone(&self.manager);
+        let mirror = self.mirror.clone();
+        let is_failing_over = mirror.state == MirrorState::FailingOver;
+        let sample = tokio::select! {
+            biased;
+            sample = self.sync_with_source(image) => sample,
+            () = changed(&manager, &mirror) => return ControlFlow::Break(()),
+            () = tokio::time::sleep(LAST_SAMPLE_TIMEOUT), if is_failing_over => {
+                Err("it did not respond in time".into())
+            }
+        };
+
+        let problems = &mut self.messages.problems;
+        if let Err(error) = &sample {
+            self.source = None;
+            problems.insert(0, format!("cannot read the source: {error}"));
+        } else {
+            self.core.stored.last_problems = problems.iter().take(MAX_MESSAGES).cloned().collect();
+        }
+
+        self.core.on_sample(mirror.state, sample.ok());
+        ControlFlow::Continue(())
+    }
+
+    /// Takes a sample of the source, and then copies its topics and, if they are due, its configs, ACLs and quotas.
     async fn sync_with_source(
         &mut self,
         image: &MetadataImage,
     ) -> Result<SourceSample, MirrorError> {
         self.topics.has_changed = false;
-        let source = match self.source.clone() {
-            Some(source) => source,
-            None => {
-                self.sampler.disconnect();
-                let source = self
-                    .manager
-                    .connect_to_source(&self.config, Some(&self.mirror.source_cluster_id))
-                    .await?;
-                source.refresh(None).await?;
-                Rc::clone(self.source.insert(Rc::new(source)))
-            }
-        };
+        let source = self.source_connection().await?;
         let mut sample = self.sample(&source).await;
-        let are_configs_due = self.mirror.state == MirrorState::Promoting
-            || self.mirror.state.is_fetching() && Instant::now() >= self.configs_due_at;
+
+        let state = self.mirror.state;
+        let are_configs_due = state == MirrorState::Promoting
+            || (state.is_fetching() && Instant::now() >= self.configs_due_at);
         self.sync_topics(&source, image, are_configs_due, &mut sample)
             .await?;
 
         // A paused mirror still serves its records, so revocations must reach them.
-        let is_paused = self.mirror.state == MirrorState::Paused;
-        let are_paused_acls_due = is_paused && Instant::now() >= self.configs_due_at;
+        let are_paused_acls_due =
+            state == MirrorState::Paused && Instant::now() >= self.configs_due_at;
         if are_paused_acls_due {
             self.sync_acls(&source, &mut Vec::new()).await;
         }
@@ -390,62 +428,45 @@ impl MirrorTask {
                 Instant::now() + self.config.sync_interval * CONFIG_SYNC_INTERVALS;
         }
 
-        let Messages {
-            problems, notes, ..
-        } = &mut self.messages;
-        problems.extend(
-            self.acls
-                .problems
-                .iter()
-                .chain(&self.settings.problems)
-                .cloned(),
-        );
-        notes.extend(self.acls.notes.iter().chain(&self.settings.notes).cloned());
+        self.messages
+            .problems
+            .extend_from_slice(&self.acls.problems);
+        self.messages
+            .problems
+            .extend_from_slice(&self.settings.problems);
+        self.messages.notes.extend_from_slice(&self.acls.notes);
+        self.messages.notes.extend_from_slice(&self.settings.notes);
         Ok(sample)
     }
 
-    async fn sync_replicas(&mut self, image: &MetadataImage) {
-        let mut requests: BTreeMap<i32, SyncMirrorReplicasRequest> = BTreeMap::new();
-        let registration = |id, index| image.topics().by_id(id)?.partition(index);
-        for mut directive in self.core.directives(&self.mirror) {
-            let link = image.mirror_link(directive.topic_id);
-            if link.is_some_and(|link| link.has_unknown_configs) {
-                // Only the operator's configs delete records of this topic.
-                directive.log_start_offset = -1;
-            }
-
-            let replicas = registration(directive.topic_id, directive.partition_index)
-                .into_iter()
-                .flat_map(|one| &one.replicas);
-            for node in replicas.filter(|node| image.is_alive(**node)) {
-                let new = || SyncMirrorReplicasRequest {
-                    mirror_id: self.mirror.id,
-                    ..Default::default()
-                };
-                requests
-                    .entry(node.0)
-                    .or_insert_with(new)
-                    .replicas
-                    .push(directive.clone());
-            }
+    /// Returns the connection to the source, and opens it first if there is none.
+    async fn source_connection(&mut self) -> Result<Rc<Cluster>, MirrorError> {
+        if let Some(source) = &self.source {
+            return Ok(Rc::clone(source));
         }
-        let send = async |(node, request): (&i32, &SyncMirrorReplicasRequest)| {
-            if self.local.channel(*node).await.is_err() {
-                self.local.refresh(Some(&[])).await?;
-            }
-            let response = self
-                .local
-                .send(*node, request)
-                .await?
-                .decode()?
-                .into_owned();
-            check_code("SyncMirrorReplicas", response.error_code).map(|()| response.leaders)
-        };
+
+        self.sampler.disconnect();
+        let source = self
+            .manager
+            .connect_to_source(&self.config, Some(&self.mirror.source_cluster_id))
+            .await?;
+        source.refresh(None).await?;
+
+        let source = Rc::new(source);
+        self.source = Some(Rc::clone(&source));
+        Ok(source)
+    }
+
+    /// Sends the directives to the local replicas, and passes their leaders' reports to the coordinator.
+    async fn sync_replicas(&mut self, image: &MetadataImage) {
+        let requests = self.replica_requests(image);
+        let sends = requests
+            .iter()
+            .map(|(node, request)| self.send_directives(*node, request));
+        let results = join_all(sends).await;
+
         let mut leaders = Vec::new();
-        for (node, result) in requests
-            .keys()
-            .zip(join_all(requests.iter().map(send)).await)
-        {
+        for (node, result) in requests.keys().zip(results) {
             match result {
                 Ok(reported) => leaders.extend(reported),
                 Err(error) => self.messages.notes.push(format!(
@@ -453,43 +474,101 @@ impl MirrorTask {
                 )),
             }
         }
-        leaders.retain(|one| {
-            registration(one.topic_id, one.partition_index)
-                .is_some_and(|known| one.leader_epoch >= known.leader_epoch.0)
+
+        // Ignore the reports of deposed leaders. If a partition still has several, the newest comes last.
+        leaders.retain(|leader| {
+            registration(image, leader.topic_id, leader.partition_index)
+                .is_some_and(|partition| leader.leader_epoch >= partition.leader_epoch.0)
         });
-        leaders.sort_by_key(|one| one.leader_epoch);
+        leaders.sort_by_key(|leader| leader.leader_epoch);
         self.core.on_leaders(self.mirror.state, leaders);
     }
 
+    /// Returns a request for each live broker, with the directives for the partitions that it replicates.
+    fn replica_requests(&self, image: &MetadataImage) -> BTreeMap<i32, SyncMirrorReplicasRequest> {
+        let mut requests = BTreeMap::new();
+
+        for mut directive in self.core.directives(&self.mirror) {
+            let Some(partition) =
+                registration(image, directive.topic_id, directive.partition_index)
+            else {
+                continue;
+            };
+
+            let link = image.mirror_link(directive.topic_id);
+            if link.is_some_and(|link| link.has_unknown_configs) {
+                // Only the operator's configs delete records of this topic.
+                directive.log_start_offset = Offset::NONE.0;
+            }
+
+            for node in partition
+                .replicas
+                .iter()
+                .filter(|node| image.is_alive(**node))
+            {
+                let request = requests
+                    .entry(node.0)
+                    .or_insert_with(|| SyncMirrorReplicasRequest {
+                        mirror_id: self.mirror.id,
+                        ..Default::default()
+                    });
+                request.replicas.push(directive.clone());
+            }
+        }
+        requests
+    }
+
+    /// Sends directives to a broker, and returns the status of the partitions that it leads.
+    async fn send_directives(
+        &self,
+        node: i32,
+        request: &SyncMirrorReplicasRequest,
+    ) -> Result<Vec<MirrorLeaderStatus<'static>>, MirrorError> {
+        // The connection's list of brokers may be out of date.
+        if self.local.channel(node).await.is_err() {
+            self.local.refresh(Some(&[])).await?;
+        }
+
+        let frame = self.local.send(node, request).await?;
+        let response = frame.decode()?.into_owned();
+        check_code("SyncMirrorReplicas", response.error_code)?;
+        Ok(response.leaders)
+    }
+
+    /// Writes the progress to the state topic, unless only its times have changed since a recent write.
     async fn store(&mut self) -> Result<(), MirrorError> {
         let current = self.core.stored.without_times();
-        if self
-            .last_stored
-            .as_ref()
-            .is_none_or(|(stored, at)| *stored != current || at.elapsed() >= IDLE_STORE_INTERVAL)
+        if let Some((stored, stored_at)) = &self.last_stored
+            && *stored == current
+            && stored_at.elapsed() < IDLE_STORE_INTERVAL
         {
-            self.last_stored = None;
-            let written = self
-                .state_topic
-                .write(self.mirror.id, Some(&self.core.stored))
-                .await;
-            written.map_err(|error| format!("cannot store the mirror's progress: {error}"))?;
-            self.last_stored = Some((current, Instant::now()));
+            return Ok(());
         }
+
+        // If the write fails or is canceled, it is unknown what the topic holds.
+        self.last_stored = None;
+        let written = self
+            .state_topic
+            .write(self.mirror.id, Some(&self.core.stored))
+            .await;
+        written.map_err(|error| format!("cannot store the mirror's progress: {error}"))?;
+        self.last_stored = Some((current, Instant::now()));
         Ok(())
     }
 
+    /// Moves a cutover to its next state if nothing blocks it, and otherwise reports what it is waiting for.
     async fn advance_cutover(
         &mut self,
         image: &MetadataImage,
         has_synced_groups: bool,
     ) -> Result<(), MirrorError> {
-        let mut stopping_blockers = Vec::new();
-        if self.has_stopping_topics() && has_synced_groups {
-            stopping_blockers = self.release_topics(image).await?;
-        } else if self.has_stopping_topics() {
-            stopping_blockers.clone_from(&self.messages.problems);
-        }
+        let stopping_blockers = if !self.has_stopping_topics() {
+            Vec::new()
+        } else if has_synced_groups {
+            self.release_topics(image).await?
+        } else {
+            self.messages.problems.clone()
+        };
 
         let blockers = match self.mirror.state {
             MirrorState::Promoting => {
@@ -529,7 +608,7 @@ impl MirrorTask {
         let problems = self.messages.problems.iter();
 
         problems
-            .filter(|one| !self.messages.unselected_problems.contains(*one))
+            .filter(|problem| !self.messages.unselected_problems.contains(*problem))
             .cloned()
             .collect()
     }
@@ -549,19 +628,10 @@ impl MirrorTask {
         &self,
         changes: Vec<MirrorTopicChange<'static>>,
     ) -> Result<BTreeMap<String, String>, MirrorError> {
-        let (mut changes, mut failures) = (changes.into_iter().peekable(), BTreeMap::new());
-        let size = |change: &MirrorTopicChange<'_>| {
-            change.partitions.len() + change.partition_count.max(1) as usize
-        };
-        while let Some(first) = changes.next() {
-            let (mut total, mut batch) = (size(&first), vec![first]);
-            while let Some(next) =
-                changes.next_if(|next| total + size(next) <= MAX_CHANGED_PARTITIONS)
-            {
-                total += size(&next);
-                batch.push(next);
-            }
-            failures.extend(self.send_to_controller(batch).await?);
+        let mut failures = BTreeMap::new();
+        for batch in batch_topic_changes(changes) {
+            let rejected = self.send_to_controller(batch).await?;
+            failures.extend(rejected);
         }
         Ok(failures)
     }
@@ -580,18 +650,14 @@ impl MirrorTask {
             topics,
             ..AlterMirrorTopicsRequest::default()
         };
-        let response = self
-            .manager
-            .replicas
-            .context
-            .controller
-            .send_request(0, &request, LOCAL_TIMEOUT)
-            .await?;
+
+        let controller = &self.manager.replicas.context.controller;
+        let response = controller.send_request(0, &request, LOCAL_TIMEOUT).await?;
         check_code("AlterMirrorTopics", response.error_code)?;
-        Ok(response
-            .failures
-            .into_iter()
-            .map(|one| (one.topic.into_owned(), one.reason.into_owned()))
+
+        let failures = response.failures.into_iter();
+        Ok(failures
+            .map(|failure| (failure.topic.into_owned(), failure.reason.into_owned()))
             .collect())
     }
 
@@ -617,68 +683,101 @@ impl MirrorTask {
         }
         progress.has_synced_topics =
             self.source.is_some() && !self.topics.has_changed && !self.topics.awaits_schemas;
+        self.move_messages_to(&mut progress);
+        self.log_new_problems(&progress.problems);
+
+        let valid_until = if self.mirror.state.is_finished() {
+            i64::MAX
+        } else {
+            now + (period * 2 + RETRY_BACKOFF).as_millis() as i64
+        };
+        let published = Arc::new(PublishedProgress {
+            progress,
+            valid_until,
+        });
+        self.manager
+            .progress
+            .lock()
+            .insert(self.mirror.id, published);
+    }
+
+    /// Moves the messages of this cycle into `progress`.
+    fn move_messages_to(&mut self, progress: &mut MirrorProgress<'static>) {
         let Messages {
             mut problems,
             notes,
             waiting_for,
             ..
         } = std::mem::take(&mut self.messages);
+
+        // Without the source, this cycle could not find the problems of the last successful one again.
         if self.source.is_none() || self.mirror.state.is_finished() {
-            let earlier: Vec<_> = self
-                .core
-                .stored
-                .last_problems
-                .iter()
-                .filter(|one| !problems.contains(one))
+            let last_problems = self.core.stored.last_problems.iter();
+            let earlier: Vec<String> = last_problems
+                .filter(|problem| !problems.contains(problem))
                 .cloned()
                 .collect();
             problems.extend(earlier);
         }
-        progress.notes = limit(
-            progress
-                .notes
-                .into_iter()
-                .map(Cow::into_owned)
-                .chain(notes)
-                .collect(),
-        );
-        (progress.problems, progress.waiting_for) = (limit(problems), limit(waiting_for));
-        for problem in progress
-            .problems
-            .iter()
-            .filter(|problem| !self.logged_problems.contains(problem))
-        {
-            tracing::warn!(mirror = self.mirror.name, %problem, "mirroring is incomplete");
-        }
-        self.logged_problems.clone_from(&progress.problems);
-        let overdue_at = now + (period * 2 + RETRY_BACKOFF).as_millis() as i64;
-        let valid_until = if self.mirror.state.is_finished() {
-            i64::MAX
-        } else {
-            overdue_at
-        };
-        self.manager.progress.lock().insert(
-            self.mirror.id,
-            Arc::new(PublishedProgress {
-                progress,
-                valid_until,
-            }),
-        );
+
+        let core_notes = progress.notes.drain(..).map(Cow::into_owned);
+        let all_notes = core_notes.chain(notes).collect();
+
+        progress.notes = limit(all_notes);
+        progress.problems = limit(problems);
+        progress.waiting_for = limit(waiting_for);
     }
+
+    fn log_new_problems(&mut self, problems: &[Cow<'static, str>]) {
+        for problem in problems {
+            if !self.logged_problems.contains(problem) {
+                tracing::warn!(mirror = self.mirror.name, %problem, "mirroring is incomplete");
+            }
+        }
+        self.logged_problems = problems.to_vec();
+    }
+}
+
+fn registration(
+    image: &MetadataImage,
+    topic_id: Uuid,
+    index: i32,
+) -> Option<&PartitionRegistration> {
+    image.topics().by_id(topic_id)?.partition(index)
+}
+
+/// Divides changes into batches of at most [`MAX_CHANGED_PARTITIONS`] partitions. A larger change gets its own batch.
+fn batch_topic_changes(
+    changes: Vec<MirrorTopicChange<'static>>,
+) -> Vec<Vec<MirrorTopicChange<'static>>> {
+    let mut batches = Vec::new();
+    let mut batch = Vec::new();
+    let mut batch_partitions = 0;
+
+    for change in changes {
+        let partitions = change.partitions.len() + change.partition_count.max(1) as usize;
+        if !batch.is_empty() && batch_partitions + partitions > MAX_CHANGED_PARTITIONS {
+            batches.push(std::mem::take(&mut batch));
+            batch_partitions = 0;
+        }
+
+        batch.push(change);
+        batch_partitions += partitions;
+    }
+
+    if !batch.is_empty() {
+        batches.push(batch);
+    }
+    batches
 }
 
 /// Waits until the definition of a mirror changes.
 async fn changed(manager: &MirrorManager, mirror: &Mirror) {
     loop {
         tokio::time::sleep(TICK).await;
-        if manager
-            .replicas
-            .context
-            .image()
-            .mirror(&mirror.name)
-            .as_ref()
-            != Some(mirror)
-        {
+
+        let current = manager.replicas.context.image().mirror(&mirror.name);
+        if current.as_ref() != Some(mirror) {
             return;
         }
     }
@@ -690,14 +789,11 @@ fn limit(mut messages: Vec<String>) -> Vec<Cow<'static, str>> {
         let omitted = messages.split_off(MAX_MESSAGES).len();
         messages.push(format!("and {omitted} more"));
     }
-    messages
-        .iter()
-        .map(|message| {
-            message
-                .chars()
-                .filter(|c| !c.is_control())
-                .take(MAX_MESSAGE_CHARS)
-                .collect()
-        })
-        .collect()
+
+    messages.iter().map(|message| sanitize(message)).collect()
+}
+
+fn sanitize(message: &str) -> Cow<'static, str> {
+    let printable = message.chars().filter(|character| !character.is_control());
+    printable.take(MAX_MESSAGE_CHARS).collect()
 }

@@ -14,6 +14,7 @@ use crate::{LOCAL_TIMEOUT, MirrorManager, TICK, TaskGuard};
 use config::MirrorConfig;
 use leader::{Leaders, MirrorLeader};
 use metadata::{MetadataImage, Mirror};
+use node_context::NodeContext;
 use protocol::messages::alter_mirror_topics_request::{
     AlterMirrorTopicsRequest, MirrorPartitionEpoch, MirrorTopicChange,
 };
@@ -48,38 +49,52 @@ struct LocalMirror {
     epoch_request: Option<TaskGuard>,
 }
 
+/// Follows the metadata and handles the coordinator's requests, until the future is dropped.
 pub(crate) async fn run(manager: Arc<MirrorManager>, mut requests: mpsc::Receiver<SyncRequest>) {
     let mut mirrors: BTreeMap<Uuid, LocalMirror> = BTreeMap::new();
-    let mut applied = None;
+    let mut applied_provenance = None;
+
     loop {
         let request = tokio::time::timeout(TICK, requests.recv())
             .await
-            .ok()
-            .flatten();
+            .unwrap_or(None);
+
         let image = manager.replicas.context.image();
         // A request is also the occasion to pick up logs that were opened after the last metadata change.
-        if manager.replicas.context.is_ready()
-            && (applied.replace(image.provenance()) != Some(image.provenance())
-                || request.is_some())
-        {
-            let mut before = std::mem::take(&mut mirrors);
-            for definition in image.mirrors().filter(|mirror| !mirror.state.is_finished()) {
-                let mut mirror = before
-                    .remove(&definition.id)
-                    .unwrap_or_else(|| LocalMirror::new(definition.clone()));
-                mirror.apply(&manager, &image, definition);
-                mirrors.insert(mirror.definition.id, mirror);
-            }
+        let is_update_due = applied_provenance != Some(image.provenance()) || request.is_some();
+        if manager.replicas.context.is_ready() && is_update_due {
+            applied_provenance = Some(image.provenance());
+            update_mirrors(&manager, &image, &mut mirrors);
         }
+
         if let Some((request, response)) = request
             && let Some(mirror) = mirrors.get(&request.mirror_id)
         {
+            let statuses = mirror.sync(&manager, &request).await;
             // The coordinator may have stopped waiting.
-            drop(response.send(mirror.sync(&manager, &request).await));
+            drop(response.send(statuses));
         }
-        mirrors
-            .values_mut()
-            .for_each(|mirror| mirror.request_epochs(&manager));
+
+        for mirror in mirrors.values_mut() {
+            mirror.request_epochs(&manager);
+        }
+    }
+}
+
+/// Makes `mirrors` match the unfinished mirrors in `image`. Dropping one of the others stops its fetching.
+fn update_mirrors(
+    manager: &Arc<MirrorManager>,
+    image: &MetadataImage,
+    mirrors: &mut BTreeMap<Uuid, LocalMirror>,
+) {
+    let mut previous = std::mem::take(mirrors);
+
+    for definition in image.mirrors().filter(|mirror| !mirror.state.is_finished()) {
+        let mut mirror = previous
+            .remove(&definition.id)
+            .unwrap_or_else(|| LocalMirror::new(definition.clone()));
+        mirror.apply(manager, image, definition);
+        mirrors.insert(mirror.definition.id, mirror);
     }
 }
 
@@ -94,28 +109,53 @@ impl LocalMirror {
         }
     }
 
+    /// Applies the mirror's latest `definition`, and starts or stops fetching accordingly.
     fn apply(&mut self, manager: &Arc<MirrorManager>, image: &MetadataImage, definition: Mirror) {
-        if self.routing.is_some()
-            && (!definition.has_fetching_topics()
-                || definition.settings != self.definition.settings)
-        {
+        let should_fetch = definition.has_fetching_topics();
+        let has_new_settings = definition.settings != self.definition.settings;
+        if self.routing.is_some() && (!should_fetch || has_new_settings) {
             self.stop_fetching();
         }
-        let (mut before, node) = (self.leaders.take(), manager.replicas.context.node_id);
+
+        self.update_leaders(manager, image, &definition);
+
+        if should_fetch && self.routing.is_none() {
+            let task = routing::run(
+                Arc::clone(manager),
+                definition.clone(),
+                Rc::clone(&self.leaders),
+            );
+            self.routing = Some(TaskGuard(manager.spawn(task)));
+        }
+
+        if has_new_settings {
+            self.config = MirrorConfig::parse(&definition.settings).ok();
+        }
+        self.definition = definition;
+    }
+
+    /// Makes `leaders` match the mirror's partitions that this node leads. A partition keeps its state for as long as
+    /// its leader epoch and its log stay the same.
+    fn update_leaders(&self, manager: &MirrorManager, image: &MetadataImage, definition: &Mirror) {
+        let local_node = manager.replicas.context.node_id;
+        let mut previous_leaders = self.leaders.take();
+
         for (topic, link) in image.mirrored_topics(&definition.name) {
-            for (index, registration) in topic
-                .partitions_from(0)
-                .filter(|(_, one)| one.leader == node)
-            {
-                let (key, epoch) = ((topic.id(), index), registration.leader_epoch);
-                let Some(partition) = manager.replicas.partitions.get(key.0, index) else {
+            for (index, registration) in topic.partitions_from(0) {
+                if registration.leader != local_node {
+                    continue;
+                }
+                let Some(partition) = manager.replicas.partitions.get(topic.id(), index) else {
                     continue;
                 };
-                let leader = match before.remove(&key) {
-                    Some(known)
-                        if known.epoch == epoch && Arc::ptr_eq(&known.partition, &partition) =>
+
+                let key = (topic.id(), index);
+                let epoch = registration.leader_epoch;
+                let leader = match previous_leaders.remove(&key) {
+                    Some(leader)
+                        if leader.epoch == epoch && Arc::ptr_eq(&leader.partition, &partition) =>
                     {
-                        known
+                        leader
                     }
                     previous => Rc::new(MirrorLeader::new(
                         partition,
@@ -128,29 +168,20 @@ impl LocalMirror {
                 self.leaders.borrow_mut().insert(key, leader);
             }
         }
-        before.values().for_each(|leader| leader.unassign());
-        if definition.has_fetching_topics() && self.routing.is_none() {
-            let task = routing::run(
-                Arc::clone(manager),
-                definition.clone(),
-                Rc::clone(&self.leaders),
-            );
-            self.routing = Some(TaskGuard(manager.spawn(task)));
+
+        for deposed in previous_leaders.values() {
+            deposed.unassign();
         }
-        if definition.settings != self.definition.settings {
-            self.config = MirrorConfig::parse(&definition.settings).ok();
-        }
-        self.definition = definition;
     }
 
     fn stop_fetching(&mut self) {
         self.routing = None;
-        self.leaders
-            .borrow()
-            .values()
-            .for_each(|leader| leader.unassign());
+        for leader in self.leaders.borrow().values() {
+            leader.unassign();
+        }
     }
 
+    /// Applies the coordinator's directives, and returns the status of the partitions that this node leads.
     async fn sync(
         &self,
         manager: &MirrorManager,
@@ -158,32 +189,32 @@ impl LocalMirror {
     ) -> Vec<MirrorLeaderStatus<'static>> {
         let mut led = Vec::new();
         for directive in &request.replicas {
-            let key = (directive.topic_id, directive.partition_index);
             // In a cutover, the offset is above records that may be aborted, so compaction keeps its earlier limit.
-            if let Some(partition) = manager
-                .replicas
-                .partitions
-                .get(key.0, key.1)
-                .filter(|_| directive.cutover.is_none())
+            if directive.cutover.is_none()
+                && let Some(partition) = manager
+                    .replicas
+                    .partitions
+                    .get(directive.topic_id, directive.partition_index)
             {
                 partition.set_rollback_offset(
                     Offset(directive.rollback_offset),
                     directive.has_transactions,
                 );
             }
-            led.extend(
-                self.leaders
-                    .borrow()
-                    .get(&key)
-                    .map(|leader| (Rc::clone(leader), directive)),
-            );
+
+            let key = (directive.topic_id, directive.partition_index);
+            if let Some(leader) = self.leaders.borrow().get(&key) {
+                led.push((Rc::clone(leader), directive));
+            }
         }
+
         if let Some(config) = &self.config {
             for (leader, directive) in &led {
                 leader.follow_log_start(config, Offset(directive.log_start_offset));
             }
         }
         cutover::advance(manager, &self.definition, &led).await;
+
         led.iter()
             .filter_map(|(leader, directive)| leader.sync(directive))
             .collect()
@@ -191,30 +222,42 @@ impl LocalMirror {
 
     /// Asks the controller for the new leader epochs that partitions are waiting for.
     fn request_epochs(&mut self, manager: &MirrorManager) {
-        if self
+        let is_in_flight = self
             .epoch_request
             .as_ref()
-            .is_some_and(|request| !request.0.is_finished())
-        {
+            .is_some_and(|task| !task.is_finished());
+        if is_in_flight {
             return;
         }
-        let (leaders, mut topics) = (
-            self.leaders.borrow(),
-            BTreeMap::<Uuid, MirrorTopicChange<'static>>::new(),
-        );
-        let waiting = leaders
-            .iter()
-            .filter_map(|(key, leader)| Some((*key, leader, leader.awaited_epoch()?)));
-        for ((topic_id, partition_index), leader, source_epoch) in
-            waiting.take(MAX_RAISED_PARTITIONS)
-        {
-            let (name, action) = (
-                leader.partition.tp.topic.to_string().into(),
-                MirrorTopicAction::RaiseEpochs.name().into(),
-            );
-            let topic = topics.entry(topic_id).or_insert(MirrorTopicChange {
-                name,
-                action,
+        let topics = self.epoch_changes();
+        if topics.is_empty() {
+            return;
+        }
+
+        let request = AlterMirrorTopicsRequest {
+            mirror: self.definition.name.clone().into(),
+            mirror_id: self.definition.id,
+            mirror_version: self.definition.version,
+            topics,
+            ..AlterMirrorTopicsRequest::default()
+        };
+        let context = Arc::clone(&manager.replicas.context);
+        self.epoch_request = Some(TaskGuard(manager.spawn(raise_epochs(context, request))));
+    }
+
+    /// Returns a change for each topic with partitions that are waiting for a new leader epoch.
+    fn epoch_changes(&self) -> Vec<MirrorTopicChange<'static>> {
+        let mut topics = BTreeMap::new();
+        let mut partition_count = 0;
+
+        for (&(topic_id, partition_index), leader) in self.leaders.borrow().iter() {
+            let Some(source_epoch) = leader.awaited_epoch() else {
+                continue;
+            };
+
+            let topic = topics.entry(topic_id).or_insert_with(|| MirrorTopicChange {
+                name: leader.partition.tp.topic.to_string().into(),
+                action: MirrorTopicAction::RaiseEpochs.name().into(),
                 topic_id,
                 ..Default::default()
             });
@@ -224,27 +267,32 @@ impl LocalMirror {
                 leader_epoch: leader.epoch.0,
                 ..Default::default()
             });
-        }
-        if topics.is_empty() {
-            return;
-        }
-        let request = AlterMirrorTopicsRequest {
-            mirror: self.definition.name.clone().into(),
-            mirror_id: self.definition.id,
-            mirror_version: self.definition.version,
-            topics: topics.into_values().collect(),
-            ..AlterMirrorTopicsRequest::default()
-        };
-        let context = Arc::clone(&manager.replicas.context);
-        self.epoch_request = Some(TaskGuard(manager.spawn(async move {
-            let error = match context.controller.send_request(0, &request, LOCAL_TIMEOUT).await {
-                Ok(mut response) => response.failures.pop().map(|failure| failure.reason).or(response.error_message),
-                Err(error) => Some(error.message),
-            };
-            if let Some(error) = error {
-                tracing::warn!(mirror = %request.mirror, %error, "failed to raise leader epochs; retrying");
+
+            partition_count += 1;
+            if partition_count == MAX_RAISED_PARTITIONS {
+                break;
             }
-        })));
+        }
+        topics.into_values().collect()
+    }
+}
+
+/// Sends a request to raise leader epochs, and logs a failure.
+async fn raise_epochs(context: Arc<NodeContext>, request: AlterMirrorTopicsRequest<'static>) {
+    let result = context
+        .controller
+        .send_request(0, &request, LOCAL_TIMEOUT)
+        .await;
+
+    let error = match result {
+        Ok(mut response) => match response.failures.pop() {
+            Some(failure) => Some(failure.reason),
+            None => response.error_message,
+        },
+        Err(error) => Some(error.message),
+    };
+    if let Some(error) = error {
+        tracing::warn!(mirror = %request.mirror, %error, "failed to raise leader epochs; retrying");
     }
 }
 

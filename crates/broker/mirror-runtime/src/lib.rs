@@ -67,15 +67,15 @@ impl MirrorManager {
         replicas: Arc<ReplicaManager>,
         transport: Option<Arc<dyn PeerTransport>>,
     ) -> Arc<Self> {
-        let (sync_requests, receiver) = mpsc::channel(MAX_QUEUED_SYNC_REQUESTS);
-        let sync_receiver = Mutex::new(Some(receiver));
+        let (sync_requests, sync_receiver) = mpsc::channel(MAX_QUEUED_SYNC_REQUESTS);
         let (verifications, verification_receiver) = mpsc::channel(MAX_QUEUED_VERIFICATIONS);
+
         Arc::new(Self {
             replicas,
             transport,
             local_address: OnceLock::new(),
             sync_requests,
-            sync_receiver,
+            sync_receiver: Mutex::new(Some(sync_receiver)),
             verifications,
             verification_receiver: Mutex::new(Some(verification_receiver)),
             progress: Mutex::default(),
@@ -137,13 +137,8 @@ impl MirrorManager {
         request: VerifyMirrorRequest<'static>,
     ) -> Result<VerifyMirrorResponse<'static>, ApiError> {
         // Without any mirror, the thread has not started.
-        if self
-            .replicas
-            .context
-            .image()
-            .mirror(&request.name)
-            .is_none()
-        {
+        let mirror = self.replicas.context.image().mirror(&request.name);
+        if mirror.is_none() {
             return Err(verification::unknown_mirror());
         }
 
@@ -197,9 +192,10 @@ impl MirrorManager {
             return Err(ApiError::new(ErrorCode::DuplicateResource, reason));
         }
 
-        let source = self.connect_to_source(config, None).await;
-        let source =
-            source.map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
+        let source = self
+            .connect_to_source(config, None)
+            .await
+            .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
 
         let unavailable =
             |error: MirrorError| ApiError::new(ErrorCode::BrokerNotAvailable, error.to_string());
@@ -207,11 +203,13 @@ impl MirrorManager {
             return Err(unavailable("the broker is still starting".into()));
         };
         let options = self.channel_options(security, LOCAL_TIMEOUT);
-        let local = Cluster::connect(address, options, None).await;
+        let local = Cluster::connect(address, options, None)
+            .await
+            .map_err(unavailable)?;
 
-        let local = local.map_err(unavailable)?;
-        let previewed = coordinator::preview::preview(self, name, config, &local, &source).await;
-        previewed.map_err(unavailable)
+        coordinator::preview::preview(self, name, config, &local, &source)
+            .await
+            .map_err(unavailable)
     }
 
     /// Returns the mirror coordinator, or [`NodeId::NONE`].
@@ -224,17 +222,17 @@ impl MirrorManager {
 
     /// Describes a mirror without its secrets. Only the coordinator includes the progress.
     pub fn describe(&self, mirror: Mirror) -> DescribedMirror<'static> {
-        let setting = |(name, value): (String, String)| DescribedMirrorSetting {
-            value: (!config::is_secret_mirror_setting(&name)).then(|| value.into()),
-            name: name.into(),
-            ..DescribedMirrorSetting::default()
-        };
         let published = self.progress.lock().get(&mirror.id).cloned();
+
         DescribedMirror {
             name: mirror.name.into(),
             state: mirror.state.name().into(),
             source_cluster_id: mirror.source_cluster_id.into(),
-            settings: mirror.settings.into_iter().map(setting).collect(),
+            settings: mirror
+                .settings
+                .into_iter()
+                .map(|(name, value)| describe_setting(name, value))
+                .collect(),
             selection: mirror.selection.into_iter().map(Into::into).collect(),
             progress: published.map(|published| published.at(self.now())),
             ..DescribedMirror::default()
@@ -256,14 +254,21 @@ impl MirrorManager {
                 "the mirror fetchers are not ready",
             )
         };
-        let (sender, response) = oneshot::channel();
-        if self.sync_receiver.lock().is_some()
-            || self.sync_requests.try_send((request, sender)).is_err()
-        {
+
+        // The thread takes the receiver when it starts.
+        let is_running = self.sync_receiver.lock().is_none();
+        if !is_running {
             return Err(unavailable());
         }
+
+        let (sender, response) = oneshot::channel();
+        self.sync_requests
+            .try_send((request, sender))
+            .map_err(|_| unavailable())?;
+        let leaders = response.await.map_err(|_| unavailable())?;
+
         Ok(SyncMirrorReplicasResponse {
-            leaders: response.await.map_err(|_| unavailable())?,
+            leaders,
             ..Default::default()
         })
     }
@@ -280,31 +285,26 @@ impl MirrorManager {
         source.apart_from(LocalIdentity::of(&self.replicas.context))
     }
 
+    /// Returns the options of a connection to the source. An error names this broker, whose files and secrets it used.
     fn source_options(&self, config: &MirrorConfig) -> Result<ChannelOptions, MirrorError> {
-        let mut properties = self.replicas.context.config.config_providers.clone();
-        config
-            .security
-            .iter()
-            .for_each(|(name, value)| properties.set(name, value));
-        let on_broker =
-            |reason: String| format!("broker {}: {reason}", self.replicas.context.node_id);
-        // Reading a pipe or a device would block the thread.
-        let is_store = |path: &str| {
-            std::fs::metadata(path.trim())
-                .is_ok_and(|file| file.is_file() && file.len() <= MAX_STORE_BYTES)
-        };
-        if let Some((name, path)) = config
-            .security
-            .iter()
-            .find(|(name, path)| name.ends_with(".location") && !is_store(path))
-        {
-            return Err(on_broker(format!(
-                "{name} is {path}, which is not an existing file of at most 16 MiB"
-            ))
-            .into());
+        let node = self.replicas.context.node_id;
+
+        for (name, path) in config.security.iter() {
+            if name.ends_with(".location") && !is_store_file(path) {
+                let reason = format!(
+                    "broker {node}: {name} is {path}, which is not an existing file of at most 16 MiB"
+                );
+                return Err(reason.into());
+            }
         }
-        let security =
-            source_security::read(&properties).map_err(|error| on_broker(error.to_string()))?;
+
+        let mut properties = self.replicas.context.config.config_providers.clone();
+        for (name, value) in config.security.iter() {
+            properties.set(name, value);
+        }
+        let security = source_security::read(&properties)
+            .map_err(|error| format!("broker {node}: {error}"))?;
+
         Ok(self.channel_options(security, config.request_timeout))
     }
 
@@ -341,10 +341,35 @@ impl MirrorManager {
 /// Cancels a task when it is dropped.
 struct TaskGuard(tokio::task::JoinHandle<()>);
 
+impl TaskGuard {
+    fn is_finished(&self) -> bool {
+        self.0.is_finished()
+    }
+}
+
 impl Drop for TaskGuard {
     fn drop(&mut self) {
         self.0.abort();
     }
+}
+
+/// Describes a setting, without its value if that is a secret.
+fn describe_setting(name: String, value: String) -> DescribedMirrorSetting<'static> {
+    let value = if config::is_secret_mirror_setting(&name) {
+        None
+    } else {
+        Some(value.into())
+    };
+    DescribedMirrorSetting {
+        name: name.into(),
+        value,
+        ..DescribedMirrorSetting::default()
+    }
+}
+
+/// Returns whether `path` can be read as a key store or trust store. Reading a pipe or a device would block the thread.
+fn is_store_file(path: &str) -> bool {
+    std::fs::metadata(path.trim()).is_ok_and(|file| file.is_file() && file.len() <= MAX_STORE_BYTES)
 }
 
 fn parse_settings(mirror: &Mirror) -> Result<MirrorConfig, MirrorError> {

@@ -1,5 +1,6 @@
 //! Reads the `_schemas` topic of either cluster.
 
+use crate::cluster::LATEST_TIMESTAMP;
 use client::{
     Client, Consumer, ConsumerOptions, Error, Isolation, OffsetResetPolicy, PartitionRecords, Start,
 };
@@ -13,8 +14,6 @@ use types::{ErrorCode, Uuid};
 const MAX_TOPIC_BYTES: usize = 256 << 20;
 /// How long a fetch may make no progress.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
-/// The ListOffsets timestamp for the end of a partition.
-const LATEST_TIMESTAMP: i64 = -1;
 
 /// The committed records of a `_schemas` topic, as far as they have been read.
 #[derive(Default)]

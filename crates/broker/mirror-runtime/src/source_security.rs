@@ -9,33 +9,26 @@ use std::sync::Arc;
 
 /// Returns the TLS and SASL settings in `properties`, which also configure the providers of their placeholders.
 pub(crate) fn read(properties: &Properties) -> Result<Option<Arc<ClientSecurity>>, MirrorError> {
-    let has_placeholder = |value: &str| value.contains("${");
-    let parse = |properties: &Properties| {
-        ClientSecurity::read(&|name| properties.get(name).map(str::to_owned))
-    };
-
     // Kerberos names its keytab and principal in the errors of every later login.
     let mechanism = properties.get("sasl.mechanism").unwrap_or("GSSAPI");
     let uses_kerberos = mechanism.trim().eq_ignore_ascii_case("GSSAPI");
-    if uses_kerberos
-        && properties
-            .get("sasl.jaas.config")
-            .is_some_and(has_placeholder)
-    {
+    let jaas_config = properties.get("sasl.jaas.config").unwrap_or_default();
+    if uses_kerberos && has_placeholder(jaas_config) {
         return Err("sasl.jaas.config cannot contain a placeholder with sasl.mechanism=GSSAPI, which is the default. \
                     Set the mechanism, or name the keytab directly"
             .into());
     }
 
     let resolved = network::resolve_placeholders(properties).map_err(|error| error.to_string())?;
-    let error = match parse(&resolved) {
+    let error = match ClientSecurity::read(&|name| resolved.get(name).map(str::to_owned)) {
         Ok(security) => return Ok(security),
         Err(error) => error.to_string(),
     };
 
     // A message that also arises without resolving anything cannot contain a resolved value.
+    let unresolved = ClientSecurity::read(&|name| properties.get(name).map(str::to_owned));
     let is_safe_to_show =
-        parse(properties).is_err_and(|unresolved| unresolved.to_string() == error);
+        unresolved.is_err_and(|unresolved_error| unresolved_error.to_string() == error);
     if is_safe_to_show {
         return Err(error.into());
     }
@@ -49,6 +42,10 @@ pub(crate) fn read(properties: &Properties) -> Result<Option<Arc<ClientSecurity>
          run `thalweg cluster describe --command-config` with the same settings on this broker's machine"
     )
     .into())
+}
+
+fn has_placeholder(value: &str) -> bool {
+    value.contains("${")
 }
 
 #[cfg(test)]

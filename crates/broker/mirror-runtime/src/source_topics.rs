@@ -88,7 +88,8 @@ fn parse_configs(
     Ok(configs)
 }
 
-pub(crate) fn source_topic(topic: &TopicMetadata, known: Option<SourceTopic>) -> SourceTopic {
+/// Describes a source topic. It keeps the configs of its `previous` description unless they may have changed.
+pub(crate) fn source_topic(topic: &TopicMetadata, previous: Option<SourceTopic>) -> SourceTopic {
     // A partition that is being reassigned lists more replicas than the topic has.
     let replicas = topic
         .partitions
@@ -103,22 +104,21 @@ pub(crate) fn source_topic(topic: &TopicMetadata, known: Option<SourceTopic>) ->
     let leader_epoch = epochs.max().unwrap_or(0);
 
     // The epochs jump when a mirror of the source takes the topic over or releases it, which changes its configs.
-    let known = known.filter(|known| {
-        !LeaderEpoch(leader_epoch).is_past_cluster_gap(LeaderEpoch(known.leader_epoch))
-    });
+    let has_epoch_jumped = |previous: &SourceTopic| {
+        LeaderEpoch(leader_epoch).is_past_cluster_gap(LeaderEpoch(previous.leader_epoch))
+    };
+    let configs = match previous {
+        Some(previous) if !has_epoch_jumped(&previous) => previous.configs,
+        _ => Err(ConfigsError::Unavailable(
+            "the source has not returned its configs".to_owned(),
+        )),
+    };
 
     SourceTopic {
         id: topic.id,
         partition_count: topic.partitions.len(),
         replication_factor: i16::try_from(replicas).unwrap_or(i16::MAX),
         leader_epoch,
-        configs: known.map_or_else(
-            || {
-                Err(ConfigsError::Unavailable(
-                    "the source has not returned its configs".to_owned(),
-                ))
-            },
-            |known| known.configs,
-        ),
+        configs,
     }
 }

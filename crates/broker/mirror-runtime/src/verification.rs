@@ -325,7 +325,9 @@ impl Verification {
 
             report.count(MirrorCheck::Topics, 1);
             match self.stage_of(name, source.topics.get(name), image) {
-                Ok(stage) => drop(stages.insert(name.clone(), stage)),
+                Ok(stage) => {
+                    stages.insert(name.clone(), stage);
+                }
                 Err(mismatch) => {
                     let message = format!("topic {name} {}", mismatch.describe());
                     report.add(MirrorCheck::Topics, name, mismatch.severity(), message);
@@ -336,6 +338,7 @@ impl Verification {
         stages
     }
 
+    /// Returns how far the topic `name` has been mirrored, or the reason why its contents cannot be compared.
     fn stage_of(
         &self,
         name: &str,
@@ -358,21 +361,30 @@ impl Verification {
 
         let has_ended =
             self.mirror.state == MirrorState::Stopping || self.mirror.state.is_finished();
-        let stage = match owner {
-            Some(owner) if *owner != self.mirror.name => return Err(TopicMismatch::NotMirrored),
-            _ if has_ended || self.mirror.departed.contains_key(name) => TopicStage::CutOver,
-            Some(_) => TopicStage::Mirrored,
-            None => return Err(TopicMismatch::NotMirrored),
+        let is_cut_over = has_ended || self.mirror.departed.contains_key(name);
+        let is_this_mirrors = match owner {
+            Some(owner) => *owner == self.mirror.name,
+            // A cutover removes the owner from the link.
+            None => is_cut_over,
         };
 
-        match link {
-            Some(link) if link.is_reserved => Err(TopicMismatch::NotMirrored),
-            Some(link) if link.is_other_topic(source.id) => Err(TopicMismatch::Recreated),
-            Some(_) if local.partition_count() < source.partition_count => {
-                Err(TopicMismatch::FewerPartitions)
-            }
-            Some(_) => Ok(stage),
-            None => Err(TopicMismatch::NotMirrored),
+        let Some(link) = link else {
+            return Err(TopicMismatch::NotMirrored);
+        };
+        if !is_this_mirrors || link.is_reserved {
+            return Err(TopicMismatch::NotMirrored);
+        }
+        if link.is_other_topic(source.id) {
+            return Err(TopicMismatch::Recreated);
+        }
+        if local.partition_count() < source.partition_count {
+            return Err(TopicMismatch::FewerPartitions);
+        }
+
+        if is_cut_over {
+            Ok(TopicStage::CutOver)
+        } else {
+            Ok(TopicStage::Mirrored)
         }
     }
 

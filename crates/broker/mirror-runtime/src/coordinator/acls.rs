@@ -88,10 +88,10 @@ impl MirrorTask {
         let role_of = |name: &str| {
             let topic = image.topics().by_name(name)?;
             let link = image.mirror_link(topic.id());
-            match link.is_some_and(|link| link.is_reserved) {
-                true => None,
-                false => Some(self.topic_role(topic, image, &Fences::new())),
+            if link.is_some_and(|link| link.is_reserved) {
+                return None;
             }
+            Some(self.topic_role(topic, image, &Fences::new()))
         };
         let misdirected = AclPlanner::find_misdirected(&self.core.stored.copied, role_of);
 
@@ -117,9 +117,10 @@ impl MirrorTask {
         let mut fences = Fences::new();
         for mirror in image.mirrors() {
             let requested = mirror.settings.get(AclFence::SETTING);
-            let fence = match mirror.id == self.mirror.id {
-                true => self.acl_fence()?,
-                false => parse_fence(requested.map_or("", String::as_str))?,
+            let fence = if mirror.id == self.mirror.id {
+                self.acl_fence()?
+            } else {
+                parse_fence(requested.map_or("", String::as_str))?
             };
             fences.insert(mirror.name.clone(), (mirror, fence));
         }
@@ -153,9 +154,12 @@ impl MirrorTask {
         let Some(owner) = link.mirror else {
             // A topic that was only reserved has a link too, but never had the leader epochs of a mirrored one.
             let mut partitions = topic.partitions_from(0);
-            return match partitions.any(|(_, one)| one.leader_epoch.0 >= LeaderEpoch::CLUSTER_GAP) {
-                true => TopicRole::Promoted,
-                false => TopicRole::Local,
+            let was_mirrored = partitions
+                .any(|(_, partition)| partition.leader_epoch.0 >= LeaderEpoch::CLUSTER_GAP);
+            return if was_mirrored {
+                TopicRole::Promoted
+            } else {
+                TopicRole::Local
             };
         };
 

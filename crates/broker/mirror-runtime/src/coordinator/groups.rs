@@ -10,7 +10,9 @@ use mirror_coordinator::{
     PartitionName, SourceSample,
 };
 use protocol::messages::list_groups_request::ListGroupsRequest;
+use protocol::messages::list_groups_response::ListGroupsResponse;
 use protocol::messages::offset_fetch_request::OffsetFetchRequest;
+use protocol::messages::offset_fetch_response::OffsetFetchResponse;
 use protocol::mirror::{CutoverKind, MirrorState};
 use std::collections::BTreeMap;
 use types::ErrorCode;
@@ -56,6 +58,18 @@ impl GroupListing {
             .filter_map(|(id, group)| Some((id.clone(), group.coordinator?)))
             .collect()
     }
+
+    /// Adds the groups that the broker `coordinator` has listed.
+    fn add_response(&mut self, coordinator: i32, response: ListGroupsResponse<'_>) {
+        for group in response.groups {
+            let listed = ListedGroup {
+                coordinator: Some(coordinator),
+                is_share_group: group.group_type.eq_ignore_ascii_case("share"),
+                has_members: !["", "Empty", "Dead"].contains(&&*group.group_state),
+            };
+            self.groups.insert(group.group_id.into_owned(), listed);
+        }
+    }
 }
 
 struct ListedGroup {
@@ -82,55 +96,45 @@ struct SourceOffsets {
 }
 
 impl MirrorTask {
+    /// Lists the source's groups that the mirror selects, including known ones that no broker lists at the moment.
     pub(super) async fn list_source_groups(&self, source: &Cluster) -> GroupListing {
         let mut listing = GroupListing::default();
         if self.config.groups.is_empty() {
             return listing;
         }
+
         // A group that is moving between two coordinators is in no broker's list.
         for (id, group) in &self.core.stored.groups {
-            listing.groups.insert(
-                id.clone(),
-                ListedGroup {
-                    coordinator: None,
-                    is_share_group: group.is_share_group,
-                    has_members: false,
-                },
-            );
+            let unlisted = ListedGroup {
+                coordinator: None,
+                is_share_group: group.is_share_group,
+                has_members: false,
+            };
+            listing.groups.insert(id.clone(), unlisted);
         }
-        let list = async |node: &i32| {
-            let response = source
-                .send(*node, &ListGroupsRequest::default())
-                .await?
-                .decode()?
-                .into_owned();
-            check_code("ListGroups", response.error_code).map(|()| response.groups)
-        };
+
         let brokers = source.brokers();
-        for (node, result) in brokers.iter().zip(join_all(brokers.iter().map(list)).await) {
-            listing.problems.extend(
-                result.as_ref().err().map(|error| {
-                    format!("cannot list the groups of source broker {node}: {error}")
-                }),
-            );
-            for group in result.into_iter().flatten() {
-                let is_share_group = group.group_type.eq_ignore_ascii_case("share");
-                let has_members = !["", "Empty", "Dead"].contains(&&*group.group_state);
-                listing.groups.insert(
-                    group.group_id.into_owned(),
-                    ListedGroup {
-                        coordinator: Some(*node),
-                        is_share_group,
-                        has_members,
-                    },
-                );
+        let results = join_all(brokers.iter().map(|node| list_groups(source, *node))).await;
+        for (node, result) in brokers.into_iter().zip(results) {
+            match result {
+                Ok(response) => listing.add_response(node, response),
+                Err(error) => {
+                    let problem =
+                        format!("cannot list the groups of source broker {node}: {error}");
+                    listing.problems.push(problem);
+                }
             }
         }
+
         // Without a complete list, looking up each missing group would wait for the same broker again.
-        listing.groups.retain(|id, group| {
-            self.config.groups.matches(id)
-                && (group.coordinator.is_some() || listing.problems.is_empty())
-        });
+        if !listing.problems.is_empty() {
+            listing
+                .groups
+                .retain(|_, group| group.coordinator.is_some());
+        }
+        listing
+            .groups
+            .retain(|id, _| self.config.groups.matches(id));
         listing
     }
 
@@ -239,7 +243,8 @@ impl MirrorTask {
         if is_stopping || self.cycles.is_multiple_of(RECHECK_CYCLES) {
             self.groups.applied.clear();
         }
-        is_complete &= self.commit_group_targets().await?;
+        let are_targets_committed = self.commit_group_targets().await?;
+        is_complete &= are_targets_committed;
 
         if is_complete && !stopping.is_empty() {
             self.report_revocations(&stopping);
@@ -289,7 +294,10 @@ impl MirrorTask {
                     self.core.on_group_synced(&id, &group, is_failback);
                     self.groups.applied.insert(id, group);
                 }
-                Err(error) => is_complete &= !self.report_commit_error(&id, &error),
+                Err(error) => {
+                    self.report_commit_error(&id, &error);
+                    is_complete &= !is_temporary(&error);
+                }
             }
         }
         Ok(is_complete)
@@ -299,10 +307,10 @@ impl MirrorTask {
     /// and those from before a failback. The failback may have removed such a group's output, but nothing tells which
     /// records a group has written, and a rewind to the log start would repeat all of its work.
     async fn report_groups_unknown_to_source(&mut self) {
-        let found = self.find_groups_unknown_to_source().await;
+        let unknown_groups = self.find_groups_unknown_to_source().await;
         let notes = &mut self.core.stored.cutover_notes;
 
-        let groups = match found {
+        let groups = match unknown_groups {
             Ok(groups) => groups,
             // A warning is no reason to keep the topics read-only.
             Err(error) => {
@@ -315,16 +323,18 @@ impl MirrorTask {
         };
 
         for group in groups.iter().take(MAX_NAMED_GROUPS) {
-            notes.insert(match self.config.is_failback {
-                true => format!(
+            let note = if self.config.is_failback {
+                format!(
                     "group {group} keeps offsets that do not come from the source. Reset them if the failback has \
                      removed records that the group wrote"
-                ),
-                false => format!(
+                )
+            } else {
+                format!(
                     "group {group} keeps copied offsets that the source no longer has. Delete them here too if the \
                      group should start again"
-                ),
-            });
+                )
+            };
+            notes.insert(note);
         }
 
         let unnamed = groups.len().saturating_sub(MAX_NAMED_GROUPS);
@@ -382,10 +392,11 @@ impl MirrorTask {
         self.store().await?;
 
         for (id, plan) in plans {
-            if let Err(error) = commit_offsets(&self.local, &id, plan).await
-                && self.report_commit_error(&id, &error)
-            {
-                return Err(error.into());
+            if let Err(error) = commit_offsets(&self.local, &id, plan).await {
+                self.report_commit_error(&id, &error);
+                if is_temporary(&error) {
+                    return Err(error.into());
+                }
             }
         }
 
@@ -409,31 +420,48 @@ impl MirrorTask {
         reads.buffered(MAX_CONCURRENT_GROUPS).try_collect().await
     }
 
-    /// Reports a failed commit, and returns whether the error is temporary.
-    fn report_commit_error(&mut self, group: &str, error: &client::Error) -> bool {
-        let is_active = error
-            .code()
-            .is_some_and(|code| ACTIVE_GROUP_ERRORS.contains(&code));
-        let is_temporary =
-            !is_active && (error.is_retriable() || matches!(error, client::Error::Deadline { .. }));
-        let message = match is_active {
-            true => format!(
+    /// Reports a failed commit. During a cutover, a permanent error goes into the cutover's own report.
+    fn report_commit_error(&mut self, group: &str, error: &client::Error) {
+        let is_active = is_active_group_error(error);
+        let message = if is_active {
+            format!(
                 "group {group} has members on this cluster, so the mirror cannot set its offsets"
-            ),
-            false => format!("cannot copy the offsets of group {group}: {error}"),
+            )
+        } else {
+            format!("cannot copy the offsets of group {group}: {error}")
         };
-        if self.has_stopping_topics()
-            && !is_temporary
-            && self.core.stored.cutover_notes.len() <= MAX_MESSAGES
-        {
+
+        let has_room = self.core.stored.cutover_notes.len() <= MAX_MESSAGES;
+        if self.has_stopping_topics() && !is_temporary(error) && has_room {
             self.core.stored.cutover_notes.insert(message);
         } else if is_active {
             self.messages.notes.push(message);
         } else {
             self.messages.problems.push(message);
         }
-        is_temporary
     }
+}
+
+fn is_active_group_error(error: &client::Error) -> bool {
+    error
+        .code()
+        .is_some_and(|code| ACTIVE_GROUP_ERRORS.contains(&code))
+}
+
+/// Returns whether a failed commit is worth trying again.
+fn is_temporary(error: &client::Error) -> bool {
+    let may_pass = error.is_retriable() || matches!(error, client::Error::Deadline { .. });
+    may_pass && !is_active_group_error(error)
+}
+
+async fn list_groups(
+    source: &Cluster,
+    node: i32,
+) -> Result<ListGroupsResponse<'static>, MirrorError> {
+    let frame = source.send(node, &ListGroupsRequest::default()).await?;
+    let response = frame.decode()?.into_owned();
+    check_code("ListGroups", response.error_code)?;
+    Ok(response)
 }
 
 async fn fetch_source_offsets(
@@ -450,17 +478,17 @@ async fn fetch_source_offsets(
                 continue;
             };
 
-            read.lags
-                .extend(position.lag.map(|lag| (name.clone(), lag)));
+            if let Some(lag) = position.lag {
+                read.lags.insert(name.clone(), lag);
+            }
             read.offsets.insert(name, GroupOffset::at(start));
         }
         read.is_stable = true;
     } else if let Some(node) = group.coordinator {
         read = fetch_stable_offsets(source, node, id).await?;
     } else {
-        for (name, committed) in
-            or_empty(admin.group_offsets(id, Isolation::ReadUncommitted).await)?
-        {
+        let offsets = or_empty(admin.group_offsets(id, Isolation::ReadUncommitted).await)?;
+        for (name, committed) in offsets {
             read.offsets.insert(name, to_group_offset(committed));
         }
     }
@@ -476,44 +504,58 @@ async fn fetch_stable_offsets(
     let channel = source.channel(node).await?;
     let version =
         channel.negotiate_version::<OffsetFetchRequest<'_>>(2..=STABLE_OFFSETS_VERSION)?;
-    let require_stable = version == STABLE_OFFSETS_VERSION;
     let mut request = OffsetFetchRequest {
         group_id: group.into(),
         topics: None,
-        require_stable,
+        require_stable: version == STABLE_OFFSETS_VERSION,
         ..Default::default()
     };
-    'request: loop {
-        let (frame, mut offsets) = (channel.send(&request, version).await?, Offsets::new());
+
+    loop {
+        let frame = channel.send(&request, version).await?;
         let response = frame.decode()?;
         check_code("OffsetFetch", response.error_code)?;
-        for (topic, one) in response
-            .topics
-            .iter()
-            .flat_map(|topic| std::iter::repeat(&topic.name).zip(&topic.partitions))
+
+        let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+        if let Some(failed) =
+            partitions.find(|partition| partition.error_code != ErrorCode::None.code())
         {
-            if one.error_code == ErrorCode::UnstableOffsetCommit.code()
-                && std::mem::take(&mut request.require_stable)
+            // A transaction has pending offsets. Ask once more, for the committed ones only.
+            if failed.error_code == ErrorCode::UnstableOffsetCommit.code() && request.require_stable
             {
-                continue 'request;
+                request.require_stable = false;
+                continue;
             }
-            check_code("OffsetFetch", one.error_code)?;
-            let metadata = one.metadata.as_deref().unwrap_or_default().to_owned();
-            let offset = GroupOffset {
-                offset: one.committed_offset,
-                leader_epoch: one.committed_leader_epoch,
-                metadata,
-            };
-            offsets.extend(
-                (offset.offset >= 0).then(|| ((topic.to_string(), one.partition_index), offset)),
-            );
+            check_code("OffsetFetch", failed.error_code)?;
         }
+
         return Ok(SourceOffsets {
-            offsets,
+            offsets: committed_offsets(&response),
             is_stable: request.require_stable,
             ..SourceOffsets::default()
         });
     }
+}
+
+/// Returns the offsets in `response`, without the partitions for which the group has none.
+fn committed_offsets(response: &OffsetFetchResponse<'_>) -> Offsets {
+    let mut offsets = Offsets::new();
+
+    for topic in &response.topics {
+        for partition in &topic.partitions {
+            if partition.committed_offset < 0 {
+                continue;
+            }
+
+            let offset = GroupOffset {
+                offset: partition.committed_offset,
+                leader_epoch: partition.committed_leader_epoch,
+                metadata: partition.metadata.as_deref().unwrap_or_default().to_owned(),
+            };
+            offsets.insert((topic.name.to_string(), partition.partition_index), offset);
+        }
+    }
+    offsets
 }
 
 async fn fetch_local_offsets(
@@ -522,9 +564,12 @@ async fn fetch_local_offsets(
     is_share_group: bool,
 ) -> Result<LocalOffsets, client::Error> {
     let admin = Admin::new(local.client.clone());
-    let origin = |is_copy: bool| match is_copy {
-        true => OffsetOrigin::Source,
-        false => OffsetOrigin::ThisCluster,
+    let origin = |is_copy: bool| {
+        if is_copy {
+            OffsetOrigin::Source
+        } else {
+            OffsetOrigin::ThisCluster
+        }
     };
     let mut offsets = LocalOffsets::new();
 
@@ -542,10 +587,10 @@ async fn fetch_local_offsets(
             offsets.insert(name, offset);
         }
     } else {
-        for (name, found) in or_empty(admin.group_offset_origins(group).await)? {
+        for (name, stored) in or_empty(admin.group_offset_origins(group).await)? {
             let offset = LocalOffset {
-                committed: to_group_offset(found.committed),
-                origin: origin(found.is_mirrored),
+                committed: to_group_offset(stored.committed),
+                origin: origin(stored.is_mirrored),
             };
             offsets.insert(name, offset);
         }

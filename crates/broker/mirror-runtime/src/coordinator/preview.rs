@@ -3,14 +3,17 @@
 //! It compares the leader epochs of both clusters (KIP-279) as alignment does, but with requests only, because this
 //! broker may lead none of the partitions. It does not compare batches, so alignment may still refuse a partition.
 
+use super::topics::has_only_empty_partitions;
 use crate::MirrorManager;
-use crate::cluster::{Cluster, MirrorError, OffsetKind, check_code};
+use crate::cluster::{CONSUMER_REPLICA_ID, Cluster, MirrorError, OffsetKind, check_code};
 use crate::schema_log::SchemaLog;
 use crate::source_topics::{read_source_configs, source_topic};
 use config::MirrorConfig;
 use futures_util::{StreamExt, stream};
 use metadata::{MetadataImage, Mirror, TopicImage};
-use mirror_coordinator::{PartitionName, SchemaFacts, SchemaHandling, SourceTopic, TopicPlanner};
+use mirror_coordinator::{
+    PartitionName, SchemaFacts, SchemaHandling, SourceTopic, TopicPlan, TopicPlanner,
+};
 use protocol::messages::alter_mirror_response::{MirrorPreview, PreviewedPartition};
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -51,36 +54,10 @@ pub(crate) async fn preview(
         .keys()
         .flat_map(|topic| partitions_of(&image, topic))
         .collect();
-    let comparison = LogComparison {
-        config,
-        local,
-        source,
-        starts: list_offsets(local, &existing, OffsetKind::LogStart).await,
-        local_starts: list_offsets(local, &existing, OffsetKind::LocalStart).await,
-        ends: list_offsets(local, &existing, OffsetKind::HighWatermark).await,
-        source_starts: list_offsets(source, &existing, OffsetKind::LogStart).await,
-    };
+    let comparison = LogComparison::read(config, local, source, &existing).await;
 
-    let is_empty = |topic: &TopicImage| {
-        let mut has_records = false;
-        for partition in partitions_of(&image, topic.name()) {
-            has_records |= *comparison.ends.get(&partition)? > 0;
-        }
-        Some(!has_records)
-    };
     let mirror = Mirror::new(name.to_owned(), Uuid::ZERO, source.id(), BTreeMap::new());
-    let node_config = &manager.replicas.context.config;
-    let planner = TopicPlanner {
-        mirror: &mirror,
-        config,
-        image: &image,
-        defaults: &BTreeMap::new(),
-        has_tiered_storage: node_config.tiered_storage.is_some(),
-        has_authorizer: node_config.has_authorizer,
-        may_fail_back: config.is_failback,
-        is_empty: &is_empty,
-    };
-    let plan = planner.plan(&sources);
+    let plan = plan_topics(manager, &mirror, config, &image, &sources, &comparison.ends);
 
     let mut taken_over = Vec::new();
     for change in &plan.changes {
@@ -94,16 +71,39 @@ pub(crate) async fn preview(
         .collect()
         .await;
 
+    let problems = plan
+        .problems
+        .into_iter()
+        .map(|problem| problem.message.into());
     Ok(MirrorPreview {
         topic_count: i32::try_from(plan.changes.len()).unwrap_or(i32::MAX),
-        problems: plan
-            .problems
-            .into_iter()
-            .map(|problem| problem.message.into())
-            .collect(),
+        problems: problems.collect(),
         partitions,
         ..MirrorPreview::default()
     })
+}
+
+/// Plans the topic changes of a new mirror. `local_ends` has the high watermarks of the topics that exist here.
+fn plan_topics(
+    manager: &MirrorManager,
+    mirror: &Mirror,
+    config: &MirrorConfig,
+    image: &MetadataImage,
+    sources: &BTreeMap<String, SourceTopic>,
+    local_ends: &Offsets,
+) -> TopicPlan {
+    let node_config = &manager.replicas.context.config;
+    let planner = TopicPlanner {
+        mirror,
+        config,
+        image,
+        defaults: &BTreeMap::new(),
+        has_tiered_storage: node_config.tiered_storage.is_some(),
+        has_authorizer: node_config.has_authorizer,
+        may_fail_back: config.is_failback,
+        is_empty: &|topic: &TopicImage| has_only_empty_partitions(topic, local_ends),
+    };
+    planner.plan(sources)
 }
 
 /// Returns what a new mirror would do with the source's `_schemas` topic, which it selects.
@@ -182,11 +182,30 @@ struct LogComparison<'a> {
     source_starts: Offsets,
 }
 
-impl LogComparison<'_> {
+impl<'a> LogComparison<'a> {
+    /// Lists the offsets of the `existing` partitions on both clusters.
+    async fn read(
+        config: &'a MirrorConfig,
+        local: &'a Cluster,
+        source: &'a Cluster,
+        existing: &[PartitionName],
+    ) -> Self {
+        Self {
+            config,
+            local,
+            source,
+            starts: list_offsets(local, existing, OffsetKind::LogStart).await,
+            local_starts: list_offsets(local, existing, OffsetKind::LocalStart).await,
+            ends: list_offsets(local, existing, OffsetKind::HighWatermark).await,
+            source_starts: list_offsets(source, existing, OffsetKind::LogStart).await,
+        }
+    }
+
     async fn describe(&self, partition: &PartitionName) -> PreviewedPartition<'static> {
+        let (topic, index) = partition;
         let mut described = PreviewedPartition {
-            topic: partition.0.clone().into(),
-            partition_index: partition.1,
+            topic: topic.clone().into(),
+            partition_index: *index,
             log_start_offset: self.starts.get(partition).copied().unwrap_or(-1),
             log_end_offset: self.ends.get(partition).copied().unwrap_or(-1),
             ..PreviewedPartition::default()
@@ -204,13 +223,13 @@ impl LogComparison<'_> {
 
     /// Returns the offsets of the local records that a failback would keep.
     async fn kept_offsets(&self, partition: &PartitionName) -> Result<Range<i64>, MirrorError> {
-        let here = |offsets: &Offsets| {
+        let local_offset = |offsets: &Offsets| {
             let offset = offsets.get(partition).copied();
             offset.ok_or("the partition is unavailable on this cluster")
         };
-        let start = here(&self.starts)?;
-        let local_start = here(&self.local_starts)?;
-        let end = here(&self.ends)?;
+        let start = local_offset(&self.starts)?;
+        let local_start = local_offset(&self.local_starts)?;
+        let end = local_offset(&self.ends)?;
         let Some(source_start) = self.source_starts.get(partition).copied() else {
             return Err("the partition is unavailable at the source".into());
         };
@@ -220,7 +239,8 @@ impl LogComparison<'_> {
         }
 
         let common_end = self.common_end(partition).await?.min(end);
-        let has_own_retention = self.config.standby_retention_ms(&partition.0).is_some();
+        let (topic, _) = partition;
+        let has_own_retention = self.config.standby_retention_ms(topic).is_some();
         let is_tiered = start < local_start;
 
         let ends_with_source = end == source_start && common_end == end;
@@ -228,7 +248,8 @@ impl LogComparison<'_> {
             return Ok(start..end);
         }
 
-        if common_end <= source_start.max(start) {
+        let must_restart = common_end <= source_start.max(start);
+        if must_restart {
             if has_own_retention && start < source_start {
                 return Err("the partition would fail: it must be copied again, despite standby.retention.ms".into());
             }
@@ -261,12 +282,12 @@ impl LogComparison<'_> {
         let mut epoch = i32::MAX;
 
         for _ in 0..MAX_COMPARED_EPOCHS {
-            let ours = epoch_end(self.local, partition, epoch).await?;
-            let theirs = epoch_end(self.source, partition, ours.epoch).await?;
-            if theirs.epoch >= ours.epoch {
-                return Ok(ours.offset.min(theirs.offset));
+            let local = epoch_end(self.local, partition, epoch).await?;
+            let source = epoch_end(self.source, partition, local.epoch).await?;
+            if source.epoch >= local.epoch {
+                return Ok(local.offset.min(source.offset));
             }
-            epoch = theirs.epoch;
+            epoch = source.epoch;
         }
 
         Err("the two logs differ in too many leader epochs to compare".into())
@@ -286,18 +307,18 @@ async fn epoch_end(
     epoch: i32,
 ) -> Result<EpochEnd, MirrorError> {
     let metadata = cluster.client.metadata();
-    let known = metadata
+    let current = metadata
         .partition(topic, *index)
         .ok_or("the partition no longer exists")?;
 
     let partition = OffsetForLeaderPartition {
         partition: *index,
-        current_leader_epoch: known.leader_epoch,
-        leader_epoch: epoch.min(known.leader_epoch),
+        current_leader_epoch: current.leader_epoch,
+        leader_epoch: epoch.min(current.leader_epoch),
         ..OffsetForLeaderPartition::default()
     };
     let request = OffsetForLeaderEpochRequest {
-        replica_id: -1,
+        replica_id: CONSUMER_REPLICA_ID,
         topics: vec![OffsetForLeaderTopic {
             topic: topic.as_str().into(),
             partitions: vec![partition],
@@ -305,18 +326,19 @@ async fn epoch_end(
         }],
         ..OffsetForLeaderEpochRequest::default()
     };
-    let frame = cluster.send(known.leader, &request).await?;
+
+    let frame = cluster.send(current.leader, &request).await?;
     let response = frame.decode()?;
 
     let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
-    let found = results.next().ok_or("the response omits the partition")?;
-    check_code("OffsetForLeaderEpoch", found.error_code)?;
-    if found.leader_epoch < 0 || found.end_offset < 0 {
+    let result = results.next().ok_or("the response omits the partition")?;
+    check_code("OffsetForLeaderEpoch", result.error_code)?;
+    if result.leader_epoch < 0 || result.end_offset < 0 {
         return Err("a leader does not know its log's leader epochs".into());
     }
 
     Ok(EpochEnd {
-        epoch: found.leader_epoch,
-        offset: found.end_offset,
+        epoch: result.leader_epoch,
+        offset: result.end_offset,
     })
 }

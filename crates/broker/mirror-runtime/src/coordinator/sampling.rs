@@ -11,7 +11,7 @@ use client::ClusterMetadata;
 use futures_util::future::{join, join_all, join4};
 use mirror_coordinator::{PartitionName, SampledPartition, SourceSample};
 use protocol::mirror::MirrorState;
-use rounds::{Lane, Recorder};
+use rounds::{Lane, Recorder, Round};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tokio::time::{Duration, Instant};
 use transactions::TransactionalIds;
@@ -51,7 +51,23 @@ impl Sampler {
     }
 }
 
+/// How the rounds between the first and the last one of a sample are taken.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum InnerRounds {
+    Skipped,
+    /// One after another, from a nearby source.
+    Consecutive,
+    /// One after another, from a distant source, while the transactions are being described.
+    SingleLane,
+    /// In several lanes at once, from a distant source.
+    Overlapping {
+        round_trip: Duration,
+    },
+}
+
 impl MirrorTask {
+    /// Samples the source's offsets, groups and transactions. The result is consistent only if every partition has
+    /// responded in each of its rounds, and the source's brokers agree on the leaders afterward.
     pub(super) async fn sample(&mut self, source: &Cluster) -> SourceSample {
         let started_at = Instant::now();
         let (mut sample, transactional) = self.empty_sample();
@@ -62,10 +78,11 @@ impl MirrorTask {
 
         let needs_inner_rounds =
             !transactional.is_empty() && self.mirror.state != MirrorState::Paused;
-        let mut producers = BTreeSet::new();
-        if needs_inner_rounds {
-            producers = self.core.recent_producers();
-        }
+        let producers = if needs_inner_rounds {
+            self.core.recent_producers()
+        } else {
+            BTreeSet::new()
+        };
 
         // These need no order among themselves, and each round trip adds to what a failover loses.
         let mut start_leaders = leaders.clone();
@@ -76,57 +93,43 @@ impl MirrorTask {
             TransactionalIds::find(source, &producers),
         )
         .await;
+        add_log_starts(&mut sample, starts);
 
-        for (name, start) in starts {
-            if let Some(partition) = sample.partitions.get_mut(&name) {
-                partition.start = Some(start);
-            }
-        }
-
-        let mut round_trip = Duration::ZERO;
-        if !names.is_empty() {
-            round_trip = self.sampler.add_round_trip(first_round.duration);
-        }
-
-        let mut is_complete = first_round.add_to(&mut sample) == names.len();
-        let has_inner_rounds = is_complete && needs_inner_rounds;
+        let round_trip = if names.is_empty() {
+            Duration::ZERO
+        } else {
+            self.sampler.add_round_trip(first_round.duration)
+        };
+        let first_count = first_round.add_to(&mut sample);
+        let mut is_complete = first_count == names.len();
 
         let coordinators = groups.coordinators();
         let problems = self.read_source_groups(source, groups, &mut sample).await;
         self.messages.problems.extend(problems);
 
-        let is_distant = has_inner_rounds && round_trip >= MIN_DISTANT_ROUND_TRIP;
-        // Overlapping rounds load the source, and only producers without KIP-890 need them.
-        let uses_lanes = is_distant && self.core.has_old_producers() && self.open_lanes().await;
-
-        if has_inner_rounds {
-            let inner_leaders = source.by_leader(&transactional);
-            let rounds = if uses_lanes {
-                recorder
-                    .overlapping_rounds(&self.sampler.lanes, &inner_leaders, &ids, round_trip)
-                    .await
-            } else if is_distant {
-                recorder.run_lane(source, source, inner_leaders, &ids).await
-            } else {
-                recorder
-                    .consecutive_rounds(source, inner_leaders, &ids, self.cycles)
-                    .await
-            };
-
-            for round in rounds {
-                is_complete &= round.add_to(&mut sample) == transactional.len();
-            }
+        let inner_rounds = if is_complete && needs_inner_rounds {
+            self.prepare_inner_rounds(round_trip).await
+        } else {
+            InnerRounds::Skipped
+        };
+        let rounds = self
+            .take_inner_rounds(inner_rounds, source, &recorder, &transactional, &ids)
+            .await;
+        for round in rounds {
+            let count = round.add_to(&mut sample);
+            is_complete &= count == transactional.len();
         }
 
         let last_round = recorder.round(source, &mut leaders).await;
-        is_complete &= last_round.add_to(&mut sample) == names.len();
+        let last_count = last_round.add_to(&mut sample);
+        is_complete &= last_count == names.len();
         recorder.add_transactions_to(&mut sample);
 
         let mut check = FinalCheck::default();
         if self.mirror.state == MirrorState::Promoting {
             check.stable_partitions = &names;
         }
-        if has_inner_rounds && is_complete {
+        if inner_rounds != InnerRounds::Skipped && is_complete {
             let is_due =
                 |name: &&PartitionName| self.core.should_check_producers(sample.time, name);
             check.lagging_partitions = names.iter().filter(is_due).collect();
@@ -136,24 +139,83 @@ impl MirrorTask {
         let do_brokers_agree = check.run(source, &metadata, &mut sample).await;
         sample.is_consistent = is_complete && do_brokers_agree;
 
-        tracing::debug!(
-            mirror = self.mirror.name,
-            duration = ?started_at.elapsed(),
-            ?round_trip,
-            is_distant,
-            uses_lanes,
+        self.finish_sample(SampleSummary {
+            started_at,
+            round_trip,
+            inner_rounds,
             is_complete,
             do_brokers_agree,
+        });
+        sample
+    }
+
+    /// Chooses how to take the inner rounds, and opens the lanes if they are needed.
+    async fn prepare_inner_rounds(&mut self, round_trip: Duration) -> InnerRounds {
+        if round_trip < MIN_DISTANT_ROUND_TRIP {
+            return InnerRounds::Consecutive;
+        }
+        // Overlapping rounds load the source, and only producers without KIP-890 need them.
+        if !self.core.has_old_producers() {
+            return InnerRounds::SingleLane;
+        }
+
+        let has_lanes = self.open_lanes().await;
+        if has_lanes {
+            InnerRounds::Overlapping { round_trip }
+        } else {
+            InnerRounds::SingleLane
+        }
+    }
+
+    async fn take_inner_rounds(
+        &self,
+        mode: InnerRounds,
+        source: &Cluster,
+        recorder: &Recorder,
+        partitions: &[PartitionName],
+        ids: &TransactionalIds,
+    ) -> Vec<Round> {
+        match mode {
+            InnerRounds::Skipped => Vec::new(),
+            InnerRounds::Consecutive => {
+                let leaders = source.by_leader(partitions);
+                recorder
+                    .consecutive_rounds(source, leaders, ids, self.cycles)
+                    .await
+            }
+            InnerRounds::SingleLane => {
+                let leaders = source.by_leader(partitions);
+                recorder.run_lane(source, source, leaders, ids).await
+            }
+            InnerRounds::Overlapping { round_trip } => {
+                let leaders = source.by_leader(partitions);
+                recorder
+                    .overlapping_rounds(&self.sampler.lanes, &leaders, ids, round_trip)
+                    .await
+            }
+        }
+    }
+
+    /// Logs how a sample went, and prepares the sampler for the next one.
+    fn finish_sample(&mut self, summary: SampleSummary) {
+        let uses_lanes = matches!(summary.inner_rounds, InnerRounds::Overlapping { .. });
+        let is_distant = uses_lanes || summary.inner_rounds == InnerRounds::SingleLane;
+        tracing::debug!(
+            mirror = self.mirror.name,
+            duration = ?summary.started_at.elapsed(),
+            round_trip = ?summary.round_trip,
+            is_distant,
+            uses_lanes,
+            is_complete = summary.is_complete,
+            do_brokers_agree = summary.do_brokers_agree,
             "sampled the source"
         );
 
-        if !is_complete {
+        if !summary.is_complete {
             // The lanes may not know a new broker.
             self.sampler.disconnect();
         }
-        self.sampler.distant_duration = is_distant.then(|| started_at.elapsed());
-
-        sample
+        self.sampler.distant_duration = is_distant.then(|| summary.started_at.elapsed());
     }
 
     /// Returns a sample without offsets, and those of its partitions that have or may soon have transactions.
@@ -168,7 +230,8 @@ impl MirrorTask {
             self.core.has_transactions() && self.core.expects_first_transactions(sample.time);
 
         for (name, has_transactions) in self.core.partitions() {
-            if self.topics.orphans.contains(&name.0) {
+            let (topic, _) = name;
+            if self.topics.orphans.contains(topic) {
                 continue;
             }
 
@@ -226,6 +289,24 @@ impl MirrorTask {
             )),
         }
         !self.sampler.lanes.is_empty()
+    }
+}
+
+/// How a sample went.
+struct SampleSummary {
+    started_at: Instant,
+    round_trip: Duration,
+    inner_rounds: InnerRounds,
+    /// Whether every partition has responded in each of its rounds.
+    is_complete: bool,
+    do_brokers_agree: bool,
+}
+
+fn add_log_starts(sample: &mut SourceSample, starts: BTreeMap<PartitionName, i64>) {
+    for (name, start) in starts {
+        if let Some(partition) = sample.partitions.get_mut(&name) {
+            partition.start = Some(start);
+        }
     }
 }
 

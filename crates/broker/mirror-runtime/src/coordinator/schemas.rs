@@ -96,7 +96,8 @@ impl MirrorTask {
         let mut is_blocked = false;
         if let Some(error) = &status.error {
             let message = format!("cannot compare or copy the schemas: {error}");
-            is_blocked = self.report_schemas(SCHEMAS_TOPIC, None, &message) == Severity::Difference;
+            let severity = self.report_schemas(SCHEMAS_TOPIC, None, &message);
+            is_blocked = severity == Severity::Difference;
         }
 
         let Some(comparison) = status.comparison else {
@@ -226,7 +227,8 @@ impl MirrorTask {
             }
 
             let only_topic = has_topic.then_some(topic);
-            if self.report_schemas(subject, only_topic, &message) == Severity::Difference {
+            let severity = self.report_schemas(subject, only_topic, &message);
+            if severity == Severity::Difference {
                 held_topics.insert(topic.to_owned());
             }
         }
@@ -363,16 +365,8 @@ impl SchemaTask {
         let topic = StateTopic::new(self.local_client.clone(), SCHEMAS_TOPIC);
         topic.create_if_missing().await?;
 
-        let options = ProducerOptions {
-            linger: Duration::ZERO,
-            delivery_timeout: TRANSACTION_TIMEOUT,
-            transactional: Some(TransactionOptions {
-                id: TRANSACTIONAL_ID.to_owned(),
-                timeout: TRANSACTION_TIMEOUT,
-            }),
-            ..ProducerOptions::default()
-        };
-        let producer = Producer::new(self.local_client.clone(), options).await?;
+        let producer =
+            Producer::new(self.local_client.clone(), registry_producer_options()).await?;
 
         // From here on, a write by a registry fails this transaction.
         self.local_log.catch_up(&self.local_client).await?;
@@ -411,5 +405,18 @@ impl SchemaTask {
 
         let local = &self.local_log.state;
         local.plan_merge(&self.source_log.state, &owner_of, self.mirror.id.0)
+    }
+}
+
+/// Returns the options of a producer that fences the registries, because it has their transactional ID.
+fn registry_producer_options() -> ProducerOptions {
+    ProducerOptions {
+        linger: Duration::ZERO,
+        delivery_timeout: TRANSACTION_TIMEOUT,
+        transactional: Some(TransactionOptions {
+            id: TRANSACTIONAL_ID.to_owned(),
+            timeout: TRANSACTION_TIMEOUT,
+        }),
+        ..ProducerOptions::default()
     }
 }

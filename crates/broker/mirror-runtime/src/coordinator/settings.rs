@@ -219,7 +219,7 @@ async fn list_configured_groups(channel: &Channel) -> Result<Option<Vec<String>>
     let resources = response.config_resources.into_iter();
     Ok(Some(
         resources
-            .map(|one| one.resource_name.into_owned())
+            .map(|resource| resource.resource_name.into_owned())
             .collect(),
     ))
 }
@@ -273,12 +273,6 @@ async fn apply(
     owner: &SettingOwner,
     changes: &SettingChanges,
 ) -> Result<Vec<String>, MirrorError> {
-    let is_rejection = |error: &client::Error| {
-        matches!(
-            error.code(),
-            Some(ErrorCode::InvalidConfig | ErrorCode::InvalidRequest | ErrorCode::PolicyViolation)
-        )
-    };
     let mut notes = Vec::new();
 
     match alter(admin, owner, changes).await {
@@ -298,6 +292,14 @@ async fn apply(
         }
     }
     Ok(notes)
+}
+
+/// Returns whether this cluster has rejected the value of a setting, as opposed to failing to handle the request.
+fn is_rejection(error: &client::Error) -> bool {
+    matches!(
+        error.code(),
+        Some(ErrorCode::InvalidConfig | ErrorCode::InvalidRequest | ErrorCode::PolicyViolation)
+    )
 }
 
 async fn alter(

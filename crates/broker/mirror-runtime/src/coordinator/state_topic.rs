@@ -11,11 +11,11 @@ use partition::partition::{CommitGroup, Partition, WakeupSignal};
 use protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
-use record::{BatchBuilder, BatchOptions, Batches, Codec, Compression, NewRecord};
+use record::{BatchBuilder, BatchOptions, BatchView, Batches, Codec, Compression, NewRecord};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use types::{AwaitedOffset, ErrorCode, LeaderEpoch, Uuid};
+use types::{AwaitedOffset, ErrorCode, LeaderEpoch, Timestamp, Uuid};
 
 /// Short segments keep the log small, so that a new coordinator loads it quickly.
 const TOPIC_CONFIGS: [(&str, &str); 3] = [
@@ -25,6 +25,9 @@ const TOPIC_CONFIGS: [(&str, &str); 3] = [
 ];
 const MAX_VALUE_BYTES: usize = 512 << 20;
 const READ_CHUNK_BYTES: usize = 1 << 20;
+
+/// The last value of each key in the topic. `None` is a tombstone.
+type LatestValues = BTreeMap<Uuid, Option<Vec<u8>>>;
 
 /// The state topic's partition, while this node leads it in one epoch.
 pub(super) struct StateTopic {
@@ -38,31 +41,32 @@ pub(super) struct StateTopic {
 impl StateTopic {
     /// Returns the topic if this node leads it. Creates it if a mirror needs it.
     pub(super) async fn open(manager: &MirrorManager) -> Result<Option<StateTopic>, MirrorError> {
-        let (context, image) = (
-            Arc::clone(&manager.replicas.context),
-            manager.replicas.context.image(),
-        );
+        let context = &manager.replicas.context;
+        let image = context.image();
         if !context.is_ready() {
             return Ok(None);
         }
+
         let Some(topic) = image.topics().by_name(MIRROR_STATE_TOPIC) else {
-            return if manager.is_needed() {
-                create(&context).await.map(|()| None)
-            } else {
-                Ok(None)
-            };
+            if manager.is_needed() {
+                create(context).await?;
+            }
+            return Ok(None);
         };
-        let led = topic
-            .partition(0)
-            .zip(manager.replicas.partitions.get(topic.id(), 0));
-        Ok(led
-            .map(|(known, partition)| StateTopic {
-                context,
-                partition,
-                epoch: known.leader_epoch,
-                copied: RefCell::default(),
-            })
-            .filter(Self::is_leader))
+        let Some(registration) = topic.partition(0) else {
+            return Ok(None);
+        };
+        let Some(partition) = manager.replicas.partitions.get(topic.id(), 0) else {
+            return Ok(None);
+        };
+
+        let state_topic = StateTopic {
+            context: Arc::clone(context),
+            partition,
+            epoch: registration.leader_epoch,
+            copied: RefCell::default(),
+        };
+        Ok(state_topic.is_leader().then_some(state_topic))
     }
 
     pub(super) fn is_leader(&self) -> bool {
@@ -83,53 +87,21 @@ impl StateTopic {
 
     /// Reads the latest value of each mirror. It may not be committed yet.
     pub(super) async fn load(&self) -> Result<BTreeMap<Uuid, StoredMirror>, MirrorError> {
-        let corrupt = |error: &dyn std::fmt::Display| {
-            MirrorError::from(format!("failed to read {MIRROR_STATE_TOPIC}: {error}"))
-        };
-        let (mut next, mut values, mut scratch) = (
-            self.partition.log_start_offset(),
-            BTreeMap::new(),
-            Vec::new(),
-        );
-        while next < self.partition.log_end() {
-            let (bytes, before) = (self.partition.read_internal(next, READ_CHUNK_BYTES)?, next);
-            for batch in Batches::new(&bytes).map_while(Result::ok) {
-                if let Err(error) = batch.verify_crc() {
-                    self.partition.report_invalid_batch(next);
-                    return Err(corrupt(&error));
-                }
-                for record in batch
-                    .records(&mut scratch, 2 * MAX_VALUE_BYTES)
-                    .map_err(|error| corrupt(&error))?
-                {
-                    let record = record.map_err(|error| corrupt(&error))?;
-                    let id: Uuid = String::from_utf8_lossy(record.key.unwrap_or_default())
-                        .parse()
-                        .map_err(|error| corrupt(&error))?;
-                    values.insert(id, record.value.map(<[u8]>::to_vec));
-                }
-                next = batch.header.next_offset();
-            }
-            if bytes.is_empty() {
-                break;
-            }
-            if next <= before {
-                self.partition.report_invalid_batch(next);
-                return Err(corrupt(&format!("the batch at offset {next} is invalid")));
-            }
-            tokio::task::yield_now().await;
-        }
+        let values = self.read_latest_values().await?;
 
         let mut mirrors = BTreeMap::new();
         for (id, value) in values {
             let Some(value) = value else { continue };
-            let mut stored: StoredMirror =
-                serde_json::from_slice(&value).map_err(|error| corrupt(&error))?;
+            let mut stored: StoredMirror = serde_json::from_slice(&value).map_err(read_error)?;
 
             // Earlier builds did not store the source's ID, and a finished mirror is never stored again.
             if stored.copied.source_cluster_id.is_none() {
-                let mirror = self.context.image().mirrors().find(|one| one.id == id);
-                stored.copied.source_cluster_id = mirror.map(|one| one.source_cluster_id);
+                let mirror = self
+                    .context
+                    .image()
+                    .mirrors()
+                    .find(|mirror| mirror.id == id);
+                stored.copied.source_cluster_id = mirror.map(|mirror| mirror.source_cluster_id);
             }
 
             self.copied.borrow_mut().insert(id, stored.copied.clone());
@@ -138,12 +110,47 @@ impl StateTopic {
         Ok(mirrors)
     }
 
+    /// Reads the whole log. Lets other tasks run between its chunks.
+    async fn read_latest_values(&self) -> Result<LatestValues, MirrorError> {
+        let mut values = LatestValues::new();
+        let mut scratch = Vec::new();
+        let mut next_offset = self.partition.log_start_offset();
+
+        while next_offset < self.partition.log_end() {
+            let chunk_start = next_offset;
+            let bytes = self
+                .partition
+                .read_internal(chunk_start, READ_CHUNK_BYTES)?;
+            if bytes.is_empty() {
+                break;
+            }
+
+            for batch in Batches::new(&bytes).map_while(Result::ok) {
+                if let Err(error) = batch.verify_crc() {
+                    self.partition.report_invalid_batch(next_offset);
+                    return Err(read_error(error));
+                }
+                add_values(&batch, &mut scratch, &mut values)?;
+                next_offset = batch.header.next_offset();
+            }
+
+            if next_offset <= chunk_start {
+                self.partition.report_invalid_batch(next_offset);
+                return Err(read_error(format!(
+                    "the batch at offset {next_offset} is invalid"
+                )));
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(values)
+    }
+
     /// Returns what the other mirrors of the same source as mirror `id` have copied, including the deleted ones.
     pub(super) fn other_mirrors(&self, id: Uuid, image: &MetadataImage) -> OtherMirrors {
         let copied = self.copied.borrow();
-        let source = copied.get(&id).map(|own| &own.source_cluster_id);
-        let running = image.mirrors().filter(|one| !one.state.is_finished());
-        let running: BTreeSet<Uuid> = running.map(|one| one.id).collect();
+        let source = copied.get(&id).map(|state| &state.source_cluster_id);
+        let unfinished = image.mirrors().filter(|mirror| !mirror.state.is_finished());
+        let running: BTreeSet<Uuid> = unfinished.map(|mirror| mirror.id).collect();
 
         let mut others = OtherMirrors::default();
         for (other_id, other) in copied.iter() {
@@ -151,9 +158,10 @@ impl StateTopic {
                 continue;
             }
 
-            match running.contains(other_id) {
-                true => others.running.push(other.clone()),
-                false => others.ended.push(other.clone()),
+            if running.contains(other_id) {
+                others.running.push(other.clone());
+            } else {
+                others.ended.push(other.clone());
             }
         }
         others
@@ -194,33 +202,17 @@ impl StateTopic {
     ) -> Result<(), MirrorError> {
         let value =
             stored.map(|stored| serde_json::to_vec(stored).expect("all map keys are strings"));
-        if value
-            .as_ref()
-            .is_some_and(|value| value.len() > MAX_VALUE_BYTES)
+        if let Some(value) = &value
+            && value.len() > MAX_VALUE_BYTES
         {
             return Err(
                 "the mirror has too many partitions and groups; divide it into several mirrors"
                     .into(),
             );
         }
-        let (timestamp, compression) = (
-            self.context.clock.wall_time(),
-            Compression {
-                codec: Codec::Zstd,
-                level: Some(1),
-            },
-        );
-        let mut batch = BatchBuilder::new(BatchOptions {
-            compression,
-            ..BatchOptions::default()
-        });
-        batch.append(&NewRecord {
-            timestamp,
-            key: Some(id.to_string().as_bytes()),
-            value: value.as_deref(),
-            headers: &[],
-        });
-        let batch = batch.build();
+
+        let timestamp = self.context.clock.wall_time();
+        let batch = build_batch(id, value.as_deref(), timestamp);
         self.partition.check_epoch(self.epoch)?;
 
         match stored {
@@ -228,41 +220,96 @@ impl StateTopic {
             None => self.copied.borrow_mut().remove(&id),
         };
 
-        let awaited = AwaitedOffset {
-            end: self.partition.append_internal(&batch, timestamp)?,
+        let end = self.partition.append_internal(&batch, timestamp)?;
+        self.wait_for_commit(AwaitedOffset {
+            end,
             epoch: self.epoch,
-        };
+        })
+        .await
+    }
+
+    async fn wait_for_commit(&self, awaited: AwaitedOffset) -> Result<(), MirrorError> {
         let signal = Arc::new(WakeupSignal::default());
-        while !self
-            .partition
-            .wait_committed(awaited, &signal, &mut CommitGroup::default())?
-        {
+
+        loop {
+            let is_committed =
+                self.partition
+                    .wait_committed(awaited, &signal, &mut CommitGroup::default())?;
+            if is_committed {
+                return Ok(());
+            }
+
             let notified = tokio::time::timeout(LOCAL_TIMEOUT, signal.notified()).await;
             self.partition.unwatch(&signal);
-            notified
-                .map_err(|_| format!("the replicas of {MIRROR_STATE_TOPIC} are not keeping up"))?;
+            if notified.is_err() {
+                return Err(
+                    format!("the replicas of {MIRROR_STATE_TOPIC} are not keeping up").into(),
+                );
+            }
         }
-        Ok(())
     }
 }
 
+/// Adds the records of `batch` to `values`.
+fn add_values(
+    batch: &BatchView<'_>,
+    scratch: &mut Vec<u8>,
+    values: &mut LatestValues,
+) -> Result<(), MirrorError> {
+    let records = batch
+        .records(scratch, 2 * MAX_VALUE_BYTES)
+        .map_err(read_error)?;
+
+    for record in records {
+        let record = record.map_err(read_error)?;
+        let key = String::from_utf8_lossy(record.key.unwrap_or_default());
+        let id: Uuid = key.parse().map_err(read_error)?;
+        values.insert(id, record.value.map(<[u8]>::to_vec));
+    }
+    Ok(())
+}
+
+fn read_error(reason: impl std::fmt::Display) -> MirrorError {
+    format!("failed to read {MIRROR_STATE_TOPIC}: {reason}").into()
+}
+
+/// Builds a compressed batch with one record for the mirror `id`.
+fn build_batch(id: Uuid, value: Option<&[u8]>, timestamp: Timestamp) -> Vec<u8> {
+    let compression = Compression {
+        codec: Codec::Zstd,
+        level: Some(1),
+    };
+    let mut batch = BatchBuilder::new(BatchOptions {
+        compression,
+        ..BatchOptions::default()
+    });
+
+    batch.append(&NewRecord {
+        timestamp,
+        key: Some(id.to_string().as_bytes()),
+        value,
+        headers: &[],
+    });
+    batch.build()
+}
+
+/// Creates the state topic. It is no error if another broker has just done so.
 async fn create(context: &NodeContext) -> Result<(), MirrorError> {
-    let brokers = context.image().brokers().count() as i64;
-    let config = |(name, value): (&'static str, &'static str)| CreatableTopicConfig {
+    let broker_count = context.image().brokers().count() as i64;
+    let configured_replicas = context.config.get_i64("offsets.topic.replication.factor");
+    let configs = TOPIC_CONFIGS.map(|(name, value)| CreatableTopicConfig {
         name: name.into(),
         value: Some(value.into()),
         ..Default::default()
-    };
+    });
     let topic = CreatableTopic {
         name: MIRROR_STATE_TOPIC.into(),
         num_partitions: 1,
-        replication_factor: context
-            .config
-            .get_i64("offsets.topic.replication.factor")
-            .min(brokers) as i16,
-        configs: TOPIC_CONFIGS.map(config).into(),
+        replication_factor: configured_replicas.min(broker_count) as i16,
+        configs: configs.into(),
         ..CreatableTopic::default()
     };
+
     let request = CreateTopicsRequest {
         topics: vec![topic],
         timeout_ms: LOCAL_TIMEOUT.as_millis() as i32,
@@ -272,11 +319,11 @@ async fn create(context: &NodeContext) -> Result<(), MirrorError> {
         .controller
         .send_request(CREATE_TOPICS_VERSION, &request, LOCAL_TIMEOUT)
         .await?;
-    let mut results = response
-        .topics
-        .iter()
-        .filter(|topic| topic.error_code != ErrorCode::TopicAlreadyExists.code());
-    results.try_for_each(|topic| {
-        check_code(&format!("creating {MIRROR_STATE_TOPIC}"), topic.error_code)
-    })
+
+    for result in &response.topics {
+        if result.error_code != ErrorCode::TopicAlreadyExists.code() {
+            check_code(&format!("creating {MIRROR_STATE_TOPIC}"), result.error_code)?;
+        }
+    }
+    Ok(())
 }

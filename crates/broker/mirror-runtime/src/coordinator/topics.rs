@@ -6,7 +6,7 @@ use crate::cluster::{Cluster, MirrorError, OffsetKind};
 use crate::source_topics::{local_topic_defaults, read_source_configs, source_topic};
 use metadata::{MetadataImage, TopicImage};
 use mirror_coordinator::{
-    ConfigsError, SourceSample, SourceTopic, TopicPlan, TopicPlanner, TopicProblem,
+    ConfigsError, PartitionName, SourceSample, SourceTopic, TopicPlan, TopicPlanner, TopicProblem,
 };
 use protocol::messages::alter_mirror_topics_request::MirrorTopicChange;
 use protocol::mirror::{MirrorState, MirrorTopicAction, SCHEMAS_TOPIC};
@@ -41,6 +41,25 @@ impl TopicSync {
             .get(name)
             .is_some_and(SourceTopic::may_be_read_only)
     }
+
+    /// Returns whether a topic of this `mirror` has fewer partitions than its source topic. `orphans` do not count.
+    fn lacks_partitions(
+        &self,
+        image: &MetadataImage,
+        mirror: &str,
+        orphans: &BTreeSet<String>,
+    ) -> bool {
+        for (local, _) in image.mirrored_topics(mirror) {
+            let name = &**local.name();
+            if !orphans.contains(name)
+                && let Some(source) = self.sources.get(name)
+                && source.partition_count > local.partition_count()
+            {
+                return true;
+            }
+        }
+        false
+    }
 }
 
 impl MirrorTask {
@@ -55,11 +74,12 @@ impl MirrorTask {
     ) -> Result<(), MirrorError> {
         // The source may have been promoted since the sample, so check both before and after reading its configs.
         sample.is_from_mirror = self.topics.is_source_a_mirror(image, &self.mirror.name);
-        let unavailable = self.read_source_topics(source, image).await?;
+        let unavailable_count = self.read_source_topics(source, image).await?;
         self.core
             .set_source_topics(sample.time, source.client.metadata().topics.keys());
         read_source_configs(source, &mut self.topics.sources, rereads_configs).await?;
         sample.is_from_mirror |= self.topics.is_source_a_mirror(image, &self.mirror.name);
+
         let schemas = self.sync_schemas(source, image).await;
         let TopicPlan {
             mut changes,
@@ -67,55 +87,69 @@ impl MirrorTask {
             problems,
             notes,
         } = self.plan_topics(image, &schemas).await;
-        let lacks_partitions = |(local, _): (&TopicImage, _)| {
-            let source = self
-                .topics
-                .sources
-                .get(&**local.name())
-                .filter(|_| !orphans.contains(&**local.name()));
-            source.is_some_and(|source| source.partition_count > local.partition_count())
-        };
-        sample.is_consistent &= unavailable == 0
+
+        let has_all_partitions = unavailable_count == 0
             && orphans == self.topics.orphans
-            && !image
-                .mirrored_topics(&self.mirror.name)
-                .any(lacks_partitions);
-        sample
-            .partitions
-            .retain(|(topic, _), _| !orphans.contains(topic));
-        sample.groups.values_mut().for_each(|group| {
-            group
-                .offsets
-                .retain(|(topic, _), _| !orphans.contains(topic))
-        });
+            && !self
+                .topics
+                .lacks_partitions(image, &self.mirror.name, &orphans);
+        sample.is_consistent &= has_all_partitions;
+        remove_topics(sample, &orphans);
         self.topics.orphans = orphans;
+
         for TopicProblem { topic, message } in problems {
             self.report_topic_problem(&topic, message);
         }
         self.messages.notes.extend(notes);
+
         if !self.mirror.state.is_fetching() {
             sample.is_consistent &= changes.is_empty();
             return Ok(());
         }
+
+        if self.is_attachment_complete(&changes, &schemas) {
+            self.core.stored.has_attached_topics = true;
+        }
+
+        // ACLs go first, so that a new topic is protected from the start.
+        let has_new_changes = changes
+            .iter()
+            .any(|change| !self.topics.failures.contains_key(&*change.name));
+        if rereads_configs || has_new_changes {
+            self.sync_acls(source, &mut changes).await;
+        }
+
+        self.apply_topic_changes(changes, &schemas, sample).await;
+        Ok(())
+    }
+
+    /// Returns whether no existing topic remains to be attached, and nothing has kept the plan from finding one.
+    fn is_attachment_complete(
+        &self,
+        changes: &[MirrorTopicChange<'_>],
+        schemas: &SchemaRestrictions,
+    ) -> bool {
         let attaches = changes
             .iter()
-            .any(|one| one.action == MirrorTopicAction::Attach.name());
+            .any(|change| change.action == MirrorTopicAction::Attach.name());
         let has_all_configs = self
             .topics
             .sources
             .values()
             .all(SourceTopic::has_config_response);
-        self.core.stored.has_attached_topics |=
-            !attaches && has_all_configs && !schemas.holds_all_topics;
-        // ACLs go first, so that a new topic is protected from the start.
-        if rereads_configs
-            || changes
-                .iter()
-                .any(|one| !self.topics.failures.contains_key(&*one.name))
-        {
-            self.sync_acls(source, &mut changes).await;
-        }
-        let count = changes.len();
+
+        !attaches && has_all_configs && !schemas.holds_all_topics
+    }
+
+    /// Sends `changes` to the controller, and reports those that it keeps rejecting. Marks `sample` as inconsistent if
+    /// it lacks a topic that may have been added.
+    async fn apply_topic_changes(
+        &mut self,
+        changes: Vec<MirrorTopicChange<'static>>,
+        schemas: &SchemaRestrictions,
+        sample: &mut SourceSample,
+    ) {
+        let change_count = changes.len();
         let mut added_topics = Vec::new();
         for change in &changes {
             // An update changes configs, or adds the partitions that `lacks_partitions` has found.
@@ -131,25 +165,28 @@ impl MirrorTask {
                     .problems
                     .push(format!("cannot change the mirrored topics: {error}"));
                 sample.is_consistent = false;
-                return Ok(());
+                return;
             }
         };
+
         // A first failure may only mean that this node's metadata was behind.
-        let repeated: Vec<_> = failures
+        let mut repeated_failures = failures.clone();
+        repeated_failures.retain(|topic, _| self.topics.failures.contains_key(topic));
+
+        let may_have_added_topic = added_topics
             .iter()
-            .filter(|(topic, _)| self.topics.failures.contains_key(*topic))
-            .collect();
-        self.topics.has_changed = count > repeated.len();
-
-        let is_rejected = |topic: &String| repeated.iter().any(|(failed, _)| *failed == topic);
-        sample.is_consistent &= added_topics.iter().all(is_rejected);
-
-        self.topics.awaits_schemas = schemas.holds_all_topics;
-        for (topic, reason) in repeated {
-            self.report_topic_problem(topic, format!("topic {topic}: {reason}"));
+            .any(|topic| !repeated_failures.contains_key(topic));
+        if may_have_added_topic {
+            sample.is_consistent = false;
         }
+
+        self.topics.has_changed = change_count > repeated_failures.len();
+        self.topics.awaits_schemas = schemas.holds_all_topics;
         self.topics.failures = failures;
-        Ok(())
+
+        for (topic, reason) in repeated_failures {
+            self.report_topic_problem(&topic, format!("topic {topic}: {reason}"));
+        }
     }
 
     /// Updates the source topics that are selected or already mirrored. Returns how many could not be described.
@@ -158,92 +195,51 @@ impl MirrorTask {
         source: &Cluster,
         image: &MetadataImage,
     ) -> Result<usize, MirrorError> {
-        let mut errors = source.refresh(None).await?;
         let mirrored: BTreeSet<&str> = image
             .mirrored_topics(&self.mirror.name)
             .map(|(topic, _)| &**topic.name())
             .collect();
-        // A list of all topics also omits those that the mirror may no longer describe.
-        let missing: Vec<&str> = mirrored
-            .iter()
-            .copied()
-            .filter(|name| !source.client.metadata().topics.contains_key(*name))
-            .collect();
-        if !missing.is_empty() {
-            errors.extend(source.refresh(Some(&missing)).await?);
-        }
+        let mut errors = refresh_all_topics(source, &mirrored).await?;
+
         let is_wanted = |name: &str| {
             let has_departed = self.mirror.departed.contains_key(name);
             !has_departed && (mirrored.contains(name) || self.config.topics.matches(name))
         };
-        let mut before = std::mem::take(&mut self.topics.sources);
-        for topic in source
-            .client
-            .metadata()
-            .topics
-            .values()
-            .filter(|topic| !topic.internal && is_wanted(&topic.name))
-        {
-            let known = before
+
+        let mut previous_sources = std::mem::take(&mut self.topics.sources);
+        for topic in source.client.metadata().topics.values() {
+            if topic.internal || !is_wanted(&topic.name) {
+                continue;
+            }
+
+            // A recreated topic does not inherit the configs of its predecessor.
+            let previous = previous_sources
                 .remove(&topic.name)
-                .filter(|known| known.id == topic.id);
+                .filter(|previous| previous.id == topic.id);
             self.topics
                 .sources
-                .insert(topic.name.clone(), source_topic(topic, known));
+                .insert(topic.name.clone(), source_topic(topic, previous));
         }
+
         errors
             .retain(|(name, code)| *code != ErrorCode::UnknownTopicOrPartition && is_wanted(name));
         for (name, code) in &errors {
-            let configs = Err(ConfigsError::Unavailable(format!(
-                "Metadata failed with {}",
-                code.name()
-            )));
-            let topic = SourceTopic {
-                id: types::Uuid::ZERO,
-                partition_count: 0,
-                replication_factor: 0,
-                leader_epoch: 0,
-                configs,
-            };
-            self.topics.sources.insert(name.clone(), topic);
+            self.topics
+                .sources
+                .insert(name.clone(), unavailable_topic(*code));
         }
         Ok(errors.len())
     }
 
+    /// Plans the changes that make the local topics follow the source's, as far as the `schemas` allow.
     async fn plan_topics(&self, image: &MetadataImage, schemas: &SchemaRestrictions) -> TopicPlan {
-        let is_writable = |topic: &TopicImage| image.mirror_of_topic(topic.name()).is_none();
-        let names_of = |topic: &TopicImage| -> Vec<_> {
-            topic
-                .partitions_from(0)
-                .map(|(index, _)| (topic.name().to_string(), index))
-                .collect()
-        };
-        let existing = self
-            .topics
-            .sources
-            .keys()
-            .filter_map(|name| image.topics().by_name(name));
-        let writable: Vec<_> = existing
-            .filter(|topic| is_writable(topic))
-            .flat_map(names_of)
-            .collect();
-        // Without offsets, the plan reports these topics as unavailable.
-        let ends = match !writable.is_empty() && self.local.refresh(None).await.is_ok() {
-            true => {
-                self.local
-                    .list_offsets(
-                        &mut self.local.by_leader(&writable),
-                        OffsetKind::HighWatermark,
-                    )
-                    .await
+        let writable_ends = self.list_writable_ends(image).await;
+        let is_empty = |topic: &TopicImage| {
+            if is_writable(image, topic) {
+                has_only_empty_partitions(topic, &writable_ends)
+            } else {
+                self.core.is_empty(topic)
             }
-            false => BTreeMap::new(),
-        };
-        let is_empty = |topic: &TopicImage| match is_writable(topic) {
-            true => names_of(topic).iter().try_fold(true, |is_empty, name| {
-                Some(is_empty & (*ends.get(name)? == 0))
-            }),
-            false => self.core.is_empty(topic),
         };
         let defaults = local_topic_defaults(&self.manager.replicas.context, image);
         let planner = self.topic_planner(image, &defaults, &is_empty);
@@ -256,6 +252,31 @@ impl MirrorTask {
         let mut plan = planner.plan(&sources);
         plan.changes.retain(|change| schemas.allows(change));
         plan
+    }
+
+    /// Lists the high watermarks of the writable local topics that have the name of a source topic.
+    async fn list_writable_ends(&self, image: &MetadataImage) -> BTreeMap<PartitionName, i64> {
+        let mut partitions = Vec::new();
+        for name in self.topics.sources.keys() {
+            if let Some(topic) = image.topics().by_name(name)
+                && is_writable(image, topic)
+            {
+                partitions.extend(partition_names(topic));
+            }
+        }
+        if partitions.is_empty() {
+            return BTreeMap::new();
+        }
+
+        // Without offsets, the plan reports these topics as unavailable.
+        if self.local.refresh(None).await.is_err() {
+            return BTreeMap::new();
+        }
+
+        let mut by_leader = self.local.by_leader(&partitions);
+        self.local
+            .list_offsets(&mut by_leader, OffsetKind::HighWatermark)
+            .await
     }
 
     fn topic_planner<'a>(
@@ -309,4 +330,71 @@ impl MirrorTask {
         }
         Ok(waiting_for)
     }
+}
+
+/// Refreshes the metadata of all of the source's topics, and returns those that have errors.
+async fn refresh_all_topics(
+    source: &Cluster,
+    mirrored: &BTreeSet<&str>,
+) -> Result<Vec<(String, ErrorCode)>, MirrorError> {
+    let mut errors = source.refresh(None).await?;
+
+    // A list of all topics also omits those that the mirror may no longer describe.
+    let missing: Vec<&str> = mirrored
+        .iter()
+        .copied()
+        .filter(|name| !source.client.metadata().topics.contains_key(*name))
+        .collect();
+    if !missing.is_empty() {
+        errors.extend(source.refresh(Some(&missing)).await?);
+    }
+    Ok(errors)
+}
+
+/// Returns the placeholder for a source topic whose metadata request failed with `code`.
+fn unavailable_topic(code: ErrorCode) -> SourceTopic {
+    let reason = format!("Metadata failed with {}", code.name());
+    SourceTopic {
+        id: types::Uuid::ZERO,
+        partition_count: 0,
+        replication_factor: 0,
+        leader_epoch: 0,
+        configs: Err(ConfigsError::Unavailable(reason)),
+    }
+}
+
+/// Removes the partitions of `topics` from `sample`, and from its groups' offsets.
+fn remove_topics(sample: &mut SourceSample, topics: &BTreeSet<String>) {
+    sample
+        .partitions
+        .retain(|(topic, _), _| !topics.contains(topic));
+    for group in sample.groups.values_mut() {
+        group
+            .offsets
+            .retain(|(topic, _), _| !topics.contains(topic));
+    }
+}
+
+fn is_writable(image: &MetadataImage, topic: &TopicImage) -> bool {
+    image.mirror_of_topic(topic.name()).is_none()
+}
+
+fn partition_names(topic: &TopicImage) -> Vec<PartitionName> {
+    topic
+        .partitions_from(0)
+        .map(|(index, _)| (topic.name().to_string(), index))
+        .collect()
+}
+
+/// Returns whether all partitions of `topic` end at offset 0, or `None` if `ends` lacks one of them.
+pub(super) fn has_only_empty_partitions(
+    topic: &TopicImage,
+    ends: &BTreeMap<PartitionName, i64>,
+) -> Option<bool> {
+    let mut is_empty = true;
+    for name in partition_names(topic) {
+        let end = *ends.get(&name)?;
+        is_empty &= end == 0;
+    }
+    Some(is_empty)
 }

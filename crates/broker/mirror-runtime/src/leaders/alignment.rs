@@ -6,10 +6,12 @@
 
 use super::COPY_AGAIN_ADVICE;
 use super::fetcher::{fetch_partition, fetch_topic, fetch_version, records_of};
-use super::leader::{Assignment, MAX_OFFSET, Problem, is_in_range};
+use super::leader::{Assignment, Incident, MAX_OFFSET, Problem, is_in_range};
 use super::removal::{Removal, remove_all};
 use crate::MirrorManager;
-use crate::cluster::{OffsetKind, check_code, list_offsets_request, send};
+use crate::cluster::{
+    CONSUMER_REPLICA_ID, OffsetKind, PartitionsByTopic, check_code, list_offsets_request, send,
+};
 use client::Channel;
 use config::MirrorConfig;
 use futures_util::{StreamExt, stream};
@@ -24,6 +26,10 @@ use std::rc::Rc;
 use types::{ErrorCode, LeaderEpoch, Offset, Uuid};
 
 const MAX_CONCURRENT_ALIGNMENTS: usize = 32;
+/// How long the source may delay the fetch of a single batch. It gives the source time to read from tiered storage.
+const FETCH_WAIT_MS: i32 = 500;
+const EMPTY_RESPONSE: &str = "the source's response does not include the partition";
+const BELOW_MIRRORED_RECORDS: &str = "the source's high watermark is below the mirrored records";
 
 /// The result of comparing a local batch with the source's at the same offset.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -32,6 +38,16 @@ enum Comparison {
     Different,
     /// Retention or compaction has changed one of the two, or only their leader epochs differ.
     Unknown,
+    /// The offset is above the source's high watermark.
+    Uncommitted,
+}
+
+/// What the source returns for a fetch at one offset.
+enum SourceBatch {
+    /// The batch that contains the offset, or else the next one.
+    Present(BatchHeader),
+    /// The offset is past the end of the source's log.
+    PastLogEnd,
     /// The offset is above the source's high watermark.
     Uncommitted,
 }
@@ -105,6 +121,7 @@ impl Alignment<'_> {
         Ok(Some(removal))
     }
 
+    /// Returns the truncation that makes the local log a prefix of the source's, or `None` if it already is one.
     async fn find_repair(
         &self,
         log: &MirroredLog,
@@ -122,31 +139,17 @@ impl Alignment<'_> {
         // If the logs end together, these records conflict with none that the source still has.
         let may_keep_records = self.has_own_retention() && end == source_start;
         if is_unverifiable && !may_keep_records {
-            let description = format!(
-                "removed offsets {} to {}, which the source has deleted or never had",
-                log.log_start,
-                end.plus(-1)
-            );
-            return Ok(Some(Removal {
-                description: Some(description),
-                set_aside_from: Some(log.log_start),
-                ..Removal::restart_at(source_start)
-            }));
+            return Ok(Some(remove_unverifiable_records(log, source_start)));
         }
 
         if end < source_start {
-            let description = format!(
-                "skipped offsets {end} to {}, which the source had already deleted",
-                source_start.plus(-1)
-            );
-            return Ok(Some(Removal {
-                description: (end > Offset::ZERO).then_some(description),
-                ..Removal::restart_at(source_start)
-            }));
+            return Ok(Some(skip_deleted_offsets(end, source_start)));
         }
 
-        if log.epochs.latest().is_none() || end == Offset::ZERO {
-            return Ok((end != source_start).then(|| Removal::restart_at(source_start)));
+        let has_nothing_to_compare = log.epochs.latest().is_none() || end == Offset::ZERO;
+        if has_nothing_to_compare {
+            let needs_restart = end != source_start;
+            return Ok(needs_restart.then(|| Removal::restart_at(source_start)));
         }
 
         if let Some(common_end) = self.find_divergence(log, source_start).await? {
@@ -154,16 +157,7 @@ impl Alignment<'_> {
             return self.plan_removal(log, source_start, common_end).map(Some);
         }
 
-        // In a failback, the source's cutover cannot have ended a transaction whose records it never had.
-        let is_failback = leader.link.is_failback
-            && last_epoch
-                .is_some_and(|last| self.assignment.source.epoch.is_past_cluster_gap(last));
-        let has_unknown_transaction = leader
-            .partition
-            .open_transactions()
-            .iter()
-            .any(|open| open.last_offset < source_start.0);
-        if is_failback && has_unknown_transaction {
+        if self.has_transaction_unknown_to_source(last_epoch, source_start) {
             return Ok(Some(Removal::restart_at(source_start)));
         }
 
@@ -173,9 +167,37 @@ impl Alignment<'_> {
                 log.log_start,
                 end.plus(-1)
             );
-            leader.report_incident((description, Offset::NONE));
+            leader.report_incident(Incident {
+                description,
+                truncation_offset: Offset::NONE,
+            });
         }
         Ok(None)
+    }
+
+    /// Returns whether this is a failback with an open transaction that lies entirely below the source's log. The
+    /// source's cutover cannot have ended a transaction whose records it never had.
+    fn has_transaction_unknown_to_source(
+        &self,
+        last_epoch: Option<LeaderEpoch>,
+        source_start: Offset,
+    ) -> bool {
+        let Assignment { leader, source } = self.assignment;
+        let has_source_cut_over =
+            last_epoch.is_some_and(|epoch| source.epoch.is_past_cluster_gap(epoch));
+        if !leader.link.is_failback || !has_source_cut_over {
+            return false;
+        }
+
+        let open_transactions = leader.partition.open_transactions();
+        open_transactions
+            .iter()
+            .any(|transaction| transaction.last_offset < source_start.0)
+    }
+
+    fn is_compacted(&self) -> bool {
+        let (config, _) = self.assignment.leader.partition.configs();
+        config.is_compacted
     }
 
     /// Returns whether `standby.retention.ms` keeps the records that the source deletes.
@@ -220,7 +242,7 @@ impl Alignment<'_> {
         if common_end.max(source_start) <= log.log_start && log.log_start < end {
             return Err(mismatch("at every offset"));
         }
-        if common_end < log.cleaner_offset && leader.partition.configs().0.is_compacted {
+        if common_end < log.cleaner_offset && self.is_compacted() {
             return Err(Problem::Failure(format!(
                 "the source has lost {range}, and compaction here may have removed the earlier values of their \
                  keys. {COPY_AGAIN_ADVICE}"
@@ -316,9 +338,8 @@ impl Alignment<'_> {
     ) -> Result<bool, Problem> {
         let has_retained_records = self.has_own_retention() && log.log_start < source_start;
 
-        let is_compacted = self.assignment.leader.partition.configs().0.is_compacted;
         let has_compacted_transactions =
-            is_compacted && log.has_transactions && log.log_start < log.cleaner_offset;
+            self.is_compacted() && log.has_transactions && log.log_start < log.cleaner_offset;
 
         Ok(has_retained_records && has_compacted_transactions && self.is_taking_over()?)
     }
@@ -331,14 +352,13 @@ impl Alignment<'_> {
         source_start: Offset,
         target: TruncationTarget,
     ) -> Result<(), Problem> {
-        let partition = &self.assignment.leader.partition;
         let retained_end = source_start.min(log.log_end);
 
         let removes_all = match target {
             TruncationTarget::Restart(_) => true,
             // A failback copies a log again if compaction has processed the records that it removes.
             TruncationTarget::Divergence(_, offset) | TruncationTarget::Rollback(offset) => {
-                offset < log.cleaner_offset && partition.configs().0.is_compacted
+                offset < log.cleaner_offset && self.is_compacted()
             }
         };
         if !removes_all || log.log_start >= retained_end {
@@ -377,7 +397,7 @@ impl Alignment<'_> {
         let link = image.active_mirror_link(&partition.tp.topic);
         let has_unknown_configs = link.is_some_and(|link| link.has_unknown_configs);
 
-        let config = partition.configs().0;
+        let (config, _) = partition.configs();
         has_unknown_configs && config.retention_ms < 0 && config.retention_bytes < 0
     }
 
@@ -390,65 +410,108 @@ impl Alignment<'_> {
         let Assignment { leader, source } = self.assignment;
         let is_same_topic =
             source.topic_id == leader.link.source_topic_id && source.topic_id != Uuid::ZERO;
-        let by_epochs = self.common_end_by_epochs(log).await?;
-        if by_epochs == Some(log.log_end) && is_same_topic && leader.state.borrow().is_verified {
+
+        let end_by_epochs = self.common_end_by_epochs(log).await?;
+        let is_verified = leader.state.borrow().is_verified;
+        if end_by_epochs == Some(log.log_end) && is_same_topic && is_verified {
             return Ok(None);
         }
-        let common_end = by_epochs.filter(|offset| *offset < log.log_end);
-        match (
-            self.compare_before(log, log.log_end, source_start).await?,
-            common_end,
-        ) {
-            (Comparison::Same, _) | (Comparison::Unknown, None) => Ok(None),
-            (Comparison::Uncommitted, None) => {
-                Err("the source's high watermark is below the mirrored records".into())
-            }
-            (Comparison::Different, None) => {
-                Err(mismatch(&format!("at offset {}", log.log_end.plus(-1))))
-            }
-            // The logs diverged in records that this one has deleted, so the source may not even reach `offset`.
-            (_, Some(offset)) if is_same_topic && offset <= log.log_start => Ok(Some(offset)),
-            (_, Some(offset)) => match self.compare_before(log, offset, source_start).await? {
-                Comparison::Same => Ok(Some(offset)),
-                Comparison::Unknown if is_same_topic => Ok(Some(offset)),
-                Comparison::Uncommitted => {
-                    Err("the source's high watermark is below the mirrored records".into())
+
+        let last_batch = self.compare_before(log, log.log_end, source_start).await?;
+        if last_batch == Comparison::Same {
+            return Ok(None);
+        }
+
+        let Some(common_end) = end_by_epochs.filter(|offset| *offset < log.log_end) else {
+            // The epochs show no divergence, so there is no offset to which the log could be truncated.
+            return match last_batch {
+                Comparison::Same | Comparison::Unknown => Ok(None),
+                Comparison::Uncommitted => Err(BELOW_MIRRORED_RECORDS.into()),
+                Comparison::Different => {
+                    Err(mismatch(&format!("at offset {}", log.log_end.plus(-1))))
                 }
-                Comparison::Unknown | Comparison::Different => {
-                    Err(mismatch(&format!("at or before offset {offset}")))
-                }
-            },
+            };
+        };
+
+        // The logs diverged in records that this one has deleted, so the source may not even reach `common_end`.
+        if is_same_topic && common_end <= log.log_start {
+            return Ok(Some(common_end));
+        }
+
+        match self.compare_before(log, common_end, source_start).await? {
+            Comparison::Same => Ok(Some(common_end)),
+            Comparison::Unknown if is_same_topic => Ok(Some(common_end)),
+            Comparison::Uncommitted => Err(BELOW_MIRRORED_RECORDS.into()),
+            Comparison::Unknown | Comparison::Different => {
+                Err(mismatch(&format!("at or before offset {common_end}")))
+            }
         }
     }
 
     /// Returns the end of the last leader epoch that both logs have, or `None` if the source cannot say.
     async fn common_end_by_epochs(&self, log: &MirroredLog) -> Result<Option<Offset>, Problem> {
-        let mut bound = self.assignment.source.epoch;
-        if bound.0 < 0 {
+        // The highest epoch that both logs can have. Each response from the source lowers it.
+        let mut max_common_epoch = self.assignment.source.epoch;
+        if max_common_epoch.0 < 0 {
             return Ok(None);
         }
+
         let entries = log.epochs.entries();
-        for (at, entry) in entries.iter().enumerate().rev() {
-            if entry.epoch > bound {
+        for (index, entry) in entries.iter().enumerate().rev() {
+            if entry.epoch > max_common_epoch {
                 continue;
             }
-            let Some((epoch, source_end)) = self.source_epoch_end(entry.epoch).await? else {
+
+            let Some((source_epoch, source_end)) = self.source_epoch_end(entry.epoch).await? else {
                 return Ok(None);
             };
-            if epoch >= entry.epoch {
-                return Ok(Some(
-                    source_end.min(entries.get(at + 1).map_or(log.log_end, |next| next.start)),
-                ));
+            if source_epoch >= entry.epoch {
+                let local_end = entries
+                    .get(index + 1)
+                    .map_or(log.log_end, |next| next.start);
+                return Ok(Some(source_end.min(local_end)));
             }
-            bound = epoch;
+            max_common_epoch = source_epoch;
         }
+
+        // The logs have no epoch in common. The result is below the log end offset even if the log is empty.
         Ok(Some(log.log_start.min(log.log_end.plus(-1))))
     }
 
+    /// Returns the source's last epoch that is at most `epoch`, and its end offset, or `None` if the source cannot say.
     async fn source_epoch_end(
         &self,
         epoch: LeaderEpoch,
     ) -> Result<Option<(LeaderEpoch, Offset)>, Problem> {
+        let Ok(version) = self
+            .channel
+            .negotiate_version::<OffsetForLeaderEpochRequest<'_>>(0..=i16::MAX)
+        else {
+            return Ok(None);
+        };
+
+        let request = self.epoch_end_request(epoch);
+        let frame = self.channel.send(&request, version).await?;
+        let mut response = frame.decode()?;
+        let mut topic = response.topics.pop().ok_or(EMPTY_RESPONSE)?;
+        let result = topic.partitions.pop().ok_or(EMPTY_RESPONSE)?;
+
+        // Before Kafka 2.3, this request needs the ClusterAction permission.
+        if result.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
+            return Ok(None);
+        }
+        check_code("OffsetForLeaderEpoch", result.error_code)?;
+
+        if result.leader_epoch < 0 || result.end_offset < 0 {
+            return Ok(None);
+        }
+        Ok(Some((
+            LeaderEpoch(result.leader_epoch),
+            Offset(result.end_offset),
+        )))
+    }
+
+    fn epoch_end_request(&self, epoch: LeaderEpoch) -> OffsetForLeaderEpochRequest<'_> {
         let tp = &self.assignment.leader.partition.tp;
         let partition = OffsetForLeaderPartition {
             partition: tp.partition.0,
@@ -461,56 +524,30 @@ impl Alignment<'_> {
             partitions: vec![partition],
             ..Default::default()
         };
-        let request = OffsetForLeaderEpochRequest {
-            replica_id: -1,
+
+        OffsetForLeaderEpochRequest {
+            replica_id: CONSUMER_REPLICA_ID,
             topics: vec![topic],
             ..Default::default()
-        };
-        let Ok(version) = self
-            .channel
-            .negotiate_version::<OffsetForLeaderEpochRequest<'_>>(0..=i16::MAX)
-        else {
-            return Ok(None);
-        };
-        let frame = self.channel.send(&request, version).await?;
-        let found = frame
-            .decode()?
-            .topics
-            .pop()
-            .and_then(|mut topic| topic.partitions.pop())
-            .ok_or(EMPTY_RESPONSE)?;
-        // Before Kafka 2.3, this request needs the ClusterAction permission.
-        if found.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
-            return Ok(None);
         }
-        check_code("OffsetForLeaderEpoch", found.error_code)?;
-        Ok((found.leader_epoch >= 0 && found.end_offset >= 0)
-            .then_some((LeaderEpoch(found.leader_epoch), Offset(found.end_offset))))
     }
 
     async fn source_log_start(&self) -> Result<Offset, Problem> {
         let tp = &self.assignment.leader.partition.tp;
-        let topics = [(
-            &*tp.topic,
-            vec![(tp.partition.0, self.assignment.source.epoch.0)],
-        )]
-        .into();
-        let frame = send(
-            self.channel,
-            &list_offsets_request(&topics, OffsetKind::LogStart),
-        )
-        .await?;
-        let found = frame
-            .decode()?
-            .topics
-            .pop()
-            .and_then(|mut topic| topic.partitions.pop())
-            .ok_or(EMPTY_RESPONSE)?;
-        check_code("ListOffsets", found.error_code)?;
-        Ok((0..MAX_OFFSET)
-            .contains(&found.offset)
-            .then_some(Offset(found.offset))
-            .ok_or("the source has no log start offset")?)
+        let partitions = vec![(tp.partition.0, self.assignment.source.epoch.0)];
+        let topics = PartitionsByTopic::from([(&*tp.topic, partitions)]);
+        let request = list_offsets_request(&topics, OffsetKind::LogStart);
+
+        let frame = send(self.channel, &request).await?;
+        let mut response = frame.decode()?;
+        let mut topic = response.topics.pop().ok_or(EMPTY_RESPONSE)?;
+        let result = topic.partitions.pop().ok_or(EMPTY_RESPONSE)?;
+        check_code("ListOffsets", result.error_code)?;
+
+        if !(0..MAX_OFFSET).contains(&result.offset) {
+            return Err("the source has no log start offset".into());
+        }
+        Ok(Offset(result.offset))
     }
 
     /// Compares the batches that contain the offset before `end`.
@@ -520,87 +557,129 @@ impl Alignment<'_> {
         end: Offset,
         source_start: Offset,
     ) -> Result<Comparison, Problem> {
-        let (offset, partition) = (end.plus(-1), &self.assignment.leader.partition);
+        let offset = end.plus(-1);
         if offset < source_start {
             return Ok(Comparison::Unknown);
         }
+
+        let source_batch = match self.fetch_source_batch(offset).await? {
+            SourceBatch::Present(header) => header,
+            SourceBatch::PastLogEnd => return Ok(Comparison::Different),
+            SourceBatch::Uncommitted => return Ok(Comparison::Uncommitted),
+        };
+
+        if offset < log.local_start {
+            return Ok(Comparison::Unknown);
+        }
+        let local_bytes = self.assignment.leader.partition.read_internal(offset, 1)?;
+        let Some(local_batch) = first_batch_from(&local_bytes, offset) else {
+            return Ok(Comparison::Unknown);
+        };
+
+        // Compaction has removed the offset from a log whose batch starts after it.
+        if local_batch.base_offset > offset || source_batch.base_offset > offset {
+            return Ok(Comparison::Unknown);
+        }
+        Ok(compare_batches(&local_batch, &source_batch))
+    }
+
+    /// Fetches the single batch at `offset` from the source.
+    async fn fetch_source_batch(&self, offset: Offset) -> Result<SourceBatch, Problem> {
         let mut topic = fetch_topic(self.assignment);
         topic
             .partitions
             .push(fetch_partition(self.assignment, offset, 1));
-        // The wait gives the source time to read from tiered storage.
         let request = FetchRequest {
-            max_wait_ms: 500,
+            max_wait_ms: FETCH_WAIT_MS,
             min_bytes: 1,
             max_bytes: 1,
             topics: vec![topic],
             ..Default::default()
         };
-        let frame = self
-            .channel
-            .send(
-                &request,
-                fetch_version(self.channel, self.assignment.source.topic_id != Uuid::ZERO)?,
-            )
-            .await?;
+
+        let has_topic_id = self.assignment.source.topic_id != Uuid::ZERO;
+        let version = fetch_version(self.channel, has_topic_id)?;
+        let frame = self.channel.send(&request, version).await?;
         let mut response = frame.decode()?;
         check_code("Fetch", response.error_code)?;
-        let data = response
-            .responses
-            .pop()
-            .and_then(|mut topic| topic.partitions.pop())
-            .ok_or(EMPTY_RESPONSE)?;
+
+        let mut fetched_topic = response.responses.pop().ok_or(EMPTY_RESPONSE)?;
+        let data = fetched_topic.partitions.pop().ok_or(EMPTY_RESPONSE)?;
+
+        // The offset is also out of range if retention has just deleted it.
         if data.error_code == ErrorCode::OffsetOutOfRange.code()
             && self.source_log_start().await? <= offset
         {
-            return Ok(Comparison::Different);
+            return Ok(SourceBatch::PastLogEnd);
         }
         check_code("Fetch", data.error_code)?;
-        let Some(theirs) = first_batch_from(records_of(&data), offset) else {
-            return Ok(Comparison::Uncommitted);
-        };
-        let ours = if offset < log.local_start {
-            None
-        } else {
-            first_batch_from(&partition.read_internal(offset, 1)?, offset)
-        };
-        let Some(ours) = ours.filter(|ours| ours.base_offset.max(theirs.base_offset) <= offset)
-        else {
-            return Ok(Comparison::Unknown);
-        };
-        let identity = |one: &BatchHeader| {
-            (
-                one.base_offset,
-                one.last_offset_delta,
-                one.producer_id,
-                one.base_sequence,
-            )
-        };
-        Ok(
-            if identity(&ours) != identity(&theirs) || theirs.leader_epoch > ours.leader_epoch {
-                Comparison::Different
-            } else if ours.crc == theirs.crc {
-                // A producer's retry can put the same batch at the same offset of two logs that have diverged.
-                if (0..ours.leader_epoch.0).contains(&theirs.leader_epoch.0) {
-                    Comparison::Unknown
-                } else {
-                    Comparison::Same
-                }
-            } else if (ours.record_count, ours.attributes)
-                != (theirs.record_count, theirs.attributes)
-                || ours.has_delete_horizon()
-                || ours.record_count <= ours.last_offset_delta
-            {
-                Comparison::Unknown
-            } else {
-                Comparison::Different
-            },
-        )
+
+        match first_batch_from(records_of(&data), offset) {
+            Some(header) => Ok(SourceBatch::Present(header)),
+            None => Ok(SourceBatch::Uncommitted),
+        }
     }
 }
 
-const EMPTY_RESPONSE: &str = "the source's response does not include the partition";
+/// Plans the removal of a whole log that lies below the source's log start offset.
+fn remove_unverifiable_records(log: &MirroredLog, source_start: Offset) -> Removal {
+    let description = format!(
+        "removed offsets {} to {}, which the source has deleted or never had",
+        log.log_start,
+        log.log_end.plus(-1)
+    );
+    Removal {
+        description: Some(description),
+        set_aside_from: Some(log.log_start),
+        ..Removal::restart_at(source_start)
+    }
+}
 
+/// Plans the restart of a log that ends below the source's log start offset. For a new log, that is no incident.
+fn skip_deleted_offsets(end: Offset, source_start: Offset) -> Removal {
+    let description = format!(
+        "skipped offsets {end} to {}, which the source had already deleted",
+        source_start.plus(-1)
+    );
+    Removal {
+        description: (end > Offset::ZERO).then_some(description),
+        ..Removal::restart_at(source_start)
+    }
+}
+
+/// Compares the headers of two batches that contain the same offset.
+fn compare_batches(local: &BatchHeader, source: &BatchHeader) -> Comparison {
+    // Compaction changes none of these fields.
+    let has_same_identity = local.base_offset == source.base_offset
+        && local.last_offset_delta == source.last_offset_delta
+        && local.producer_id == source.producer_id
+        && local.base_sequence == source.base_sequence;
+    if !has_same_identity || source.leader_epoch > local.leader_epoch {
+        return Comparison::Different;
+    }
+
+    if local.crc == source.crc {
+        // A producer's retry can put the same batch at the same offset of two logs that have diverged.
+        let has_older_source_epoch = (0..local.leader_epoch.0).contains(&source.leader_epoch.0);
+        return if has_older_source_epoch {
+            Comparison::Unknown
+        } else {
+            Comparison::Same
+        };
+    }
+
+    let may_be_compacted = local.record_count != source.record_count
+        || local.attributes != source.attributes
+        || local.has_delete_horizon()
+        || local.record_count <= local.last_offset_delta;
+    if may_be_compacted {
+        Comparison::Unknown
+    } else {
+        Comparison::Different
+    }
+}
+
+/// Returns the header of the first valid batch in `bytes` that ends at or after `offset`.
 fn first_batch_from(bytes: &[u8], offset: Offset) -> Option<BatchHeader> {
     let headers = Batches::new(bytes)
         .map_while(Result::ok)

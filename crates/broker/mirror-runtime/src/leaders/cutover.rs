@@ -2,14 +2,14 @@
 //!
 //! Each step depends only on the log and the directive, so a new leader can repeat or continue it.
 
-use super::leader::{MirrorLeader, Problem};
+use super::leader::{MirrorLeader, Problem, lacks_records};
 use super::removal::{Removal, remove_all};
 use crate::MirrorManager;
 use metadata::Mirror;
 use partition::truncation::TruncationTarget;
 use protocol::messages::sync_mirror_replicas_request::{MirrorCutover, MirrorReplicaDirective};
 use protocol::mirror::{MirrorState, SCHEMAS_TOPIC};
-use record::{BatchBuilder, BatchOptions, Batches, NewRecord};
+use record::{BatchBuilder, BatchOptions, BatchView, Batches, NewRecord};
 use schema_formats::registry::IdRange;
 use std::rc::Rc;
 use types::{Offset, Timestamp};
@@ -29,9 +29,13 @@ pub(super) async fn advance(
         }
 
         // A reserved topic has no records from the source.
-        leader.state.borrow_mut().is_cut_over |= leader.link.is_reserved;
-        let is_due = !leader.state.borrow().is_cut_over && !leader.was_truncated();
-        let Some(cutover) = directive.cutover.as_ref().filter(|_| is_due) else {
+        if leader.link.is_reserved {
+            leader.state.borrow_mut().is_cut_over = true;
+        }
+        if leader.state.borrow().is_cut_over || leader.was_truncated() {
+            continue;
+        }
+        let Some(cutover) = &directive.cutover else {
             continue;
         };
 
@@ -116,45 +120,42 @@ async fn find_truncation(
     directive: &MirrorReplicaDirective,
     cutover: &MirrorCutover,
 ) -> Result<Option<Offset>, Problem> {
-    let (log, from) = (
-        leader.partition.mirrored_log(leader.epoch)?,
-        Offset(directive.rollback_offset),
-    );
-    if !cutover.roll_back || !(directive.has_transactions || log.has_transactions) {
+    let log = leader.partition.mirrored_log(leader.epoch)?;
+    let has_transactions = directive.has_transactions || log.has_transactions;
+    if !cutover.roll_back || !has_transactions {
         return Ok(None);
     }
-    let (mut next, is_compacted) = (
-        from.max(log.local_start),
-        leader.partition.configs().0.is_compacted,
-    );
-    while next < log.log_end {
-        let (bytes, before) = (
-            leader.partition.read_internal(next, SCAN_CHUNK_BYTES)?,
-            next,
-        );
-        for batch in Batches::new(&bytes).map_while(Result::ok) {
-            let is_from_source = leader.epoch.is_past_cluster_gap(batch.header.leader_epoch);
-            let has_gap = batch.header.base_offset > next
-                || batch.header.record_count <= batch.header.last_offset_delta;
-            if is_from_source && is_compacted && has_gap {
-                return Ok(Some(next));
-            }
-            if is_from_source
-                && batch
-                    .transaction_marker()
-                    .is_some_and(|(_, commits)| commits)
-            {
-                return Ok(Some(batch.header.base_offset));
-            }
-            next = batch.header.next_offset();
-        }
+
+    let (config, _) = leader.partition.configs();
+    let mut next_offset = Offset(directive.rollback_offset).max(log.local_start);
+    while next_offset < log.log_end {
+        let chunk_start = next_offset;
+        let bytes = leader
+            .partition
+            .read_internal(chunk_start, SCAN_CHUNK_BYTES)?;
         if bytes.is_empty() {
             break;
         }
-        if next <= before {
-            return Err(format!("the batch at offset {next} is corrupt").into());
+
+        for batch in Batches::new(&bytes).map_while(Result::ok) {
+            let is_from_source = leader.epoch.is_past_cluster_gap(batch.header.leader_epoch);
+            if is_from_source && config.is_compacted && lacks_records(&batch.header, next_offset) {
+                return Ok(Some(next_offset));
+            }
+            if is_from_source && is_commit_marker(&batch) {
+                return Ok(Some(batch.header.base_offset));
+            }
+            next_offset = batch.header.next_offset();
+        }
+
+        if next_offset <= chunk_start {
+            return Err(format!("the batch at offset {next_offset} is corrupt").into());
         }
         tokio::task::yield_now().await;
     }
     Ok(None)
+}
+
+fn is_commit_marker(batch: &BatchView<'_>) -> bool {
+    matches!(batch.transaction_marker(), Some((_, true)))
 }

@@ -13,7 +13,7 @@ use crate::cluster::MirrorError;
 use config::MirrorConfig;
 use metadata::MirrorLink;
 use mirror_coordinator::TransactionTracker;
-use partition::partition::Partition;
+use partition::partition::{MirroredLog, Partition};
 use protocol::messages::sync_mirror_replicas_request::MirrorReplicaDirective;
 use protocol::messages::sync_mirror_replicas_response::MirrorLeaderStatus;
 use protocol::mirror::{MirrorPartitionState, MirrorState};
@@ -41,8 +41,20 @@ pub(super) const MAX_OFFSET: i64 = 1 << 62;
 /// The partitions of one mirror that this node leads, by topic ID and index.
 pub(super) type Leaders = Rc<RefCell<BTreeMap<(Uuid, i32), Rc<MirrorLeader>>>>;
 
-/// A description of lost or skipped records, and the first offset that was removed (-1 if none was).
-pub(super) type Incident = (String, Offset);
+/// Records that were lost or skipped.
+#[derive(Clone)]
+pub(super) struct Incident {
+    pub(super) description: String,
+    /// The first offset that was removed, or [`Offset::NONE`] if none was.
+    pub(super) truncation_offset: Offset,
+}
+
+impl Incident {
+    const NONE: Incident = Incident {
+        description: String::new(),
+        truncation_offset: Offset::NONE,
+    };
+}
 
 /// The reason why a partition is not making progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,6 +130,35 @@ impl LeaderState {
             .caught_up_time
             .ok_or("waiting for the mirror coordinator")?)
     }
+
+    /// Returns the state that the coordinator shows for the partition, and the reason for it.
+    fn partition_state(&self, log: &MirroredLog) -> (MirrorPartitionState, &str) {
+        if self.is_cut_over {
+            return if log.is_fully_replicated {
+                (MirrorPartitionState::Stopped, "")
+            } else {
+                (
+                    MirrorPartitionState::Waiting,
+                    "waiting for enough replicas to be in sync",
+                )
+            };
+        }
+        if self.mirror_state == MirrorState::FailingOver {
+            return (MirrorPartitionState::Paused, "");
+        }
+
+        // A pause hides a temporary problem, but not a failure.
+        match &self.problem {
+            Some(Problem::Failure(reason)) => (MirrorPartitionState::Failed, reason),
+            _ if self.mirror_state == MirrorState::Paused => (MirrorPartitionState::Paused, ""),
+            Some(Problem::Temporary(reason)) => (MirrorPartitionState::Waiting, reason),
+            None => (MirrorPartitionState::Mirroring, ""),
+        }
+    }
+
+    fn has_failed(&self) -> bool {
+        matches!(self.problem, Some(Problem::Failure(_)))
+    }
 }
 
 /// A task's permission to align or fetch a partition. Check [`Assignment::is_current`] after each `await`.
@@ -149,8 +190,14 @@ impl MirrorLeader {
         link: MirrorLink,
         previous: Option<&MirrorLeader>,
     ) -> Self {
-        previous.into_iter().for_each(MirrorLeader::unassign);
-        let may_be_compacted = partition.configs().0.is_compacted || link.has_unknown_configs;
+        let mut last_incident = Incident::NONE;
+        if let Some(previous) = previous {
+            previous.unassign();
+            last_incident = previous.state.borrow().last_incident.clone();
+        }
+
+        let (config, _) = partition.configs();
+        let may_be_compacted = config.is_compacted || link.has_unknown_configs;
         let state = LeaderState {
             mirror_state: MirrorState::Paused,
             phase: Phase::Unassigned {
@@ -158,9 +205,7 @@ impl MirrorLeader {
             },
             backoff: INITIAL_BACKOFF,
             problem: Some("connecting to the source".into()),
-            last_incident: previous
-                .map(|previous| previous.state.borrow().last_incident.clone())
-                .unwrap_or((String::new(), Offset::NONE)),
+            last_incident,
             is_verified: false,
             is_cut_over: false,
             last_epoch: LeaderEpoch(0),
@@ -169,13 +214,14 @@ impl MirrorLeader {
             last_append_time: -1,
             caught_up_time: None,
             copy_start_time: 0,
-            compacted_source_end: (!may_be_compacted).then_some(0),
+            compacted_source_end: if may_be_compacted { None } else { Some(0) },
             transactions: TransactionTracker::new(
                 partition.log_end().0,
                 partition.open_transactions(),
             ),
             set_aside: None,
         };
+
         Self {
             partition,
             epoch,
@@ -190,9 +236,9 @@ impl MirrorLeader {
 
     /// Sets the mirror's state for this partition's topic, and stops fetching if that state requires it.
     pub(super) fn set_mirror_state(&self, state: MirrorState) {
-        let before = std::mem::replace(&mut self.state.borrow_mut().mirror_state, state);
+        let previous = std::mem::replace(&mut self.state.borrow_mut().mirror_state, state);
 
-        if before.is_fetching() && !state.is_fetching() {
+        if previous.is_fetching() && !state.is_fetching() {
             self.unassign();
         }
     }
@@ -231,14 +277,16 @@ impl MirrorLeader {
     }
 
     pub(super) fn unassign(&self) {
-        if self.awaited_epoch().is_none() {
-            let mut state = self.state.borrow_mut();
-            state.phase = Phase::Unassigned {
-                retry_at: Instant::now(),
-            };
-            state
-                .problem
-                .get_or_insert_with(|| "connecting to the source".into());
+        if self.awaited_epoch().is_some() {
+            return;
+        }
+
+        let mut state = self.state.borrow_mut();
+        state.phase = Phase::Unassigned {
+            retry_at: Instant::now(),
+        };
+        if state.problem.is_none() {
+            state.problem = Some("connecting to the source".into());
         }
     }
 
@@ -251,7 +299,7 @@ impl MirrorLeader {
     }
 
     pub(super) fn report_incident(&self, incident: Incident) {
-        tracing::warn!(partition = %self.partition.tp, "mirror {}", incident.0);
+        tracing::warn!(partition = %self.partition.tp, "mirror {}", incident.description);
         self.state.borrow_mut().last_incident = incident;
     }
 
@@ -261,38 +309,46 @@ impl MirrorLeader {
 
     fn await_epoch(&self, source_epoch: LeaderEpoch) {
         let mut state = self.state.borrow_mut();
-        (state.phase, state.is_verified) = (Phase::AwaitingEpoch(source_epoch), false);
+        state.phase = Phase::AwaitingEpoch(source_epoch);
+        state.is_verified = false;
         state.problem = Some("waiting for a new leader epoch".into());
     }
 
     /// Routes the partition again after a backoff. A failure stays visible until a fetch succeeds.
     pub(super) fn retry(&self, problem: Problem) {
-        let (mut state, partition) = (self.state.borrow_mut(), &self.partition.tp);
-        let (is_failure, is_new) = (
-            matches!(problem, Problem::Failure(_)),
-            state.problem.as_ref() != Some(&problem),
-        );
+        let mut state = self.state.borrow_mut();
+        let is_failure = matches!(problem, Problem::Failure(_));
+
+        let backoff = if is_failure {
+            FAILURE_BACKOFF
+        } else {
+            state.backoff
+        };
         state.phase = Phase::Unassigned {
-            retry_at: Instant::now()
-                + if is_failure {
-                    FAILURE_BACKOFF
-                } else {
-                    state.backoff
-                },
+            retry_at: Instant::now() + backoff,
         };
         state.backoff = MAX_BACKOFF.min(state.backoff * 2);
-        state.is_verified &= !is_failure;
-        match &problem {
-            Problem::Failure(reason) if is_new => {
+        if is_failure {
+            state.is_verified = false;
+        }
+
+        if state.problem.as_ref() != Some(&problem) {
+            self.log_problem(&problem);
+        }
+        if is_failure || !state.has_failed() {
+            state.problem = Some(problem);
+        }
+    }
+
+    fn log_problem(&self, problem: &Problem) {
+        let partition = &self.partition.tp;
+        match problem {
+            Problem::Failure(reason) => {
                 tracing::error!(%partition, reason, "stopped mirroring a partition")
             }
-            Problem::Temporary(reason) if is_new => {
+            Problem::Temporary(reason) => {
                 tracing::debug!(%partition, reason, "mirror fetch failed; retrying")
             }
-            Problem::Failure(_) | Problem::Temporary(_) => {}
-        }
-        if is_failure || !matches!(state.problem, Some(Problem::Failure(_))) {
-            state.problem = Some(problem);
         }
     }
 
@@ -313,37 +369,27 @@ impl MirrorLeader {
         &self,
         directive: &MirrorReplicaDirective,
     ) -> Option<MirrorLeaderStatus<'static>> {
-        let (log, mut state) = (
-            self.partition.mirrored_log(self.epoch).ok()?,
-            self.state.borrow_mut(),
-        );
-        let mirror = state.mirror_state;
+        let log = self.partition.mirrored_log(self.epoch).ok()?;
+
+        let mut state = self.state.borrow_mut();
         state.caught_up_time = Some(directive.caught_up_time);
         state
             .transactions
             .forget_before(directive.transactions_from);
-        let (partition_state, reason) = match &state.problem {
-            _ if state.is_cut_over && log.is_fully_replicated => {
-                (MirrorPartitionState::Stopped, "")
-            }
-            _ if state.is_cut_over => (
-                MirrorPartitionState::Waiting,
-                "waiting for enough replicas to be in sync",
-            ),
-            _ if mirror == MirrorState::FailingOver => (MirrorPartitionState::Paused, ""),
-            Some(Problem::Failure(reason)) => (MirrorPartitionState::Failed, &**reason),
-            _ if mirror == MirrorState::Paused => (MirrorPartitionState::Paused, ""),
-            Some(Problem::Temporary(reason)) => (MirrorPartitionState::Waiting, &**reason),
-            None => (MirrorPartitionState::Mirroring, ""),
-        };
+
+        // No recovery point can lie below the records that compaction at the source may have replaced.
+        let compacted_end = state.compacted_source_end.unwrap_or(i64::MAX);
+        let transactions_from = state.transactions.start().max(compacted_end);
+
+        let (partition_state, reason) = state.partition_state(&log);
         Some(MirrorLeaderStatus {
             topic_id: directive.topic_id,
             partition_index: directive.partition_index,
             leader_epoch: self.epoch.0,
             state: partition_state.name().into(),
             reason: reason.to_owned().into(),
-            last_incident: state.last_incident.0.clone().into(),
-            truncation_offset: state.last_incident.1.0,
+            last_incident: state.last_incident.description.clone().into(),
+            truncation_offset: state.last_incident.truncation_offset.0,
             is_verified: state.is_verified,
             log_start_offset: log.log_start.0,
             log_end_offset: log.log_end.0,
@@ -352,10 +398,7 @@ impl MirrorLeader {
             last_timestamp: state.last_timestamp,
             last_append_time: state.last_append_time,
             has_transactions: log.has_transactions,
-            transactions_from: state
-                .transactions
-                .start()
-                .max(state.compacted_source_end.unwrap_or(i64::MAX)),
+            transactions_from,
             transactions: state.transactions.fragments().cloned().collect(),
             ..MirrorLeaderStatus::default()
         })
@@ -369,60 +412,97 @@ impl MirrorLeader {
         source_end: i64,
         now: Timestamp,
     ) -> Result<Offset, Problem> {
-        let known_epoch = self
-            .source()
-            .map(|source| source.epoch)
-            .filter(|epoch| (1..MAX_EPOCH.0).contains(&epoch.0));
-        let epochs = self.state.borrow().last_epoch..=known_epoch.unwrap_or(MAX_EPOCH);
+        let epochs = self.state.borrow().last_epoch..=self.max_batch_epoch();
         let checked = check_batches(bytes, fetch_offset..Offset(source_end), epochs)?;
         if !self.epoch.is_past_cluster_gap(checked.last_epoch) {
             self.await_epoch(checked.last_epoch);
             return Ok(fetch_offset);
         }
-        let (mut state, mut log_end) = (self.state.borrow_mut(), fetch_offset);
+
+        let mut state = self.state.borrow_mut();
         state.source_end = source_end;
         if checked.has_gap || state.compacted_source_end.is_none() {
             state.compacted_source_end = Some(source_end);
         }
-        if !checked.bytes.is_empty() {
-            if self.partition.is_empty() {
-                state.copy_start_time = now.0;
-            }
-            if checked.has_gap {
-                self.check_no_missed_tombstones(&state, now)?;
-            }
-            let appended = self
-                .partition
-                .append_mirrored(self.epoch, &checked.bytes, now);
-            log_end = self.partition.log_end();
-            state.last_append_time = now.0;
-            let batches = Batches::new(&checked.bytes).map_while(Result::ok);
-            for batch in batches
-                .take_while(|batch| log_end > fetch_offset && batch.header.base_offset < log_end)
-            {
-                let traffic = &self.partition.topic_traffic_stats;
-                traffic.produced_batches.add(1);
-                traffic.produced_bytes.add(batch.header.size as u64);
-                traffic
-                    .produced_records
-                    .add(batch.header.record_count.unsigned_abs().into());
-                state.transactions.on_batch(&batch);
-                (state.last_epoch, state.last_timestamp) =
-                    (batch.header.leader_epoch, batch.header.max_timestamp.0);
-            }
-            appended.map_err(|error| match error.code == ErrorCode::CorruptMessage {
-                true => Problem::Failure(error.message.into_owned()),
-                false => error.into(),
-            })?;
-        }
-        // An empty response for a partition that is behind only means that other partitions filled it.
-        if log_end > fetch_offset
-            || log_end.0 >= source_end
-            || !matches!(state.problem, Some(Problem::Failure(_)))
-        {
-            (state.problem, state.backoff) = (None, INITIAL_BACKOFF);
+
+        let log_end = if checked.bytes.is_empty() {
+            fetch_offset
+        } else {
+            self.append_checked(&mut state, fetch_offset, &checked, now)?
+        };
+
+        // An empty response for a partition that is behind only means that other partitions filled it, so it does not
+        // show that a failure has ended.
+        let has_progressed = log_end > fetch_offset || log_end.0 >= source_end;
+        if has_progressed || !state.has_failed() {
+            state.problem = None;
+            state.backoff = INITIAL_BACKOFF;
         }
         Ok(log_end)
+    }
+
+    /// Returns the highest leader epoch that a fetched batch can have: the source's current one, if that is usable.
+    fn max_batch_epoch(&self) -> LeaderEpoch {
+        match self.source() {
+            Some(source) if (1..MAX_EPOCH.0).contains(&source.epoch.0) => source.epoch,
+            _ => MAX_EPOCH,
+        }
+    }
+
+    /// Appends batches to the log, and returns the new log end offset.
+    fn append_checked(
+        &self,
+        state: &mut LeaderState,
+        fetch_offset: Offset,
+        checked: &CheckedBatches<'_>,
+        now: Timestamp,
+    ) -> Result<Offset, Problem> {
+        if self.partition.is_empty() {
+            state.copy_start_time = now.0;
+        }
+        if checked.has_gap {
+            self.check_no_missed_tombstones(state, now)?;
+        }
+
+        let appended = self
+            .partition
+            .append_mirrored(self.epoch, &checked.bytes, now);
+        let log_end = self.partition.log_end();
+        state.last_append_time = now.0;
+
+        // Even a failed append may have written its first batches.
+        if log_end > fetch_offset {
+            self.on_appended(state, &checked.bytes, log_end);
+        }
+
+        match appended {
+            Ok(_) => Ok(log_end),
+            Err(error) if error.code == ErrorCode::CorruptMessage => {
+                Err(Problem::Failure(error.message.into_owned()))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Updates the metrics and the state for the batches in `bytes` that start below `log_end`.
+    fn on_appended(&self, state: &mut LeaderState, bytes: &[u8], log_end: Offset) {
+        let traffic = &self.partition.topic_traffic_stats;
+
+        for batch in Batches::new(bytes).map_while(Result::ok) {
+            if batch.header.base_offset >= log_end {
+                break;
+            }
+
+            traffic.produced_batches.add(1);
+            traffic.produced_bytes.add(batch.header.size as u64);
+            traffic
+                .produced_records
+                .add(batch.header.record_count.unsigned_abs().into());
+
+            state.transactions.on_batch(&batch);
+            state.last_epoch = batch.header.leader_epoch;
+            state.last_timestamp = batch.header.max_timestamp.0;
+        }
     }
 
     /// Fails if compaction at the source may have removed a tombstone or transaction marker for records in this log.
@@ -431,24 +511,29 @@ impl MirrorLeader {
         state: &LeaderState,
         now: Timestamp,
     ) -> Result<(), Problem> {
-        let config = self.partition.configs().0;
+        let (config, _) = self.partition.configs();
         if !config.is_compacted {
             return Ok(());
         }
+
         let mut caught_up_time = state.caught_up_time()?;
-        if caught_up_time < 0 && self.link.is_failback && state.copy_start_time == 0 {
+        let has_only_earlier_records =
+            caught_up_time < 0 && self.link.is_failback && state.copy_start_time == 0;
+        if has_only_earlier_records {
             // The records predate the mirror, so only their timestamps say since when tombstones can be missing.
-            let last = self
+            let last_batch = self
                 .partition
                 .read_internal(self.partition.log_end().plus(-1), 1)?;
             caught_up_time =
-                BatchHeader::parse(&last).map_or(0, |header| header.max_timestamp.0.max(0));
+                BatchHeader::parse(&last_batch).map_or(0, |header| header.max_timestamp.0.max(0));
         }
-        if caught_up_time < state.copy_start_time
-            || now.0.saturating_sub(caught_up_time) <= config.delete_retention_ms
-        {
+
+        let is_first_copy = caught_up_time < state.copy_start_time;
+        let behind_ms = now.0.saturating_sub(caught_up_time);
+        if is_first_copy || behind_ms <= config.delete_retention_ms {
             return Ok(());
         }
+
         Err(Problem::Failure(format!(
             "the mirror fell behind by more than delete.retention.ms ({} ms), and the source has compacted the missing \
              records, so deleted keys could remain here. {COPY_AGAIN_ADVICE}",
@@ -475,47 +560,69 @@ fn check_batches(
     offsets: Range<Offset>,
     epochs: RangeInclusive<LeaderEpoch>,
 ) -> Result<CheckedBatches<'_>, Problem> {
-    let (mut start, mut end, mut next) = (0, 0, offsets.start);
-    let (mut last_epoch, mut has_gap, mut replaced_epochs) = (*epochs.start(), false, Vec::new());
+    // The positions in `bytes` of the batches to append.
+    let mut accepted = 0..0;
+    let mut next_offset = offsets.start;
+    let mut last_epoch = *epochs.start();
+    let mut has_gap = false;
+    let mut replaced_epochs = Vec::new();
+
     for batch in Batches::new(bytes) {
+        let is_first = accepted.is_empty();
         let header = match batch.map(|batch| batch.header) {
             Ok(header) if is_in_range(&header) && header.leader_epoch <= *epochs.end() => header,
             Err(BatchError::Truncated { .. }) => break,
-            _ if end > start => break,
-            invalid => return Err(invalid_batch(next, invalid.err())),
+            // Keep the valid batches. The next fetch starts at the invalid one, and reports it.
+            _ if !is_first => break,
+            invalid => return Err(invalid_batch(next_offset, invalid.err())),
         };
+
         // Some Kafka-compatible brokers return batches from before the fetch offset, which consumers skip.
-        if start == end && header.last_offset() < offsets.start {
-            (start, end) = (end + header.size, end + header.size);
+        if is_first && header.last_offset() < offsets.start {
+            accepted.end += header.size;
+            accepted.start = accepted.end;
             continue;
         }
+
         // Compaction leaves gaps, but so does a corrupt base offset.
-        let overlaps = end > start && header.base_offset < next;
-        if overlaps
-            || (header.base_offset > next
-                && (header.base_offset >= offsets.end || (start > 0 && start == end)))
-        {
+        let follows_skipped_batch = is_first && accepted.start > 0;
+        let is_corrupt_gap = header.base_offset > next_offset
+            && (header.base_offset >= offsets.end || follows_skipped_batch);
+        let overlaps = !is_first && header.base_offset < next_offset;
+        if is_corrupt_gap || overlaps {
             return Err(invalid_batch(offsets.start, None));
         }
+
         if header.leader_epoch < last_epoch {
-            replaced_epochs.push((end - start, last_epoch));
+            replaced_epochs.push((accepted.len(), last_epoch));
         }
-        has_gap |= header.base_offset > next || header.record_count <= header.last_offset_delta;
-        (end, next, last_epoch) = (
-            end + header.size,
-            header.next_offset(),
-            last_epoch.max(header.leader_epoch),
-        );
+        last_epoch = last_epoch.max(header.leader_epoch);
+        has_gap |= lacks_records(&header, next_offset);
+        next_offset = header.next_offset();
+        accepted.end += header.size;
     }
-    let mut bytes = Cow::Borrowed(&bytes[start..end]);
-    for (position, epoch) in replaced_epochs {
-        bytes.to_mut()[position..][LEADER_EPOCH_FIELD].copy_from_slice(&epoch.0.to_be_bytes());
-    }
+
     Ok(CheckedBatches {
-        bytes,
+        bytes: replace_epochs(&bytes[accepted], &replaced_epochs),
         last_epoch,
         has_gap,
     })
+}
+
+/// Returns `bytes` with a new leader epoch in the batch at each given position. Copies them only if there is one.
+fn replace_epochs<'a>(bytes: &'a [u8], replacements: &[(usize, LeaderEpoch)]) -> Cow<'a, [u8]> {
+    let mut bytes = Cow::Borrowed(bytes);
+    for &(position, epoch) in replacements {
+        bytes.to_mut()[position..][LEADER_EPOCH_FIELD].copy_from_slice(&epoch.0.to_be_bytes());
+    }
+    bytes
+}
+
+/// Returns whether any record is missing from `expected_offset` to the end of the batch, as after compaction.
+pub(super) fn lacks_records(header: &BatchHeader, expected_offset: Offset) -> bool {
+    let starts_late = header.base_offset > expected_offset;
+    let has_inner_gap = header.record_count <= header.last_offset_delta;
+    starts_late || has_inner_gap
 }
 
 pub(super) fn is_in_range(header: &BatchHeader) -> bool {

@@ -1,6 +1,6 @@
 //! Truncates the logs of mirrored leaders, after setting aside the records that may exist nowhere else.
 
-use super::leader::{MirrorLeader, Problem};
+use super::leader::{Incident, MirrorLeader, Problem};
 use crate::MirrorManager;
 use config::SET_ASIDE_SETTING;
 use partition::set_aside::set_aside;
@@ -139,7 +139,11 @@ pub(super) fn remove_all(
                 removal.rewind_offset
             }
         };
-        leader.on_truncated(removal.description.map(|text| (text, rewind_offset)));
+        let incident = removal.description.map(|description| Incident {
+            description,
+            truncation_offset: rewind_offset,
+        });
+        leader.on_truncated(incident);
     }
     failures
 }

@@ -18,9 +18,14 @@ use types::{ErrorCode, LeaderEpoch};
 /// How often leaders are looked up without an error. A leader that is cut off from its cluster returns none.
 const METADATA_MAX_AGE: Duration = Duration::from_secs(5);
 
-/// The source's metadata, and the error of each topic that it lacks.
-type SourceMetadata = (Arc<ClusterMetadata>, BTreeMap<String, ErrorCode>);
+/// The result of a Metadata request to the source.
+struct SourceMetadata {
+    cluster: Arc<ClusterMetadata>,
+    /// The error of each topic that `cluster` lacks.
+    topic_errors: BTreeMap<String, ErrorCode>,
+}
 
+/// Routes the mirror's partitions to fetchers, until the future is dropped.
 pub(super) async fn run(manager: Arc<MirrorManager>, mirror: Mirror, leaders: Leaders) {
     let config = match MirrorConfig::parse(&mirror.settings) {
         Ok(config) => config,
@@ -29,44 +34,34 @@ pub(super) async fn run(manager: Arc<MirrorManager>, mirror: Mirror, leaders: Le
         }
     };
     let fetchers = Rc::new(Fetchers::new(Arc::clone(&manager), config));
-    let (mut source, mut refreshed_at) = (None, Instant::now());
+    let mut source = None;
+    let mut refreshed_at = Instant::now();
+
     loop {
-        let (now, is_stale) = (Instant::now(), refreshed_at.elapsed() >= METADATA_MAX_AGE);
-        let is_due = |leader: &&Rc<MirrorLeader>| {
-            leader.needs_routing(now) || is_stale && leader.source().is_some()
-        };
-        let topics: BTreeSet<Arc<str>> = leaders
-            .borrow()
-            .values()
-            .filter(is_due)
-            .map(|one| one.partition.tp.topic.clone())
-            .collect();
-        if !topics.is_empty() {
-            let metadata = refresh(&manager, &mirror, &fetchers.config, &mut source, &topics).await;
-            let leaders = leaders.borrow();
-            let refreshed = leaders
-                .values()
-                .filter(|leader| topics.contains(&leader.partition.tp.topic));
-            for (address, assignments) in assign(refreshed, &metadata) {
-                let (task_manager, fetchers) = (Arc::clone(&manager), Rc::clone(&fetchers));
-                manager.spawn(async move {
-                    match fetchers.connect(&address).await {
-                        Ok(channel) => fetchers.add(
-                            alignment::align_all(
-                                &task_manager,
-                                &channel,
-                                assignments,
-                                &fetchers.config,
-                            )
-                            .await,
-                        ),
-                        Err(error) => assignments
-                            .iter()
-                            .for_each(|one| one.retry(error.clone().into())),
-                    }
-                });
+        let is_stale = refreshed_at.elapsed() >= METADATA_MAX_AGE;
+        let now = Instant::now();
+
+        let mut topics = BTreeSet::new();
+        for leader in leaders.borrow().values() {
+            let is_assigned = leader.source().is_some();
+            if leader.needs_routing(now) || (is_assigned && is_stale) {
+                topics.insert(Arc::clone(&leader.partition.tp.topic));
             }
         }
+
+        if !topics.is_empty() {
+            let metadata = refresh(&manager, &mirror, &fetchers.config, &mut source, &topics).await;
+            for (address, assignments) in assign(&leaders, &topics, &metadata) {
+                let task = start_fetching(
+                    Arc::clone(&manager),
+                    Rc::clone(&fetchers),
+                    address,
+                    assignments,
+                );
+                manager.spawn(task);
+            }
+        }
+
         if is_stale {
             refreshed_at = Instant::now();
         }
@@ -74,6 +69,28 @@ pub(super) async fn run(manager: Arc<MirrorManager>, mirror: Mirror, leaders: Le
     }
 }
 
+/// Aligns partitions with the source broker at `address`, and hands those that are ready to a fetcher.
+async fn start_fetching(
+    manager: Arc<MirrorManager>,
+    fetchers: Rc<Fetchers>,
+    address: String,
+    assignments: Vec<Assignment>,
+) {
+    match fetchers.connect(&address).await {
+        Ok(channel) => {
+            let aligned =
+                alignment::align_all(&manager, &channel, assignments, &fetchers.config).await;
+            fetchers.add(aligned);
+        }
+        Err(error) => {
+            for assignment in &assignments {
+                assignment.retry(error.clone().into());
+            }
+        }
+    }
+}
+
+/// Requests the metadata of `topics`. Connects first if `source` is `None`, and leaves it `None` after an error.
 async fn refresh(
     manager: &MirrorManager,
     mirror: &Mirror,
@@ -89,40 +106,41 @@ async fn refresh(
                 .await?
         }
     };
-    let errors = cluster
-        .refresh(Some(
-            &topics.iter().map(|topic| &**topic).collect::<Vec<_>>(),
-        ))
-        .await?;
-    Ok((
-        source.insert(cluster).client.metadata(),
-        errors.into_iter().collect(),
-    ))
+
+    let names: Vec<&str> = topics.iter().map(|topic| &**topic).collect();
+    let errors = cluster.refresh(Some(&names)).await?;
+    let metadata = SourceMetadata {
+        cluster: cluster.client.metadata(),
+        topic_errors: errors.into_iter().collect(),
+    };
+
+    *source = Some(cluster);
+    Ok(metadata)
 }
 
-/// Assigns the partitions that are waiting or have a new leader, and returns them by source address.
-fn assign<'a>(
-    leaders: impl Iterator<Item = &'a Rc<MirrorLeader>>,
+/// Assigns the partitions of `topics` that are waiting or have a new leader, and returns them by source address.
+fn assign(
+    leaders: &Leaders,
+    topics: &BTreeSet<Arc<str>>,
     metadata: &Result<SourceMetadata, MirrorError>,
 ) -> BTreeMap<String, Vec<Assignment>> {
     let mut by_address: BTreeMap<String, Vec<Assignment>> = BTreeMap::new();
-    for leader in leaders {
+
+    for leader in leaders.borrow().values() {
+        if !topics.contains(&leader.partition.tp.topic) {
+            continue;
+        }
+
         let is_waiting = leader.needs_routing(Instant::now());
-        match metadata
-            .as_ref()
-            .map_err(|error| error.clone().into())
-            .and_then(|metadata| find_source(leader, metadata))
-        {
-            Ok(found)
-                if is_waiting
-                    || leader
-                        .source()
-                        .is_some_and(|known| found != *known && found.epoch >= known.epoch) =>
-            {
-                by_address
-                    .entry(found.address.clone())
-                    .or_default()
-                    .push(leader.assign(found));
+        let source = match metadata {
+            Ok(metadata) => find_source(leader, metadata),
+            Err(error) => Err(error.clone().into()),
+        };
+
+        match source {
+            Ok(source) if is_waiting || replaces_current_source(leader, &source) => {
+                let assignments = by_address.entry(source.address.clone()).or_default();
+                assignments.push(leader.assign(source));
             }
             Err(problem) if is_waiting => leader.retry(problem),
             Ok(_) | Err(_) => {}
@@ -131,33 +149,44 @@ fn assign<'a>(
     by_address
 }
 
-fn find_source(
-    leader: &MirrorLeader,
-    (metadata, errors): &SourceMetadata,
-) -> Result<SourceLeader, Problem> {
+/// Returns whether the partition is assigned to another source leader than `source`, and not to a newer one.
+fn replaces_current_source(leader: &MirrorLeader, source: &SourceLeader) -> bool {
+    let Some(current) = leader.source() else {
+        return false;
+    };
+    *source != *current && source.epoch >= current.epoch
+}
+
+/// Returns the partition's leader at the source, or the reason why the partition cannot be fetched now.
+fn find_source(leader: &MirrorLeader, metadata: &SourceMetadata) -> Result<SourceLeader, Problem> {
     leader.partition.check_min_isr()?;
-    let (name, index) = (&*leader.partition.tp.topic, leader.partition.tp.partition.0);
-    let topic = metadata
-        .topics
-        .get(name)
-        .ok_or_else(|| match errors.get(name) {
+
+    let name = &*leader.partition.tp.topic;
+    let Some(topic) = metadata.cluster.topics.get(name) else {
+        let reason = match metadata.topic_errors.get(name) {
             None | Some(ErrorCode::UnknownTopicOrPartition) => {
                 "the topic does not exist at the source".to_owned()
             }
             Some(code) => format!("Metadata failed with {}", code.name()),
-        })?;
+        };
+        return Err(reason.into());
+    };
     if leader.link.is_other_topic(topic.id) {
         let reason =
             format!("the topic was deleted and created again at the source. {COPY_AGAIN_ADVICE}");
         return Err(Problem::Failure(reason));
     }
+
     let partition = metadata
-        .partition(name, index)
+        .cluster
+        .partition(name, leader.partition.tp.partition.0)
         .ok_or("the partition does not exist at the source")?;
     let broker = metadata
+        .cluster
         .brokers
         .get(&partition.leader)
         .ok_or("the partition has no leader at the source")?;
+
     Ok(SourceLeader {
         address: broker.address(),
         epoch: LeaderEpoch(partition.leader_epoch),

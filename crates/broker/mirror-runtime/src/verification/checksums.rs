@@ -134,10 +134,12 @@ impl Verification {
     }
 
     async fn compare_range(&self, comparison: &mut RangeComparison, budget: &Budget) {
-        while comparison.difference.is_none()
-            && !comparison.remaining.is_empty()
-            && budget.wait_for_turn().await
-        {
+        while comparison.difference.is_none() && !comparison.remaining.is_empty() {
+            let has_time = budget.wait_for_turn().await;
+            if !has_time {
+                return;
+            }
+
             if let Err(error) = self.compare_with_retries(comparison, budget).await {
                 let offset = comparison.remaining.start;
                 comparison.difference = Some(format!("cannot compare offset {offset}: {error}"));
@@ -157,23 +159,32 @@ impl Verification {
 
             // A leader may have moved, or retention may have deleted the records.
             tokio::time::sleep(RETRY_BACKOFF).await;
-            let partition = std::slice::from_ref(&comparison.partition);
-            for cluster in [&self.source, &self.local] {
-                cluster.refresh(Some(&[&comparison.partition.0])).await?;
-
-                for start in list(cluster, partition, OffsetKind::LogStart)
-                    .await
-                    .into_values()
-                {
-                    comparison.remaining.start = comparison.remaining.start.max(start);
-                }
-            }
+            self.refresh_and_skip_deleted(comparison).await?;
             if comparison.remaining.is_empty() {
                 return Ok(());
             }
         }
 
         self.compare_next(comparison, budget).await
+    }
+
+    /// Refreshes the partition's leaders, and skips the offsets that either cluster has deleted.
+    async fn refresh_and_skip_deleted(
+        &self,
+        comparison: &mut RangeComparison,
+    ) -> Result<(), MirrorError> {
+        let (topic, _) = &comparison.partition;
+        let partitions = std::slice::from_ref(&comparison.partition);
+
+        for cluster in [&self.source, &self.local] {
+            cluster.refresh(Some(&[topic])).await?;
+
+            let log_starts = list(cluster, partitions, OffsetKind::LogStart).await;
+            for start in log_starts.into_values() {
+                comparison.remaining.start = comparison.remaining.start.max(start);
+            }
+        }
+        Ok(())
     }
 
     async fn compare_next(
@@ -252,14 +263,14 @@ async fn fetch(
     max_bytes: i32,
 ) -> Result<Vec<u8>, MirrorError> {
     let metadata = cluster.client.metadata();
-    let known = metadata
-        .partition(topic, *index)
-        .filter(|known| known.leader >= 0);
-    let known = known.ok_or("the partition has no leader")?;
+    let current = match metadata.partition(topic, *index) {
+        Some(partition) if partition.leader >= 0 => partition,
+        _ => return Err("the partition has no leader".into()),
+    };
 
     let partition = FetchPartition {
         partition: *index,
-        current_leader_epoch: known.leader_epoch,
+        current_leader_epoch: current.leader_epoch,
         fetch_offset: offset,
         partition_max_bytes: max_bytes,
         ..FetchPartition::default()
@@ -276,7 +287,7 @@ async fn fetch(
         ..FetchRequest::default()
     };
 
-    let channel = cluster.channel(known.leader).await?;
+    let channel = cluster.channel(current.leader).await?;
     let version = channel.negotiate_version::<FetchRequest<'_>>(FETCH_VERSIONS)?;
     let frame = channel.send(&request, version).await?;
     let response = frame.decode()?;

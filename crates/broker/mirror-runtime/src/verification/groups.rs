@@ -127,8 +127,9 @@ impl Verification {
                 continue;
             };
 
+            let (topic, _) = name;
             let position = GroupPosition {
-                stage: stages[&name.0],
+                stage: stages[topic],
                 source: common.end.min(*offset),
                 later_source: later_source.get(name).copied(),
                 local: local.get(name).copied(),
@@ -151,16 +152,16 @@ async fn try_read_offsets(admin: &Admin, group: &str, kind: GroupKind) -> Result
 
     match kind {
         GroupKind::Consumer => {
-            for (name, one) in admin
+            let committed_offsets = admin
                 .group_offsets(group, Isolation::ReadUncommitted)
-                .await?
-            {
-                offsets.insert(name, one.offset);
+                .await?;
+            for (name, committed) in committed_offsets {
+                offsets.insert(name, committed.offset);
             }
         }
         GroupKind::Share => {
-            for (name, one) in admin.share_offsets(group).await? {
-                if let Some(start) = one.start {
+            for (name, position) in admin.share_offsets(group).await? {
+                if let Some(start) = position.start {
                     offsets.insert(name, start);
                 }
             }

@@ -1,7 +1,7 @@
 //! Reads the log start and end offsets of both clusters.
 
 use super::{SourceState, Stages, Verification};
-use crate::cluster::{Cluster, MirrorError, OffsetKind, PartitionsByTopic};
+use crate::cluster::{CONSUMER_REPLICA_ID, Cluster, MirrorError, OffsetKind, PartitionsByTopic};
 use client::Isolation;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
@@ -11,6 +11,7 @@ use protocol::messages::offset_for_leader_epoch_request::{
 };
 use std::collections::BTreeMap;
 use std::ops::Range;
+use types::ErrorCode;
 
 const MAX_CONCURRENT_LOOKUPS: usize = 32;
 
@@ -27,6 +28,7 @@ impl Verification {
         list(&self.source, &partitions, OffsetKind::HighWatermark).await
     }
 
+    /// Compares the offset ranges of the verified topics' partitions, and returns the offsets that both clusters have.
     pub(super) async fn check_offsets(
         &self,
         source: &SourceState,
@@ -40,11 +42,11 @@ impl Verification {
         let local_starts = list(&self.local, &partitions, OffsetKind::LogStart).await;
         let source_starts = list(&self.source, &partitions, OffsetKind::LogStart).await;
         let local_ends = list(&self.local, &partitions, OffsetKind::HighWatermark).await;
+        let stage_of = |(topic, _): &PartitionName| stages[topic];
 
         // A partition may only seem to be ahead, because the source has grown since it was read.
         let is_ahead = |name: &&PartitionName| {
-            stages[&name.0] == TopicStage::Mirrored
-                && local_ends.get(*name) > source.ends.get(*name)
+            stage_of(name) == TopicStage::Mirrored && local_ends.get(*name) > source.ends.get(*name)
         };
         let ahead = Vec::from_iter(partitions.iter().filter(is_ahead).cloned());
         for (name, later_end) in list(&self.source, &ahead, OffsetKind::HighWatermark).await {
@@ -53,13 +55,13 @@ impl Verification {
             }
         }
 
-        let is_cut_over = |(topic, _): &&PartitionName| stages[topic] == TopicStage::CutOver;
+        let is_cut_over = |name: &&PartitionName| stage_of(name) == TopicStage::CutOver;
         let cutover_offsets = self
             .cutover_offsets(partitions.iter().filter(is_cut_over))
             .await;
 
         let lacks_start = |name: &&PartitionName| {
-            stages[&name.0] == TopicStage::Mirrored
+            stage_of(name) == TopicStage::Mirrored
                 && local_starts.get(*name) > source_starts.get(*name)
         };
         let lookups = stream::iter(partitions.iter().filter(lacks_start))
@@ -68,7 +70,7 @@ impl Verification {
 
         let mut common = CommonOffsets::new();
         for name in partitions {
-            let stage = stages[&name.0];
+            let stage = stage_of(&name);
             let mirrored_end = match stage {
                 TopicStage::Mirrored => local_ends.get(&name),
                 TopicStage::CutOver => cutover_offsets.get(&name),
@@ -99,6 +101,7 @@ impl Verification {
             .list_offset(topic, *index, expiry_time, Isolation::ReadUncommitted)
             .await
         {
+            // No record is that new, so all have expired.
             Ok((-1, _)) => source.ends.get(name).copied(),
             Ok((first_retained, _)) => Some(first_retained),
             Err(error) => {
@@ -122,7 +125,7 @@ impl Verification {
         let mut offsets = BTreeMap::new();
         for result in join_all(requests).await {
             match result {
-                Ok(found) => offsets.extend(found),
+                Ok(ends) => offsets.extend(ends),
                 // The partitions are reported as unavailable.
                 Err(error) => {
                     tracing::debug!(%error, "failed to look up the end of a leader epoch")
@@ -139,7 +142,7 @@ impl Verification {
     ) -> Result<Vec<(PartitionName, i64)>, MirrorError> {
         let source_metadata = self.source.client.metadata();
         let mut request = OffsetForLeaderEpochRequest {
-            replica_id: -1,
+            replica_id: CONSUMER_REPLICA_ID,
             ..OffsetForLeaderEpochRequest::default()
         };
 
@@ -149,7 +152,7 @@ impl Verification {
                 OffsetForLeaderPartition {
                     partition: index,
                     current_leader_epoch,
-                    leader_epoch: at_source.map_or(0, |known| known.leader_epoch.max(0)),
+                    leader_epoch: at_source.map_or(0, |partition| partition.leader_epoch.max(0)),
                     ..OffsetForLeaderPartition::default()
                 }
             });
@@ -164,9 +167,12 @@ impl Verification {
         let frame = self.local.send(node, &request).await?;
         let mut ends = Vec::new();
         for topic in frame.decode()?.topics {
-            for one in topic.partitions {
-                if one.error_code == 0 && one.end_offset >= 0 {
-                    ends.push(((topic.topic.to_string(), one.partition), one.end_offset));
+            for result in topic.partitions {
+                if result.error_code == ErrorCode::None.code() && result.end_offset >= 0 {
+                    ends.push((
+                        (topic.topic.to_string(), result.partition),
+                        result.end_offset,
+                    ));
                 }
             }
         }

@@ -37,22 +37,36 @@ pub(super) async fn brokers_agree(
     };
 
     let brokers = source.brokers();
-    let agrees = async |node: &i32| {
-        let frame = source.send(*node, &request).await?;
-        let response = frame.decode()?;
-        check_code("Metadata", response.error_code)?;
-
-        let listed: BTreeSet<i32> = response.brokers.iter().map(|one| one.node_id).collect();
-        let has_same_brokers = listed.iter().eq(&brokers);
-
-        let mut topics = response.topics.iter();
-        let knows_new_leader = topics.any(|topic| has_new_leader(topic, before));
-
-        Ok::<_, MirrorError>(has_same_brokers && !knows_new_leader)
-    };
-
-    let results = join_all(brokers.iter().map(agrees)).await;
+    let checks = brokers
+        .iter()
+        .map(|node| broker_agrees(source, *node, &request, &brokers, before));
+    let results = join_all(checks).await;
     results.into_iter().all(|result| result == Ok(true))
+}
+
+/// Returns whether the broker `node` lists exactly `brokers`, and knows no newer leader than `before` has.
+async fn broker_agrees(
+    source: &Cluster,
+    node: i32,
+    request: &MetadataRequest<'_>,
+    brokers: &[i32],
+    before: &ClusterMetadata,
+) -> Result<bool, MirrorError> {
+    let frame = source.send(node, request).await?;
+    let response = frame.decode()?;
+    check_code("Metadata", response.error_code)?;
+
+    let listed: BTreeSet<i32> = response
+        .brokers
+        .iter()
+        .map(|broker| broker.node_id)
+        .collect();
+    let has_same_brokers = listed.iter().eq(brokers);
+
+    let mut topics = response.topics.iter();
+    let knows_new_leader = topics.any(|topic| has_new_leader(topic, before));
+
+    Ok(has_same_brokers && !knows_new_leader)
 }
 
 fn has_new_leader(topic: &MetadataResponseTopic<'_>, before: &ClusterMetadata) -> bool {
@@ -60,15 +74,15 @@ fn has_new_leader(topic: &MetadataResponseTopic<'_>, before: &ClusterMetadata) -
         return false;
     };
 
-    topic.partitions.iter().any(|now| {
-        let Some(earlier) = before.partition(name, now.partition_index) else {
+    topic.partitions.iter().any(|partition| {
+        let Some(earlier) = before.partition(name, partition.partition_index) else {
             return false;
         };
 
         // Some sources report no leader epochs.
         let has_epochs = earlier.leader_epoch >= 0;
-        let has_newer_epoch = has_epochs && now.leader_epoch > earlier.leader_epoch;
+        let has_newer_epoch = has_epochs && partition.leader_epoch > earlier.leader_epoch;
 
-        has_newer_epoch || now.leader_id != earlier.leader
+        has_newer_epoch || partition.leader_id != earlier.leader
     })
 }

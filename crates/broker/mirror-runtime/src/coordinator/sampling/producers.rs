@@ -9,6 +9,7 @@ use mirror_coordinator::PartitionName;
 use protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
 use protocol::messages::describe_producers_response::ProducerState;
 use std::collections::{BTreeMap, BTreeSet};
+use types::ErrorCode;
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
@@ -58,9 +59,10 @@ fn offset_partitions(
 ) -> Option<BTreeMap<String, PartitionName>> {
     let metadata = source.client.metadata();
     let topic = metadata.topics.get(OFFSETS_TOPIC)?;
-    let count = i32::try_from(topic.partitions.len())
-        .ok()
-        .filter(|count| *count > 0)?;
+    let count = i32::try_from(topic.partitions.len()).ok()?;
+    if count == 0 {
+        return None;
+    }
 
     let mut partitions = BTreeMap::new();
     for (group, coordinator) in coordinators {
@@ -92,14 +94,15 @@ async fn describe(
 
     let mut producers = BTreeMap::new();
     for topic in frame.decode()?.topics {
-        for partition in topic.partitions.iter().filter(|one| one.error_code == 0) {
-            let transactional = partition
-                .active_producers
-                .iter()
-                .filter(|one| is_transactional(one));
+        for partition in &topic.partitions {
+            if partition.error_code != ErrorCode::None.code() {
+                continue;
+            }
 
-            let name = (topic.name.to_string(), partition.partition_index);
-            producers.insert(name, transactional.map(|one| one.producer_id).collect());
+            let active = partition.active_producers.iter();
+            let transactional = active.filter(|producer| is_transactional(producer));
+            let ids = transactional.map(|producer| producer.producer_id).collect();
+            producers.insert((topic.name.to_string(), partition.partition_index), ids);
         }
     }
     Ok(producers)

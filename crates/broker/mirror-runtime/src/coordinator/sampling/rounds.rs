@@ -4,6 +4,7 @@ use super::transactions::{TransactionalIds, ongoing_producers};
 use crate::cluster::{Cluster, OffsetKind, PartitionsByTopic};
 use futures_util::future::{join, join_all};
 use mirror_coordinator::{OngoingTransaction, PartitionName, RequestSpan, SourceSample, Tick};
+use protocol::messages::describe_transactions_response::TransactionState;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::{Duration, Instant, sleep};
@@ -138,10 +139,10 @@ impl Recorder {
 
         // A request may overtake an earlier one. The timeline counts a round as complete only with its predecessors,
         // so each round may take on their offsets.
-        let mut highest: BTreeMap<PartitionName, i64> = BTreeMap::new();
+        let mut highest_ends: BTreeMap<PartitionName, i64> = BTreeMap::new();
         for round in &mut rounds {
             for (name, end) in &mut round.ends {
-                let highest = highest.entry(name.clone()).or_default();
+                let highest = highest_ends.entry(name.clone()).or_default();
                 *highest = (*highest).max(*end);
                 *end = *highest;
             }
@@ -190,38 +191,41 @@ impl Recorder {
         let transactions = ids.describe_ongoing(source).await;
         let received = self.tick();
 
-        let mut described = self.described.borrow_mut();
-        let mut topics = self.topics.borrow_mut();
-
         for transaction in transactions {
-            let producer_id = transaction.producer_id;
             let report = OngoingTransaction {
-                producer_id,
+                producer_id: transaction.producer_id,
                 began_before: received,
                 lasted_past: sent,
             };
+            self.record_ongoing(&transaction, report);
+            self.record_topics(transaction);
+        }
+    }
 
-            if transaction.transaction_start_time_ms > 0 {
-                let key = TransactionKey {
-                    producer_id,
-                    producer_epoch: transaction.producer_epoch,
-                    start_time: transaction.transaction_start_time_ms,
-                };
-                let known = described.entry(key).or_insert(report);
-                known.lasted_past = known.lasted_past.max(sent);
-            } else {
-                self.listed.borrow_mut().push(report);
-            }
+    /// Records that a transaction was ongoing. Reports of the same transaction are merged, if it can be identified.
+    fn record_ongoing(&self, transaction: &TransactionState<'_>, report: OngoingTransaction) {
+        if transaction.transaction_start_time_ms <= 0 {
+            self.listed.borrow_mut().push(report);
+            return;
+        }
 
-            for written in transaction
-                .topics
-                .into_iter()
-                .filter(|one| one.topic != OFFSETS_TOPIC)
-            {
-                topics
-                    .entry(producer_id)
-                    .or_default()
-                    .insert(written.topic.into_owned());
+        let key = TransactionKey {
+            producer_id: transaction.producer_id,
+            producer_epoch: transaction.producer_epoch,
+            start_time: transaction.transaction_start_time_ms,
+        };
+        let mut described = self.described.borrow_mut();
+        let merged = described.entry(key).or_insert(report);
+        merged.lasted_past = merged.lasted_past.max(report.lasted_past);
+    }
+
+    fn record_topics(&self, transaction: TransactionState<'_>) {
+        let mut topics = self.topics.borrow_mut();
+
+        for written in transaction.topics {
+            if written.topic != OFFSETS_TOPIC {
+                let producer_topics = topics.entry(transaction.producer_id).or_default();
+                producer_topics.insert(written.topic.into_owned());
             }
         }
     }

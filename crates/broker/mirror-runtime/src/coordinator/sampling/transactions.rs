@@ -9,6 +9,7 @@ use protocol::messages::describe_transactions_response::TransactionState;
 use protocol::messages::list_transactions_request::ListTransactionsRequest;
 use protocol::messages::list_transactions_response::ListTransactionsResponse;
 use std::collections::{BTreeMap, BTreeSet};
+use types::ErrorCode;
 
 const ONGOING: &str = "Ongoing";
 /// The most producers whose transactions one sample describes.
@@ -21,10 +22,9 @@ pub(super) struct TransactionalIds(BTreeMap<i32, Vec<String>>);
 impl TransactionalIds {
     /// Finds the transactional IDs of `producers`.
     pub(super) async fn find(source: &Cluster, producers: &BTreeSet<i64>) -> TransactionalIds {
-        let mut ids = TransactionalIds::default();
         // An empty filter would list all producers.
         if producers.is_empty() {
-            return ids;
+            return TransactionalIds::default();
         }
 
         let request = ListTransactionsRequest {
@@ -36,19 +36,15 @@ impl TransactionalIds {
             ..Default::default()
         };
 
+        let mut by_coordinator: BTreeMap<i32, Vec<String>> = BTreeMap::new();
         for (node, response) in list(source, &request).await {
-            for listed in response
-                .transaction_states
-                .into_iter()
-                .take(MAX_DESCRIBED_PRODUCERS)
-            {
-                ids.0
-                    .entry(node)
-                    .or_default()
-                    .push(listed.transactional_id.into_owned());
+            let transactions = response.transaction_states.into_iter();
+            for transaction in transactions.take(MAX_DESCRIBED_PRODUCERS) {
+                let ids = by_coordinator.entry(node).or_default();
+                ids.push(transaction.transactional_id.into_owned());
             }
         }
-        ids
+        TransactionalIds(by_coordinator)
     }
 
     /// Describes those of the transactions that are ongoing.
@@ -75,7 +71,10 @@ impl TransactionalIds {
             }
         }
 
-        described.retain(|one| one.error_code == 0 && one.transaction_state == ONGOING);
+        described.retain(|transaction| {
+            transaction.error_code == ErrorCode::None.code()
+                && transaction.transaction_state == ONGOING
+        });
         described
     }
 }
@@ -90,8 +89,8 @@ pub(super) async fn ongoing_producers(source: &Cluster) -> Vec<i64> {
     let responses = list(source, &request).await.into_values();
     responses
         .flat_map(|response| response.transaction_states)
-        .filter(|one| one.transaction_state == ONGOING)
-        .map(|one| one.producer_id)
+        .filter(|transaction| transaction.transaction_state == ONGOING)
+        .map(|transaction| transaction.producer_id)
         .collect()
 }
 
@@ -108,7 +107,9 @@ async fn list(
     let mut responses = BTreeMap::new();
     for result in join_all(source.brokers().into_iter().map(send)).await {
         match result {
-            Ok((node, response)) => drop(responses.insert(node, response)),
+            Ok((node, response)) => {
+                responses.insert(node, response);
+            }
             Err(error) => tracing::debug!(%error, "failed to list the source's transactions"),
         }
     }
